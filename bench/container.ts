@@ -8,7 +8,7 @@ import { canCompile } from '../simulations/lab/compiler.ts'
 import type { DockerCli } from '../simulations/lab/docker.ts'
 import { Dockerd, requireDocker } from '../simulations/lab/dockerd.ts'
 import { monotonicNow, RouteObserver } from '../simulations/lab/observer.ts'
-import { execute } from '../simulations/lab/programs.ts'
+import { runAllowingFailure } from '../simulations/lab/programs.ts'
 import { type Benchmark, figure, type Report } from './benchmark.ts'
 import { noObserver, owned } from './cluster.ts'
 
@@ -129,7 +129,15 @@ function firstRoute(observer: RouteObserver, namespace: string): Promise<number>
       how()
     }
     // A route that appeared before the monitor started causes no notification. The measured time is then too long.
-    execute(['nsenter', `--net=${namespace}`, 'ip', 'route', 'show', 'proto', `${owned}`]).then(
+    runAllowingFailure([
+      'nsenter',
+      `--net=${namespace}`,
+      'ip',
+      'route',
+      'show',
+      'proto',
+      `${owned}`,
+    ]).then(
       ({ stdout }) => stdout !== '' && end(() => resolve(monotonicNow())),
       (error: unknown) => end(() => reject(error)),
     )

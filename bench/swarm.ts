@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { isThere } from '../setup/machine.ts'
 import { installRuntimes } from '../setup/runtimes.ts'
 import { until } from '../simulations/lab/poll.ts'
-import { execute } from '../simulations/lab/programs.ts'
+import { runAllowingFailure } from '../simulations/lab/programs.ts'
 import { Lab } from '../simulations/lab/topology.ts'
 import { type Benchmark, type BenchmarkOptions, type Figure, figure } from './benchmark.ts'
 import {
@@ -122,6 +122,6 @@ function answered(
 ): Promise<unknown> {
   const { name } = containers[host]
   const dig = inside(containers.first, 'dig', '-r', '+tries=1', '+timeout=1', '@127.0.0.11', name)
-  const isSo = async () => (await execute(dig)).stdout.includes(`status: ${status},`)
+  const isSo = async () => (await runAllowingFailure(dig)).stdout.includes(`status: ${status},`)
   return until(`${name} is ${status}`, isSo, 180_000)
 }

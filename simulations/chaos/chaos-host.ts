@@ -9,7 +9,7 @@ import { until } from '../lab/poll.ts'
 import { childrenOf, measureProcessOrZero } from '../lab/processes.ts'
 import { agentServiceName, hostLanAddress, namespaceHolderServiceName } from './compose-file.ts'
 import { ChaosContainer } from './container.ts'
-import { pool } from './pool.ts'
+import { chaosPool } from './pool.ts'
 
 /** How long an agent may take to start. */
 const answersWithinMs = 60_000
@@ -81,7 +81,7 @@ export class ChaosHost extends AgentHost {
   /** Returns starling's routes to other hosts, without the route for the whole pool. */
   override async routes(): Promise<IpRouteEntry[]> {
     const owned = await super.routes()
-    return owned.filter(({ dst }) => dst !== pool)
+    return owned.filter(({ dst }) => dst !== chaosPool)
   }
 
   /** Resolves with the agent's status once it has converged, or after `waitMs`. Rejects if the agent never responds. */

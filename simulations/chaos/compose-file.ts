@@ -5,7 +5,7 @@
 
 import { join } from 'node:path'
 
-export interface ChaosProject {
+export interface ChaosComposeProject {
   readonly name: string
   readonly hosts: number
   /** Image of starling. */
@@ -40,7 +40,7 @@ export const clockOffsetFile = 'clock'
 export const hostLanAddress = (host: number): string => `192.168.77.${10 + host}`
 
 /** Returns the Compose file as JSON, which is also valid YAML. */
-export function buildComposeFile(project: ChaosProject): string {
+export function buildComposeFile(project: ChaosComposeProject): string {
   const hosts = Array.from({ length: project.hosts }, (_, host) => host)
   const services = hosts.flatMap((host) => [
     [namespaceHolderServiceName(host), holder(project, host)],
@@ -53,7 +53,7 @@ export function buildComposeFile(project: ChaosProject): string {
   })
 }
 
-const holder = ({ holderImage }: ChaosProject, host: number) => ({
+const holder = ({ holderImage }: ChaosComposeProject, host: number) => ({
   image: holderImage,
   command: ['sleep', 'infinity'],
   // Process 1 would ignore other signals.
@@ -73,7 +73,7 @@ const clockEnvironment = {
 }
 
 const agent = (
-  { image, changes, directory, clockLibrary, isEncrypted }: ChaosProject,
+  { image, changes, directory, clockLibrary, isEncrypted }: ChaosComposeProject,
   host: number,
 ) => ({
   image: changes.get(host)?.image ?? image,

@@ -2,7 +2,7 @@
 
 import { compileEchoProgram } from '../lab/container.ts'
 import { LineBasedProcess } from '../lab/line-program.ts'
-import type { ChaosLogLine, LossKind } from './evaluation/record.ts'
+import type { ChaosLogLine, PacketLossKind } from './evaluation/record.ts'
 
 export interface EchoOptions {
   /** Number of the host. */
@@ -97,7 +97,7 @@ function lineOf(
     type: 'lost',
     from: self,
     to,
-    kind: kind.replace('full-', '') as LossKind,
+    kind: kind.replace('full-', '') as PacketLossKind,
     isFull: kind.startsWith('full-'),
     isProbe,
     firstMs: Number(first),

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { isThere } from '../../setup/machine.ts'
 import { namespacesWithPrefix } from '../lab/iproute.ts'
 import { fallbackIfMissing } from '../lab/leftovers.ts'
-import { execute } from '../lab/programs.ts'
+import { runAllowingFailure } from '../lab/programs.ts'
 
 /** Directories of settings that containers can change. */
 const sysctlFolders = ['/proc/sys/net/ipv4', '/proc/sys/net/ipv6', '/proc/sys/net/bridge']
@@ -44,7 +44,7 @@ async function shown(kind: string, command: readonly [string, ...string[]]): Pro
   // Without the tool there is nothing to compare.
   if (!isThere(command[0])) return []
   // iptables complains on standard error if there are no tables, which does not matter here.
-  const { stdout } = await execute(command)
+  const { stdout } = await runAllowingFailure(command)
   return stdout
     .split('\n')
     .filter((line) => line !== '' && !line.startsWith('#'))

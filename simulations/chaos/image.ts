@@ -7,7 +7,7 @@ import { foldersNeeded, lockOf } from '../../packaging/lock.ts'
 import { printed as printedManifest, shippedManifest } from '../../packaging/manifest.ts'
 import { nftRoot } from '../../setup/other-nft.ts'
 import type { DockerCli } from '../lab/docker.ts'
-import { execute, run } from '../lab/programs.ts'
+import { run, runAllowingFailure } from '../lab/programs.ts'
 
 const repository = new URL('../..', import.meta.url).pathname
 
@@ -100,7 +100,7 @@ export async function copyPrograms(root: string, names: readonly string[]): Prom
   const files = new Set<string>()
   for (const name of names) files.add((await run(['sh', '-c', `command -v ${name}`])).trim())
   // Ignore ldd's exit code. It fails if any file is a script, but still lists the libraries of the others.
-  const { stdout } = await execute(['ldd', ...files])
+  const { stdout } = await runAllowingFailure(['ldd', ...files])
   for (const [library] of stdout.matchAll(/\/[^ :]+\.so[^ :\n]*/g)) files.add(library)
   for (const file of files) await copy(file, join(root, file))
 }

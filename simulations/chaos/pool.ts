@@ -1,2 +1,2 @@
 /** The default pool. Every host rejects packets to its unclaimed parts. */
-export const pool = '172.16.0.0/12'
+export const chaosPool = '172.16.0.0/12'

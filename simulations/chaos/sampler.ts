@@ -7,7 +7,7 @@ import { repeatInBackground } from '../lab/poll.ts'
 import { cpuMs, descriptorCount, measureProcessOrZero, residentBytes } from '../lab/processes.ts'
 import type { ChaosHost } from './chaos-host.ts'
 import { addCounters, type NftCounters } from './counters.ts'
-import { pool } from './pool.ts'
+import { chaosPool } from './pool.ts'
 import type { ChaosCluster } from './site.ts'
 
 const everyMs = 1_000
@@ -39,7 +39,7 @@ export class ResourceUsageSampler {
       )
     // The input hook sees only packets sent to the switch itself, which is the default gateway. Hosts should never send
     // pool traffic there.
-    const leaked = await count('input', `ip daddr ${pool} counter`)
+    const leaked = await count('input', `ip daddr ${chaosPool} counter`)
     const reported = await count(
       'forward',
       `tcp dport ${port} counter`,
@@ -47,8 +47,8 @@ export class ResourceUsageSampler {
     )
     const plaintext = await count(
       'prerouting',
-      `ip saddr ${pool} counter`,
-      `ip daddr ${pool} counter`,
+      `ip saddr ${chaosPool} counter`,
+      `ip daddr ${chaosPool} counter`,
     )
     return new ResourceUsageSampler(site, { leaked, reported, plaintext })
   }

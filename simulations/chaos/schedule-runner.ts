@@ -10,7 +10,7 @@ import { FaultNotApplicable } from './faults/fault.ts'
 import { faultInjectors } from './faults/faults.ts'
 import { faultDefinitionOf } from './plan/catalogue.ts'
 import type { ChaosSchedule, FaultRound, ScheduledFault } from './plan/schedule.ts'
-import type { ChaosCluster, SettleResult } from './site.ts'
+import type { ChaosCluster, ConvergenceWaitResult } from './site.ts'
 
 const quietMs = 5_000
 
@@ -50,7 +50,10 @@ export class ScheduleRunner {
    * Waits for recovery. Problems that are expected to linger do not count towards the recovery time, but must clear
    * within their own limit.
    */
-  async #settle(faults: readonly ScheduledFault[], mendedAtMs: number): Promise<SettleResult> {
+  async #settle(
+    faults: readonly ScheduledFault[],
+    mendedAtMs: number,
+  ): Promise<ConvergenceWaitResult> {
     const lingering = faults.flatMap(({ name }) => faultDefinitionOf(name).lingering ?? [])
     const settled = await this.#site.settle({ except: lingering.flatMap(({ codes }) => codes) })
     if (lingering.length === 0 || settled.rightAtMs === undefined) return settled

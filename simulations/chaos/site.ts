@@ -16,7 +16,7 @@ import {
   type AgentOverrides,
   agentServiceName,
   buildComposeFile,
-  type ChaosProject,
+  type ChaosComposeProject,
   clockOffsetFile,
   namespaceHolderServiceName,
   runDirectoryOf,
@@ -24,11 +24,11 @@ import {
 } from './compose-file.ts'
 import type { ChaosLogLine } from './evaluation/record.ts'
 import { TrafficMesh } from './mesh.ts'
-import { pool } from './pool.ts'
+import { chaosPool } from './pool.ts'
 
 export interface ChaosClusterOptions {
   readonly daemon: Dockerd
-  readonly project: ChaosProject
+  readonly project: ChaosComposeProject
   readonly report: (line: ChaosLogLine) => void
   /** The image of an earlier version. Undefined if none is available or needed. */
   readonly earlierImage: string | undefined
@@ -47,7 +47,7 @@ interface SettleOptions {
   readonly withinMs?: number
 }
 
-export interface SettleResult {
+export interface ConvergenceWaitResult {
   readonly rightAtMs: number | undefined
   readonly wrong: readonly string[]
 }
@@ -57,7 +57,7 @@ export class ChaosCluster {
   readonly hosts: readonly ChaosHost[]
   readonly daemon: Dockerd
   readonly docker: DockerCli
-  readonly project: ChaosProject
+  readonly project: ChaosComposeProject
   /** The daemon's network namespace, which contains the bridge. */
   readonly daemonNamespace: string
   readonly report: (line: ChaosLogLine) => void
@@ -161,7 +161,7 @@ export class ChaosCluster {
     const routes = new Set((await host.routes()).map(({ dst, metric = 0 }) => `${dst} ${metric}`))
     this.#routes.set(host, routes)
     observer.listen(({ at, protocol, type, destination, metric }) => {
-      if (destination === pool) return
+      if (destination === chaosPool) return
       const isOwned = protocol === ownProtocol
       if (isOwned) {
         this.changedAtMs = at
@@ -218,7 +218,7 @@ export class ChaosCluster {
   async settle({
     except = [],
     withinMs = settleTimeoutMs,
-  }: SettleOptions = {}): Promise<SettleResult> {
+  }: SettleOptions = {}): Promise<ConvergenceWaitResult> {
     let last = { wrong: [] as readonly string[], areRoutes: true }
     const rightAtMs = await poll(async () => {
       const askedAtMs = monotonicNow()

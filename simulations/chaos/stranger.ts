@@ -3,7 +3,7 @@
 import { addNamespace, ip, runInNamespace } from '../lab/iproute.ts'
 import type { ChaosCluster } from './site.ts'
 
-export class ForeignDevice {
+export class ForeignLanDevice {
   readonly namespace: string
 
   private constructor(namespace: string) {
@@ -15,12 +15,12 @@ export class ForeignDevice {
     site: ChaosCluster,
     id: number,
     addresses: readonly string[],
-  ): Promise<ForeignDevice> {
+  ): Promise<ForeignLanDevice> {
     const namespace = `${site.project.name}-h-stranger${id}`
     const { daemonNamespace } = site
     const port = `stranger${id}`
     await addNamespace(namespace)
-    const stranger = new ForeignDevice(namespace)
+    const stranger = new ForeignLanDevice(namespace)
     await ip(`-n ${daemonNamespace} link add ${port} type veth peer name eth0 netns ${namespace}`)
     await ip(`-n ${daemonNamespace} link set ${port} master ${await site.switchName()} up`)
     await runInNamespace(namespace, 'sysctl', '-qw', 'net.ipv4.conf.eth0.arp_notify=1')

@@ -9,7 +9,7 @@ import { features } from '../../src/features/features.ts'
 import type { Calls, StatusResponse } from '../../src/wire/proto/starling.ts'
 import { eth0AddressIn, type IpRouteEntry, ip, routesIn } from './iproute.ts'
 import type { ObservedHost } from './observed.ts'
-import { execute, type LabProgramResult } from './programs.ts'
+import { type LabProgramResult, runAllowingFailure } from './programs.ts'
 import { recordSeenMessageCode } from './seen-codes.ts'
 
 export type HostLocation = Pick<AgentHost, 'name' | 'namespace' | 'address' | 'directory'>
@@ -97,6 +97,6 @@ export class AgentHost {
       '--socket',
       this.socket,
     ]
-    return execute(command, { variables: labEnvironment })
+    return runAllowingFailure(command, { variables: labEnvironment })
   }
 }

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { path } from '../../setup/machine.ts'
 import { executable, type LabHost } from './host.ts'
 import { until } from './poll.ts'
-import { execute, run, stopProcess } from './programs.ts'
+import { run, runAllowingFailure, stopProcess } from './programs.ts'
 
 interface Place {
   readonly namespace: string
@@ -42,7 +42,7 @@ export const runWithResolvConf = async (
   file: string,
   line: string,
 ): Promise<string> =>
-  (await execute([...inside(place), 'sh', '-c', `${mounting(file)} && ${line}`])).stdout
+  (await runAllowingFailure([...inside(place), 'sh', '-c', `${mounting(file)} && ${line}`])).stdout
 
 export interface DigResult {
   /** The response code, such as NXDOMAIN. Empty if there was no response. */
@@ -54,7 +54,13 @@ export interface DigResult {
 
 export async function dig(place: Place, server: string, ...words: string[]): Promise<DigResult> {
   const options = ['-r', '+tries=1', '+timeout=8', '+noall', '+comments', '+answer']
-  const { stdout } = await execute([...inside(place), 'dig', ...options, `@${server}`, ...words])
+  const { stdout } = await runAllowingFailure([
+    ...inside(place),
+    'dig',
+    ...options,
+    `@${server}`,
+    ...words,
+  ])
   const records = stdout.split('\n').filter((line) => line !== '' && !line.startsWith(';'))
   return {
     status: /status: (\w+)/.exec(stdout)?.[1] ?? '',

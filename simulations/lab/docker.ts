@@ -1,6 +1,6 @@
 /** Runs the docker and Compose clients. */
 
-import { execute, type LabProgramResult, type RunOptions, run } from './programs.ts'
+import { type LabProgramResult, type RunOptions, run, runAllowingFailure } from './programs.ts'
 
 export class DockerCli {
   readonly variables: NodeJS.ProcessEnv
@@ -21,7 +21,7 @@ export class DockerCli {
     words: readonly string[],
     options?: Pick<RunOptions, 'timeoutMs'>,
   ): Promise<LabProgramResult> {
-    return execute(['docker', ...words], { ...options, variables: this.variables })
+    return runAllowingFailure(['docker', ...words], { ...options, variables: this.variables })
   }
 
   /** `format`: a Go template, such as `{{.State.Pid}}`. */

@@ -4,7 +4,7 @@ import { copyFile, mkdir, mkdtemp, readdir, readFile, rm, writeFile } from 'node
 import { tmpdir } from 'node:os'
 import { basename, dirname, join, relative } from 'node:path'
 import { type StockKernel, stockKernel } from '../../setup/stock-kernel.ts'
-import { execute, type LabProgramResult, requirePackages, run } from './programs.ts'
+import { type LabProgramResult, requirePackages, run, runAllowingFailure } from './programs.ts'
 
 /** The modules needed to mount the root file system. All others load on demand, as on a real host. */
 const bootModules = ['virtio_pci', '9pnet_virtio', '9p', 'overlay']
@@ -91,7 +91,10 @@ async function boot(
   const directory = await mkdtemp(join(tmpdir(), 'starling-emulator-'))
   try {
     await packInitrd(directory, guest, command)
-    const { stdout, stderr } = await execute(emulator(guest), { cwd: directory, timeoutMs })
+    const { stdout, stderr } = await runAllowingFailure(emulator(guest), {
+      cwd: directory,
+      timeoutMs,
+    })
     const [, output, exitCode] = /^(.*)exit code (\d+)\n$/s.exec(stdout) ?? []
     if (output !== undefined) return { exitCode: Number(exitCode), stdout: output }
     const messages = await readFile(join(directory, 'console'), 'utf8').catch(() => '')

@@ -24,7 +24,7 @@ export function requirePackages(packages: readonly Package[]): void {
 
 /** Runs a command and resolves with its stdout. If the command fails, rejects with the last 20 lines of its output. */
 export async function run(command: readonly string[], options?: RunOptions): Promise<string> {
-  const { exitCode, stdout, stderr } = await execute(command, options)
+  const { exitCode, stdout, stderr } = await runAllowingFailure(command, options)
   if (exitCode === 0) return stdout
   const complaint = (stderr.trim() || stdout.trim()).split('\n').slice(-20)
   throw new Error(`${command.join(' ')}: exit code ${exitCode}: ${complaint.join('\n')}`)
@@ -33,7 +33,7 @@ export async function run(command: readonly string[], options?: RunOptions): Pro
 /**
  * Runs a command and resolves with its exit code and output, even if it fails. Rejects if the program does not exist.
  */
-export function execute(
+export function runAllowingFailure(
   [program = '', ...words]: readonly string[],
   { variables, timeoutMs = 300_000, cwd }: RunOptions = {},
 ): Promise<LabProgramResult> {

@@ -6,7 +6,7 @@
 import { prefixOf } from '../literal.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import type { SimulatedHost } from './host.ts'
-import { portNames } from './host-ports.ts'
+import { adapterCallKinds } from './host-ports.ts'
 import { defaultScenarioPool, firstHostAsSeed, ownedRoutesOf, type Scenario } from './scenario.ts'
 
 /**
@@ -277,7 +277,7 @@ function portsFail(swarm: SimulatedCluster): void {
   swarm.allocate(host, 2)
   swarm.world.runFor(5_000)
   swarm.referee.keepTraffic(() => {
-    for (const port of portNames) {
+    for (const port of adapterCallKinds) {
       for (const fault of ['failing', 'hung', 'slow'] as const) {
         host.portFaults.set(port, fault)
         swarm.crash(host)

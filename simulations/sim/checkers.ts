@@ -15,12 +15,12 @@ import type { Claim, Entry, NodeId, NodeRecord } from '../../src/core/records/re
 import type { AgentView } from '../../src/core/view.ts'
 import { encodeBody } from '../../src/wire/body.ts'
 import { expectedRoutesForKeptAddresses } from './lease-checkers.ts'
-import type { ConnectedGroup, HostSnapshot, Violation } from './observed.ts'
+import type { ConnectedHostGroup, HostSnapshot, Violation } from './observed.ts'
 import { formatRouteKey } from './route-table.ts'
 import { bestRouteTarget, routeLeadsToHost } from './underlay.ts'
 
 /** Checks that connected nodes have the same digest and agree on the winning claims. */
-export function checkNodesAgree({ hosts }: ConnectedGroup): Violation[] {
+export function checkNodesAgree({ hosts }: ConnectedHostGroup): Violation[] {
   const [first, ...others] = hosts.map((host) => ({ host, view: host.view() }))
   if (!first) return []
   const expected = winnersOf(first.view)
@@ -41,7 +41,7 @@ export function checkNodesAgree({ hosts }: ConnectedGroup): Violation[] {
 }
 
 /** Checks that no two confirmed claims overlap. */
-export function checkUniqueClaims({ hosts }: ConnectedGroup): Violation[] {
+export function checkUniqueClaims({ hosts }: ConnectedHostGroup): Violation[] {
   const confirmed = hosts.flatMap((host) =>
     (host.own?.claims ?? [])
       .filter(({ state }) => state === 'confirmed')
@@ -57,7 +57,7 @@ export function checkUniqueClaims({ hosts }: ConnectedGroup): Violation[] {
 }
 
 /** Checks that every node has a confirmed claim in each pool that is not full. */
-export function checkAllHaveClaims({ hosts, standings }: ConnectedGroup): Violation[] {
+export function checkAllHaveClaims({ hosts, standings }: ConnectedHostGroup): Violation[] {
   return hosts.flatMap((host) =>
     host.config.pools.flatMap((pool) => {
       const { family } = pool.prefix
@@ -72,7 +72,7 @@ export function checkAllHaveClaims({ hosts, standings }: ConnectedGroup): Violat
 }
 
 /** Checks that starling's routes in every kernel are exactly those that the nodes' records imply. */
-export function checkRouteConvergence(island: ConnectedGroup): Violation[] {
+export function checkRouteConvergence(island: ConnectedHostGroup): Violation[] {
   return island.hosts.flatMap((host) => {
     const expected = expectedRoutes(island, host)
     const found = new Map(
@@ -102,7 +102,7 @@ export function checkRouteConvergence(island: ConnectedGroup): Violation[] {
  * Checks that WireGuard delivers packets to the right host for each subnet. A route into the device does not prove
  * that.
  */
-export const checkEncryptedDelivery = ({ hosts }: ConnectedGroup): Violation[] =>
+export const checkEncryptedDelivery = ({ hosts }: ConnectedHostGroup): Violation[] =>
   hosts.flatMap((host) =>
     (host.behindWireguard ? hosts : [])
       .filter(
@@ -120,20 +120,23 @@ export const checkEncryptedDelivery = ({ hosts }: ConnectedGroup): Violation[] =
  * True for an unreachable route to a stopped node behind NAT. That is acceptable, because the relays in the node's last
  * record may no longer be in use.
  */
-const isStranded = ({ records, hosts }: ConnectedGroup, { prefix, target }: KernelRoute): boolean =>
+const isStranded = (
+  { records, hosts }: ConnectedHostGroup,
+  { prefix, target }: KernelRoute,
+): boolean =>
   target.type === 'unreachable' &&
   records.some(
     ({ origin, nat, claims }) =>
       nat && claims[0]?.prefix.text === prefix.text && hosts.every(({ id }) => id !== origin),
   )
 
-const isSameHost = ({ records }: ConnectedGroup, ...targets: readonly RouteTarget[]): boolean =>
+const isSameHost = ({ records }: ConnectedHostGroup, ...targets: readonly RouteTarget[]): boolean =>
   records.some(({ nextHops }) => targets.every((target) => routeLeadsToHost(target, nextHops)))
 
 /**
  * True if an attacker's fake node claims the prefix and no real node has won it. A route to such a prefix is allowed.
  */
-const isStrangers = ({ isStrange, standings }: ConnectedGroup, prefix: Prefix): boolean =>
+const isStrangers = ({ isStrange, standings }: ConnectedHostGroup, prefix: Prefix): boolean =>
   isStrange(prefix) &&
   !standings.some(({ standing, claim }) => standing === 'winner' && overlaps(claim.prefix, prefix))
 
@@ -344,7 +347,7 @@ export class VersionChecker {
   }
 }
 
-function expectedRoutes(island: ConnectedGroup, host: HostSnapshot): Map<string, RouteTarget> {
+function expectedRoutes(island: ConnectedHostGroup, host: HostSnapshot): Map<string, RouteTarget> {
   const expected = new Map<string, RouteTarget>()
   const aliens = host.routes.filter(({ owned }) => !owned)
   for (const { origin, claim, standing } of island.standings) {

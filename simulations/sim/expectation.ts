@@ -7,7 +7,7 @@ import type { Address } from '../../src/core/ip/address.ts'
 import { overlaps } from '../../src/core/ip/prefix.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
 import type { NodeId } from '../../src/core/records/record.ts'
-import type { ConnectedGroup, HostSnapshot } from './observed.ts'
+import type { ConnectedHostGroup, HostSnapshot } from './observed.ts'
 
 interface Expected {
   readonly origin: NodeId
@@ -21,7 +21,7 @@ export class ExpectedRoutes {
   /** False if routes differ between hosts, which this check does not cover. */
   readonly #isPlain: boolean
 
-  constructor({ standings, keepers, recordOf, isGone }: ConnectedGroup) {
+  constructor({ standings, keepers, recordOf, isGone }: ConnectedHostGroup) {
     this.#isPlain = keepers.length === 0
     for (const { origin, claim, standing } of standings) {
       if (standing !== 'winner' || claim.state !== 'confirmed') continue

@@ -3,9 +3,9 @@
 import { recordAttacks } from '../insider/record-attacks.ts'
 import { prefixOf } from '../literal.ts'
 import type { SimulatedCluster } from './cluster.ts'
-import type { PortFault, SimulatedHost } from './host.ts'
-import type { PortName } from './host-ports.ts'
-import { portNames } from './host-ports.ts'
+import type { AdapterFault, SimulatedHost } from './host.ts'
+import type { AdapterCallKind } from './host-ports.ts'
+import { adapterCallKinds } from './host-ports.ts'
 import { ownedRoutesOf } from './scenario.ts'
 import { randomUnderlayConditions } from './underlay.ts'
 
@@ -72,7 +72,7 @@ export const faults = {
       for (const { config } of hosts) swarm.network.clog(config.self, 0)
     }
   },
-  'slow-kernel': (_swarm, hosts) => spoilPorts(hosts, () => portNames, 'slow'),
+  'slow-kernel': (_swarm, hosts) => spoilPorts(hosts, () => adapterCallKinds, 'slow'),
   'slow-ports': somePorts('slow'),
   'failing-ports': somePorts('failing'),
   'hung-ports': somePorts('hung'),
@@ -234,20 +234,20 @@ export const faults = {
  * Creates a fault that affects a random selection of ports. Half of the agents also restart, so that they have no
  * cached results to rely on.
  */
-function somePorts(fault: PortFault): Fault {
+function somePorts(fault: AdapterFault): Fault {
   return (swarm, hosts) => {
     const { random } = swarm.world
     const restarted = hosts.filter((host) => host.isRunning && random.chance(0.5))
     for (const host of restarted) swarm.crash(host)
     startStoppedHosts(swarm, restarted)
-    return spoilPorts(hosts, () => random.sample(portNames, 1 + random.below(5)), fault)
+    return spoilPorts(hosts, () => random.sample(adapterCallKinds, 1 + random.below(5)), fault)
   }
 }
 
 function spoilPorts(
   hosts: readonly SimulatedHost[],
-  ports: () => readonly PortName[],
-  fault: PortFault,
+  ports: () => readonly AdapterCallKind[],
+  fault: AdapterFault,
 ): () => void {
   for (const { portFaults } of hosts) for (const port of ports()) portFaults.set(port, fault)
   return () => {

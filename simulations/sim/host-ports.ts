@@ -8,7 +8,7 @@ import type { EffectRunnerDeps } from '../../src/runtime/effect-runner.ts'
 import type { FakeKernel } from './kernel.ts'
 import { FakeWireguard } from './wireguard.ts'
 
-export const portNames = [
+export const adapterCallKinds = [
   'dump',
   'routes',
   'next-hops',
@@ -24,16 +24,20 @@ export const portNames = [
   'transport',
 ] as const
 
-export type PortName = (typeof portNames)[number]
+export type AdapterCallKind = (typeof adapterCallKinds)[number]
 
 /**
  * Wraps a port call, and decides when and whether `act` runs. `items` is the number of routes or lookups in the call.
  */
-export type PortCallWrapper = <T>(port: PortName, act: () => T, items?: number) => AsyncResult<T>
+export type AdapterCallWrapper = <T>(
+  port: AdapterCallKind,
+  act: () => T,
+  items?: number,
+) => AsyncResult<T>
 
-export function createFakeKernelPorts(
+export function createFakeKernelAdapters(
   kernel: FakeKernel,
-  call: PortCallWrapper,
+  call: AdapterCallWrapper,
   configureWireguard = new FakeWireguard(kernel).adapter(''),
 ): Pick<EffectRunnerDeps, 'kernel' | 'firewall' | 'containers'> {
   return {

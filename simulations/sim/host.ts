@@ -20,8 +20,8 @@ import type { KeyHistory } from '../../src/wire/key-history.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
 import { legacyEntrySigner, stepAsLegacyAgent, toLegacyState } from './earlier-version.ts'
 import { HostClock } from './host-clock.ts'
-import type { PortCallWrapper, PortName } from './host-ports.ts'
-import { createFakeKernelPorts } from './host-ports.ts'
+import type { AdapterCallKind, AdapterCallWrapper } from './host-ports.ts'
+import { createFakeKernelAdapters } from './host-ports.ts'
 import type { FakeKernel } from './kernel.ts'
 import type { NetworkLocation } from './location.ts'
 import type { SimulatedNetwork } from './network.ts'
@@ -43,7 +43,7 @@ export interface HostObserver {
   /** Called with the effects of one event, in order. */
   decided(host: SimulatedHost, effects: readonly Effect[]): void
   /** Called when a port has acted on the kernel. */
-  called(host: SimulatedHost, port: PortName): void
+  called(host: SimulatedHost, port: AdapterCallKind): void
   /** Called with the result of each command. */
   replied(host: SimulatedHost, id: number, result: CommandResult): void
   noted(host: SimulatedHost, note: Note): void
@@ -71,7 +71,7 @@ export interface SimulatedHostOptions {
   readonly clockSkewMs: Millis
 }
 
-export type PortFault = 'failing' | 'slow' | 'hung'
+export type AdapterFault = 'failing' | 'slow' | 'hung'
 
 interface Process {
   readonly agent: Agent
@@ -127,7 +127,7 @@ export class SimulatedHost {
   probesSent = 0
   /** The error of the wall clock when the agent started. */
   agentSkewMs: Millis = 0
-  readonly portFaults = new Map<PortName, PortFault>()
+  readonly portFaults = new Map<AdapterCallKind, AdapterFault>()
   /** Crashes the agent before or after its n-th disk write, counted from its start. */
   crashAt: { readonly write: number; readonly moment: 'before' | 'after' } | undefined
   #writes = 0
@@ -353,7 +353,7 @@ export class SimulatedHost {
     const clock = this.#clockFor(hostClock)
     const runner = new EffectRunner({
       clock,
-      ...createFakeKernelPorts(this.kernel, this.#call, this.wireguard.adapter(this.#deviceKey)),
+      ...createFakeKernelAdapters(this.kernel, this.#call, this.wireguard.adapter(this.#deviceKey)),
       probes: {
         send: (sent) => {
           this.probesSent += sent.sizes.length
@@ -509,7 +509,7 @@ export class SimulatedHost {
    * Runs a port call after a simulated delay and applies any injected fault. The call takes effect and returns at the
    * same instant, so later notifications arrive after its result.
    */
-  readonly #call: PortCallWrapper = (port, act, items = 0) => {
+  readonly #call: AdapterCallWrapper = (port, act, items = 0) => {
     const fault = this.portFaults.get(port)
     const delayMs =
       this.#random.between(...callMs) + items * routeMs + (fault === 'slow' ? slowMs : 0)

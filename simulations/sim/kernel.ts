@@ -14,6 +14,8 @@ import type {
 } from '../../src/core/kernel/resources.ts'
 import type {
   BridgeScan,
+  EffectiveRouteQuery,
+  EffectiveRouteResult,
   ForwardingCheckResult,
   HostAddress,
   KernelChange,
@@ -27,8 +29,6 @@ import type {
   RouteKey,
   RouteResult,
   RouteTarget,
-  RouteUsageQuery,
-  RouteUsageResult,
 } from '../../src/core/kernel/route.ts'
 import { type NeighbourProxyConfig, noNeighbourProxy } from '../../src/core/kernel/route.ts'
 import { formatIpRoute } from '../../src/core/kernel/route-text.ts'
@@ -153,7 +153,7 @@ export class FakeKernel {
     }))
   }
 
-  lookUpUsage(questions: readonly RouteUsageQuery[]): readonly RouteUsageResult[] {
+  lookUpUsage(questions: readonly EffectiveRouteQuery[]): readonly EffectiveRouteResult[] {
     return questions.map((question) => ({ question, use: this.#useOf(question) }))
   }
 
@@ -434,7 +434,7 @@ export class FakeKernel {
     return this.isUp(target.ifindex) ? target.ifindex : undefined
   }
 
-  #useOf({ key, destination }: RouteUsageQuery): RouteUsageResult['use'] {
+  #useOf({ key, destination }: EffectiveRouteQuery): EffectiveRouteResult['use'] {
     const route = this.#match(destination, 0)
     if (!route) return { type: 'none', error: 'ENETUNREACH' }
     if (route.owned && formatRouteKey(route) === formatRouteKey(key)) {

@@ -6,7 +6,7 @@ import {
   applyKeyChange,
   classifyKeyChange,
   createKeyChange,
-  type KeyChangeRelation,
+  type KeyChangeClassification,
 } from '../../src/wire/key-history.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import type { SimulatedHost } from './host.ts'
@@ -44,7 +44,7 @@ export function rotateKey(
   return line
 }
 
-export function switchKey(host: SimulatedHost, line: KeyChange): KeyChangeRelation {
+export function switchKey(host: SimulatedHost, line: KeyChange): KeyChangeClassification {
   const { keyFiles, agent } = host
   invariant(keyFiles !== undefined, 'the host has a key')
   const standing = classifyKeyChange(line, keyFiles)

@@ -6,14 +6,14 @@ import { addressesIn } from '../../src/core/ip/address-list.ts'
 import { containsAddress, hostPrefix, type Prefix } from '../../src/core/ip/prefix.ts'
 import type { KernelRoute, RouteTarget } from '../../src/core/kernel/route.ts'
 import type { NodeId, NodeRecord } from '../../src/core/records/record.ts'
-import type { ConnectedGroup, HostSnapshot, Violation } from './observed.ts'
+import type { ConnectedHostGroup, HostSnapshot, Violation } from './observed.ts'
 import { bestRouteTarget, routeLeadsToHost } from './underlay.ts'
 
 /**
  * Checks that every container is reachable from every host. If several containers have the same address, exactly one
  * must be reachable, and the other containers' hosts must report the address as lost.
  */
-export function checkLeasesReachable({ hosts, records, isGone }: ConnectedGroup): Violation[] {
+export function checkLeasesReachable({ hosts, records, isGone }: ConnectedHostGroup): Violation[] {
   const holders = new Map<string, { host: HostSnapshot; lease: Lease }[]>()
   for (const host of hosts) {
     for (const lease of host.leases) {
@@ -46,7 +46,7 @@ export function checkLeasesReachable({ hosts, records, isGone }: ConnectedGroup)
  * Checks that every node knows exactly the container names on live hosts, and answers forward and reverse lookups for
  * them.
  */
-export function checkContainerNames({ hosts, records, isGone }: ConnectedGroup): Violation[] {
+export function checkContainerNames({ hosts, records, isGone }: ConnectedHostGroup): Violation[] {
   const expected = hosts.flatMap((host) =>
     host.leases
       .filter((lease) => !reportsLost(host, lease))
@@ -191,7 +191,7 @@ class Routes {
  * are derived from the nodes' records.
  */
 export function* expectedRoutesForKeptAddresses(
-  { records, keepers, standings, isGone }: ConnectedGroup,
+  { records, keepers, standings, isGone }: ConnectedHostGroup,
   host: HostSnapshot,
 ): Generator<{ readonly prefix: Prefix; readonly target: RouteTarget }> {
   const keeping = new Map<string, { address: Address; nodes: NodeId[] }>()

@@ -10,7 +10,7 @@ import { overlaps, type Prefix } from '../../src/core/ip/prefix.ts'
 import type { Entry, EntryBody, NodeId, NodeRecord } from '../../src/core/records/record.ts'
 import { supersedes } from '../../src/core/records/record-map.ts'
 
-export class PublicationLedger {
+export class PublishedEntryLog {
   readonly #entries = new Map<NodeId, Entry>()
   readonly #fences = new Map<string, { prefix: Prefix; fence: number }>()
   readonly #witnesses = new WitnessReportIndex()
@@ -43,7 +43,7 @@ export class PublicationLedger {
   }
 
   /** Adds everything from another ledger. */
-  join(other: PublicationLedger): void {
+  join(other: PublishedEntryLog): void {
     for (const owned of other.#past.values()) this.#past.set(pastKey(owned), owned)
     for (const entry of other.#entries.values()) this.write(entry)
     for (const [text, fence] of other.#fences) {
@@ -53,8 +53,8 @@ export class PublicationLedger {
   }
 
   /** Returns the ledger that remains if only these entries are still known. */
-  reducedTo(entries: Iterable<Entry>): PublicationLedger {
-    const reduced = new PublicationLedger(this.#isOut)
+  reducedTo(entries: Iterable<Entry>): PublishedEntryLog {
+    const reduced = new PublishedEntryLog(this.#isOut)
     for (const owned of this.#past.values()) reduced.#past.set(pastKey(owned), owned)
     for (const entry of entries) reduced.write(entry)
     return reduced

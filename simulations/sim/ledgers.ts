@@ -1,24 +1,24 @@
 /** Keeps a separate ledger of published entries for each side of a network partition. */
 
 import type { Entry, EntryBody } from '../../src/core/records/record.ts'
-import { PublicationLedger } from './ledger.ts'
+import { PublishedEntryLog } from './ledger.ts'
 
-export class PartitionLedgers {
+export class PublishedEntriesByPartition {
   readonly #isOut: (body: EntryBody) => boolean
-  #byGroup = new Map<number, PublicationLedger>()
+  #byGroup = new Map<number, PublishedEntryLog>()
 
   /** `isOut` returns true for entries to ignore, such as those with a revoked certificate. */
   constructor(isOut: (body: EntryBody) => boolean) {
     this.#isOut = isOut
   }
 
-  of(group: number): PublicationLedger {
-    const ledger = this.#byGroup.get(group) ?? new PublicationLedger(this.#isOut)
+  of(group: number): PublishedEntryLog {
+    const ledger = this.#byGroup.get(group) ?? new PublishedEntryLog(this.#isOut)
     this.#byGroup.set(group, ledger)
     return ledger
   }
 
-  all(): Iterable<readonly [number, PublicationLedger]> {
+  all(): Iterable<readonly [number, PublishedEntryLog]> {
     return this.#byGroup
   }
 
@@ -43,14 +43,14 @@ export class PartitionLedgers {
     }
   }
 
-  #joined(): PublicationLedger {
-    const joined = new PublicationLedger(this.#isOut)
+  #joined(): PublishedEntryLog {
+    const joined = new PublishedEntryLog(this.#isOut)
     for (const ledger of this.#byGroup.values()) joined.join(ledger)
     return joined
   }
 
-  #copyOf(ledger: PublicationLedger): PublicationLedger {
-    const copy = new PublicationLedger(this.#isOut)
+  #copyOf(ledger: PublishedEntryLog): PublishedEntryLog {
+    const copy = new PublishedEntryLog(this.#isOut)
     copy.join(ledger)
     return copy
   }

@@ -7,8 +7,8 @@ import { gatewayOf } from '../../src/core/ip/pool.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
 import type { Note } from '../../src/core/note.ts'
-import { fullMeshMax } from '../../src/core/records/peers.ts'
-import { type Entry, type NodeId, recordIn } from '../../src/core/records/record.ts'
+import { fullMeshNodeLimit } from '../../src/core/records/peers.ts'
+import { type Entry, type NodeId, recordOfEntry } from '../../src/core/records/record.ts'
 import { invariant } from '../../src/core/step/invariant.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import { SimulatedAllocations } from './allocations.ts'
@@ -31,14 +31,14 @@ import {
 import { ExpectedRoutes } from './expectation.ts'
 import { FloodDetector } from './floods.ts'
 import type { HostObserver, SimulatedHost } from './host.ts'
-import type { PortName } from './host-ports.ts'
+import type { AdapterCallKind } from './host-ports.ts'
 import type { CompromisedMember } from './insider.ts'
 import { isPathTestRoute, uplinkIndex } from './kernel.ts'
 import { checkContainerNames, checkLeasesReachable } from './lease-checkers.ts'
-import type { PublicationLedger } from './ledger.ts'
-import { PartitionLedgers } from './ledgers.ts'
+import type { PublishedEntryLog } from './ledger.ts'
+import { PublishedEntriesByPartition } from './ledgers.ts'
 import type { SimulatedNetwork } from './network.ts'
-import type { ConnectedGroup, HostSnapshot, Violation } from './observed.ts'
+import type { ConnectedHostGroup, HostSnapshot, Violation } from './observed.ts'
 import type { SimulatedOperator } from './operator.ts'
 import { type PhaseMeasurements, PhaseRecorder, sum, type WorkCounters } from './phase.ts'
 import { leasesOf, storedOwnRecordOf } from './stored.ts'
@@ -81,7 +81,7 @@ export class InvariantMonitor implements HostObserver {
   #laggard: NodeId | undefined
   /** The nodes that the operator has locked out of the cluster. */
   readonly disowned = new Set<NodeId>()
-  readonly ledgers = new PartitionLedgers(
+  readonly ledgers = new PublishedEntriesByPartition(
     ({ origin, certificate }) =>
       this.disowned.has(origin) || this.#operator?.isRevoked(certificate) === true,
   )
@@ -219,7 +219,7 @@ export class InvariantMonitor implements HostObserver {
     this.#authenticity.wrote(entry)
     // In a large cluster, non-urgent updates are never gossiped, so the `published` hook misses them. Record them here
     // instead.
-    if (this.#swarm.hosts.length > fullMeshMax) this.#ledgerOf(host).write(entry)
+    if (this.#swarm.hosts.length > fullMeshNodeLimit) this.#ledgerOf(host).write(entry)
   }
 
   published(host: SimulatedHost, entry: Entry): void {
@@ -254,7 +254,7 @@ export class InvariantMonitor implements HostObserver {
     }
   }
 
-  called(host: SimulatedHost, port: PortName): void {
+  called(host: SimulatedHost, port: AdapterCallKind): void {
     const endpoint = this.#flowing.get(host)
     const cut = endpoint ? checkTraffic(endpoint, this.#flowing.values()) : []
     cut.push(...this.#swarm.checkKernel(host))
@@ -327,7 +327,7 @@ export class InvariantMonitor implements HostObserver {
     ]
   }
 
-  islands(): ConnectedGroup[] {
+  islands(): ConnectedHostGroup[] {
     return [...this.ledgers.all()].flatMap(([group, ledger]) => {
       const hosts = this.hostsIn(group, this.#swarm.running)
       for (const host of hosts) {
@@ -349,7 +349,7 @@ export class InvariantMonitor implements HostObserver {
           isGone: (origin: NodeId) =>
             this.#swarm.network.isGone(origin, group) &&
             // A host behind NAT need not be seen as down, because only hosts at its own site can detect that.
-            !(recordIn(ledger.get(origin))?.nat && isOnlyMissed(hosts[0], origin)),
+            !(recordOfEntry(ledger.get(origin))?.nat && isOnlyMissed(hosts[0], origin)),
           isStrange: ({ text }: Prefix) => this.insiders.some(({ wanted }) => wanted.has(text)),
         },
       ]
@@ -431,7 +431,7 @@ export class InvariantMonitor implements HostObserver {
     }
   }
 
-  #ledgerOf(host: SimulatedHost): PublicationLedger {
+  #ledgerOf(host: SimulatedHost): PublishedEntryLog {
     return this.ledgers.of(this.#swarm.network.groupOf(host.config.self))
   }
 

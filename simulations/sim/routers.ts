@@ -1,6 +1,6 @@
 /** Scenarios with hosts on several LANs around a router, or on a network that drops packets. */
 
-import { fullMeshMax } from '../../src/core/records/peers.ts'
+import { fullMeshNodeLimit } from '../../src/core/records/peers.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import type { SimulatedHost } from './host.ts'
 import { defaultScenarioPool, firstHostAsSeed, type Scenario } from './scenario.ts'
@@ -76,7 +76,7 @@ function changingUnderlay(swarm: SimulatedCluster): void {
 
   const { kernel } = swarm.host(world.random.below(hosts.length))
   // In a cluster too large for a full mesh, a host retests its paths in batches, which takes longer.
-  const batchesMs = hosts.length > fullMeshMax ? 10_000 + hosts.length * 200 : 0
+  const batchesMs = hosts.length > fullMeshNodeLimit ? 10_000 + hosts.length * 200 : 0
   for (const [name, conditions, withinMs] of [
     ['source check', { checksSources: true, dropsInput: true }, 10_000],
     ['smaller MTU', { checksSources: true, mtu: 1_400 }, 20_000],

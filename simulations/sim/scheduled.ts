@@ -4,7 +4,7 @@
 
 import type { Millis } from '../../src/core/step/rng.ts'
 import { type FaultName, faultDefinitionOf } from '../chaos/plan/catalogue.ts'
-import { areSeparatedInRing } from '../chaos/plan/ring.ts'
+import { areCutOffByRingPartition } from '../chaos/plan/ring.ts'
 import type { ChaosSchedule, FaultRound, ScheduledFault } from '../chaos/plan/schedule.ts'
 import { prefixOf } from '../literal.ts'
 import type { SimulatedCluster } from './cluster.ts'
@@ -126,7 +126,7 @@ const plays: Readonly<Partial<Record<FaultName, Play>>> = {
     const ids = (some: readonly SimulatedHost[]) => some.map(({ config }) => config.self)
     for (const [at, host] of hosts.entries()) {
       const far = hosts.filter((_, other) =>
-        areSeparatedInRing(fault.hosts, fault.hosts[at] ?? 0, fault.hosts[other] ?? 0),
+        areCutOffByRingPartition(fault.hosts, fault.hosts[at] ?? 0, fault.hosts[other] ?? 0),
       )
       swarm.network.mute(ids([host]), ids(far))
     }

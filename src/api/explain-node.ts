@@ -2,7 +2,7 @@
 
 import { effectiveExclusionsInPools } from '../core/claims/subnets.ts'
 import { overlaps, type Prefix } from '../core/ip/prefix.ts'
-import { recordsIn } from '../core/paths/explain/owner.ts'
+import { allNodeRecords } from '../core/paths/explain/owner.ts'
 import { shortenNodeName } from '../core/records/node-name.ts'
 import type { NodeRecord } from '../core/records/record.ts'
 import type { AgentView, ClaimView, NodeView } from '../core/view.ts'
@@ -25,7 +25,7 @@ export function explainPrefix(
     .filter(({ claim }) => overlaps(claim.prefix, prefix))
     .sort(compareWinnerFirst)
   const of = (those: (record: NodeRecord) => readonly Prefix[]): api.AnnouncerMessage[] =>
-    recordsIn(view).flatMap((record) =>
+    allNodeRecords(view).flatMap((record) =>
       those(record)
         .filter((each) => overlaps(each, prefix))
         .map(({ text }) => ({ prefix: text, name: record.name, node: record.origin })),

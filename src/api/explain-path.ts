@@ -115,7 +115,7 @@ function hopsOf(hosts: readonly HostAnswer[], direction: 'there' | 'back') {
  * Sanitizes the steps that a peer sent: truncates the list and its strings, and maps unrecognized verdicts to
  * `unknown`.
  */
-export function sanitizeSteps(steps: readonly StepMessage[]): StepMessage[] {
+export function sanitizeTraceSteps(steps: readonly StepMessage[]): StepMessage[] {
   return steps.slice(0, stepsMax).map((step) => ({
     code: step.code.slice(0, wordMax),
     verdict: verdictOf(step).verdict,

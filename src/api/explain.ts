@@ -4,7 +4,7 @@ import type { Lease } from '../core/addresses/lease.ts'
 import type { Address } from '../core/ip/address.ts'
 import { gatewayOf } from '../core/ip/pool.ts'
 import { containsAddress, type Prefix } from '../core/ip/prefix.ts'
-import { findAddressOwner, recordsIn, routeTo } from '../core/paths/explain/owner.ts'
+import { allNodeRecords, findAddressOwner, routeTo } from '../core/paths/explain/owner.ts'
 import type { NodeId, NodeRecord } from '../core/records/record.ts'
 import type { AgentView, ClaimView } from '../core/view.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
@@ -59,7 +59,7 @@ export async function explainAddress(
   return {
     address: address.text,
     claims: claims.map(claimMessage),
-    announcers: recordsIn(view).flatMap(({ origin: node, name, extras }) =>
+    announcers: allNodeRecords(view).flatMap(({ origin: node, name, extras }) =>
       extras
         .filter((prefix) => containsAddress(prefix, address))
         .map(({ text: prefix }) => ({ prefix, name, node })),
@@ -91,7 +91,7 @@ async function findLeaseState(
   const fixed = fixedState(winner.claim.prefix, address)
   if (fixed) return { ...nothing, state: fixed }
   const queried = keeper ?? winner.origin
-  const record = recordsIn(view).find(({ origin }) => origin === queried)
+  const record = allNodeRecords(view).find(({ origin }) => origin === queried)
   if (queried === view.self || !record || !askLease) return { ...nothing, state: 'unknown' }
   try {
     const { state, lease, last, released } = await askLease(record, address)

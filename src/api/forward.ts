@@ -11,7 +11,7 @@ import type { PeerRpc } from '../ports/peer-rpc.ts'
 import type * as api from '../wire/proto/starling.ts'
 import { createRateLimiter } from './call-limits.ts'
 import { explainAddress, type FetchLeaseFromNode } from './explain.ts'
-import { type InspectFlowOnHost, sanitizeSteps } from './explain-path.ts'
+import { type InspectFlowOnHost, sanitizeTraceSteps } from './explain-path.ts'
 import { CallRefusedError, toCallRefusedError } from './grpc-handlers.ts'
 import { inspectHost } from './inspect.ts'
 import { parseRequestAddress } from './leases.ts'
@@ -45,7 +45,7 @@ export const createFlowInspector =
     }
     const call = { service: operatorService, method: 'Inspect', request }
     const { there, back } = (await forwardCall(remote, node, call)) as api.InspectResponse
-    return { there: sanitizeSteps(there), back: sanitizeSteps(back) }
+    return { there: sanitizeTraceSteps(there), back: sanitizeTraceSteps(back) }
   }
 
 export async function forwardCall(

@@ -8,7 +8,7 @@ import type { DescribeNote } from '../messages/catalogue.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 import type { Clock } from '../ports/clock.ts'
 import type { HostInspector } from '../ports/inspection.ts'
-import type { FeatureOffers } from '../ports/offers.ts'
+import type { SharedFeatureServices } from '../ports/offers.ts'
 import type { PeerRpc } from '../ports/peer-rpc.ts'
 import type { TimestampedNote } from '../ports/telemetry.ts'
 import type * as api from '../wire/proto/starling.ts'
@@ -54,7 +54,7 @@ export interface HandlerDeps {
   readonly readKeyring: () => Keyring | string
   readonly describe: DescribeNote
   readonly features: readonly FeatureApi[]
-  readonly offers: FeatureOffers
+  readonly offers: SharedFeatureServices
 }
 
 export function operatorHandlers(

@@ -9,16 +9,16 @@ import {
   reportFailure,
 } from './session.ts'
 
-export const announce = changing('Announce')
-export const withdraw = changing('Withdraw')
+export const announceCommand = changing('Announce')
+export const withdrawCommand = changing('Withdraw')
 
-export const leave = (options: CommonOptions & { readonly force?: true }): Promise<number> =>
+export const leaveCommand = (options: CommonOptions & { readonly force?: true }): Promise<number> =>
   callAndPrint(options, 'Leave', { force: options.force === true }, formatMessage)
 
-export const evict = (node: string, shared: CommonOptions): Promise<number> =>
+export const evictCommand = (node: string, shared: CommonOptions): Promise<number> =>
   callAndPrint(shared, 'Evict', { node }, formatMessage)
 
-export async function purge(shared: CommonOptions): Promise<number> {
+export async function purgeCommand(shared: CommonOptions): Promise<number> {
   const code = await callAndPrint(shared, 'Purge', {}, formatMessage)
   if (code === exitCode.unreachable) {
     // No agent is reachable, so show how to remove its routes with `ip`.
@@ -32,7 +32,7 @@ export async function purge(shared: CommonOptions): Promise<number> {
   return code
 }
 
-export const resync = (shared: CommonOptions): Promise<number> =>
+export const resyncCommand = (shared: CommonOptions): Promise<number> =>
   callAndPrint(shared, 'Resync', {}, formatMessage)
 
 function changing(name: 'Announce' | 'Withdraw') {

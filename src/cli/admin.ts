@@ -23,7 +23,7 @@ import {
   signCertificate,
   signRevocation,
 } from '../wire/credential.ts'
-import { credentialLines } from '../wire/files/credentials.ts'
+import { parseCredentialFileLines } from '../wire/files/credentials.ts'
 import { isNodeId, keyPairFromSeed, nodeIdOf } from '../wire/signature.ts'
 import { loadOperatorKey, type OperatorSigner, parseFutureTime } from './operator-key.ts'
 import {
@@ -341,7 +341,9 @@ const usage = (message: string): CommandError => new CommandError('usage', messa
 
 async function linesIn(file: string): Promise<readonly string[]> {
   try {
-    return credentialLines(file === '-' ? await buffer(process.stdin) : await readFile(file))
+    return parseCredentialFileLines(
+      file === '-' ? await buffer(process.stdin) : await readFile(file),
+    )
   } catch {
     throw new CommandError('unreadable', `cannot read ${file}`)
   }

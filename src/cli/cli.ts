@@ -30,13 +30,14 @@ async function runCommand(args: readonly string[], features: CliFeatures): Promi
   if (args.length === 0) return (await import('./first-steps.ts')).printFirstSteps()
   const [command, ...rest] = args
   const asksForHelp = rest.includes('--help') || rest.includes('-h')
-  if (command === 'up' && !asksForHelp) return (await import('./up/up.ts')).up(rest, features)
+  if (command === 'up' && !asksForHelp)
+    return (await import('./up/up.ts')).upCommand(rest, features)
   if (command === 'down' && !asksForHelp)
-    return (await import('./down/down.ts')).down(rest, features)
+    return (await import('./down/down.ts')).downCommand(rest, features)
   if (command === 'config' && !asksForHelp)
     return (await import('./config.ts')).showConfig(rest, features)
   if (command === 'doctor' && !asksForHelp)
-    return (await import('./doctor/doctor.ts')).doctor(rest, features)
+    return (await import('./doctor/doctor.ts')).doctorCommand(rest, features)
   const outcome = { code: exitCode.fine as number }
   const program = await createProgram(features, outcome)
   const [subject = ''] = command === 'help' ? rest : args

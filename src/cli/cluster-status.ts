@@ -1,18 +1,18 @@
 /** Implements `starling status --cluster`: one line for each host, worst first, and then what to do. */
 
 import { toPrintable } from '../core/text/printable.ts'
-import { clusterVerdictOf, hostStateOf } from '../messages/status/cluster.ts'
+import { clusterVerdictOf, hostStateDisplayOf } from '../messages/status/cluster.ts'
 import type { ClusterHealthResponse, HostHealthMessage } from '../wire/proto/starling.ts'
 import {
   formatStatusSummary,
   formatTable,
+  severityColours,
   type TableColumn,
-  toneColours,
   wrapText,
 } from './layout.ts'
 import { actionTimeoutMs, type CommonOptions, exitCode, printResult, withAgent } from './session.ts'
 
-export const clusterStatus = (options: CommonOptions): Promise<number> =>
+export const clusterStatusCommand = (options: CommonOptions): Promise<number> =>
   withAgent(options, async (agent) => {
     const health = await agent.call('ClusterHealth', {}, actionTimeoutMs)
     printResult(options, health, () => clusterText(health).join('\n'))
@@ -34,8 +34,8 @@ const columns: readonly TableColumn<HostHealthMessage>[] = [
   { title: 'HOST', text: ({ name }) => name, shorten: { to: 24, keep: 'start' } },
   {
     title: 'STATE',
-    text: ({ state }) => hostStateOf(state).word,
-    format: ({ state }) => toneColours[hostStateOf(state).tone],
+    text: ({ state }) => hostStateDisplayOf(state).word,
+    format: ({ state }) => severityColours[hostStateDisplayOf(state).tone],
   },
   { title: 'VERSION', text: ({ software }) => software, shorten: { to: 12, keep: 'start' } },
   { title: 'PROBLEMS', text: problemsText, shorten: { to: 30, keep: 'start' } },

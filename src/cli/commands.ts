@@ -26,11 +26,11 @@ export function addInspectCommands({ program, run }: CommandRunner): void {
         'ask all hosts, and list them, worst first; exits with 0 if all are well',
       ).conflicts('wait'),
     )
-    .action(run(() => import('./status-text.ts'), 'status'))
+    .action(run(() => import('./status-text.ts'), 'statusCommand'))
   withSocketOption(program.command('top'), 'Show the status and the latest events, live. q quits.')
     .helpGroup('See:')
     .option('--once', 'print one frame and exit, as on a pipe')
-    .action(run(() => import('./top.ts'), 'top'))
+    .action(run(() => import('./top.ts'), 'topCommand'))
   see('claims', 'List the subnets and the nodes that claim them.').action(run(lists, 'listClaims'))
   see('routes', 'Compare the wanted routes with those in the kernel.').action(
     run(lists, 'listRoutes'),
@@ -44,10 +44,10 @@ export function addInspectCommands({ program, run }: CommandRunner): void {
       'with a destination: check this port against network policy, such as 5432 or 53/udp',
       port,
     )
-    .action(run(() => import('./explain.ts'), 'explain'))
+    .action(run(() => import('./explain.ts'), 'explainCommand'))
   see('watch', 'Print events as they happen.')
     .option('--last <count>', 'start with this many past events, at most 1000', countParser(0), 0)
-    .action(run(() => import('./watch.ts'), 'watch'))
+    .action(run(() => import('./watch.ts'), 'watchCommand'))
 }
 
 function port(text: string): { port: number; protocol: string } {
@@ -83,23 +83,23 @@ export function addChangeCommands({ program, run }: CommandRunner): void {
   addKey({ program, run })
   change('announce', 'Tell the cluster to route another prefix to this host.')
     .argument('<prefix>')
-    .action(run(actions, 'announce'))
+    .action(run(actions, 'announceCommand'))
   change('withdraw', 'Stop announcing a prefix.')
     .argument('<prefix>')
-    .action(run(actions, 'withdraw'))
+    .action(run(actions, 'withdrawCommand'))
   change('evict', 'Remove a node that is gone for good, and free its subnet.')
     .argument('<node>', 'name or id')
-    .action(run(actions, 'evict'))
+    .action(run(actions, 'evictCommand'))
   change('leave', "Free this host's subnet, remove its routes, and stop the agent.")
     .option('--force', 'leave even while containers have addresses')
-    .action(run(actions, 'leave'))
+    .action(run(actions, 'leaveCommand'))
   change('purge', 'Remove all routes of starling from the kernel; resync brings them back.').action(
-    run(actions, 'purge'),
+    run(actions, 'purgeCommand'),
   )
   change(
     'resync',
     "Read the kernel's routes again, repair what differs, and refill the nftables tables.",
-  ).action(run(actions, 'resync'))
+  ).action(run(actions, 'resyncCommand'))
   // Hidden, because only the installed package calls this command.
   program
     .command('limit-forwarding', { hidden: true })
@@ -147,10 +147,10 @@ export function addIpCommands({ program, run }: CommandRunner): void {
       '--name <name>',
       'its DNS name; a later request by this name gets the same addresses while they are free',
     )
-    .action(run(leases, 'allocate'))
+    .action(run(leases, 'allocateLease'))
   withAgentOptions(ip.command('release'), 'Release one address, or all addresses of an id.')
     .argument('<address|id>')
-    .action(run(leases, 'release'))
+    .action(run(leases, 'releaseLease'))
   withAgentOptions(ip.command('adopt'), 'Rebuild lost leases from what CNI runtimes remember.')
     .option('--from <directory>', 'cache of the CNI runtime', '/var/lib/cni/results')
     .action(run(leases, 'adoptCniLeases'))
@@ -165,7 +165,10 @@ export function addHelpCommands(runner: CommandRunner): void {
     .argument('[command|code...]')
     .helpGroup('Help:')
     .action(
-      run(async () => ({ help: (await import('./help.ts')).help.bind(null, runner) }), 'help'),
+      run(
+        async () => ({ help: (await import('./help.ts')).helpCommand.bind(null, runner) }),
+        'help',
+      ),
     )
   program
     .command('completion')

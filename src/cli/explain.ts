@@ -36,7 +36,7 @@ interface Options extends CommonOptions {
   readonly port?: Pick<api.ExplainPathRequest, 'port' | 'protocol'>
 }
 
-export async function explain(
+export async function explainCommand(
   target: string,
   destination: string | undefined,
   shared: Options,

@@ -1,7 +1,7 @@
 /** The hooks through which a feature extends the command line. */
 
 import type { Command } from 'commander'
-import type { FeatureTables } from '../adapters/firewall/own-tables.ts'
+import type { FeatureWithNftTables } from '../adapters/firewall/own-tables.ts'
 import type { ApiClient } from '../api/client.ts'
 import type { FeatureProtoDefinition } from '../api/service.ts'
 import type { SettingFields } from '../config/field.ts'
@@ -15,7 +15,7 @@ import type { ContainerRuntime } from './runtime.ts'
 export interface CliFeature<FeatureFields extends SettingFields = Record<never, never>>
   extends FeatureSettings<FeatureFields>,
     FeatureCodeGroup,
-    FeatureTables {
+    FeatureWithNftTables {
   api?(): Promise<{ readonly proto: FeatureProtoDefinition }>
   commands?(): Promise<FeatureCommands>
   /** A container runtime that `starling up` connects and `starling down` disconnects. */
@@ -32,7 +32,7 @@ export interface FeatureCommands {
    * Resolves a name to a virtual address, such as a service's. A match takes precedence over a container with the same
    * name.
    */
-  findTranslated?(search: NameSearchRequest): Promise<NameSearchResult | undefined>
+  findServiceAddress?(search: NameSearchRequest): Promise<NameSearchResult | undefined>
   /**
    * Resolves a container name for `starling explain`. Returns undefined if the feature has neither a match nor an error
    * to report.

@@ -19,7 +19,7 @@ import { exitCode } from './session.ts'
 export const allMessageCodes = ({ messages, failures }: MessageCatalogue): string[] =>
   [...new Set([...messages.keys(), ...failures.keys()])].sort()
 
-export function help(
+export function helpCommand(
   { program, features }: Pick<CommandRunner, 'program' | 'features'>,
   topic: readonly string[],
 ): number {

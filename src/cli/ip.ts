@@ -25,7 +25,7 @@ export const listLeases = (shared: CommonOptions): Promise<number> =>
     return [...lines, '', ...subnets.map(formatSubnetUsage)].join('\n').trimEnd()
   })
 
-export async function allocate(id: string, options: AllocateOptions): Promise<number> {
+export async function allocateLease(id: string, options: AllocateOptions): Promise<number> {
   const addresses = options.address ?? []
   const wrong = addresses.find((text) => !parseAddress(text))
   if (wrong !== undefined)
@@ -36,7 +36,7 @@ export async function allocate(id: string, options: AllocateOptions): Promise<nu
   )
 }
 
-export function release(what: string, shared: CommonOptions): Promise<number> {
+export function releaseLease(what: string, shared: CommonOptions): Promise<number> {
   const request = parseAddress(what) ? { id: '', address: what } : { id: what, address: '' }
   return callAndPrint(shared, 'ReleaseLease', request, formatMessage)
 }

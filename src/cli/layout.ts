@@ -70,10 +70,10 @@ export function wrapText(first: string, text: string): string[] {
   return lines.map((each, index) => `${index === 0 ? first : indent}${each}`)
 }
 
-export const toneColours = { good: 'green', warn: 'yellow', bad: 'red' } as const
+export const severityColours = { good: 'green', warn: 'yellow', bad: 'red' } as const
 
 export const formatStatusSummary = ({ tone, word, text }: StatusSummary): string[] =>
-  wrapText(`${colourize(['bold', toneColours[tone]], word.toUpperCase())}  `, text)
+  wrapText(`${colourize(['bold', severityColours[tone]], word.toUpperCase())}  `, text)
 
 /** Formats rows as a label followed by a value. Rows with an empty value are omitted. */
 export function formatLabelledRows(

@@ -16,7 +16,7 @@ import { schemaOf } from '../config/schema.ts'
 import { clusterPrefixes } from '../core/host/transit.ts'
 import { contains } from '../core/ip/prefix.ts'
 import type { ForwardPolicyState } from '../core/kernel/resources.ts'
-import { recordIn } from '../core/records/record.ts'
+import { recordOfEntry } from '../core/records/record.ts'
 import { firewallTableName, wireguardDeviceNameFor } from '../core/text/device-names.ts'
 import type { CliFeatures } from './feature.ts'
 import { CommandError, exitCode } from './session.ts'
@@ -62,9 +62,9 @@ async function storedTransit(config: Config): Promise<ForwardPolicyState> {
     .then((identity) => identity && readStoredState(stateDir, identity.id))
     // Ignore damaged state here. The agent reports it.
     .catch(() => undefined)
-  const record = recordIn(stored?.own.entry)
+  const record = recordOfEntry(stored?.own.entry)
   const pools = (record ?? config).pools.map(({ prefix }) => prefix)
-  const others = (stored?.known ?? []).flatMap(({ entry }) => recordIn(entry) ?? [])
+  const others = (stored?.known ?? []).flatMap(({ entry }) => recordOfEntry(entry) ?? [])
   const accepted = others
     .flatMap(({ extras }) => extras)
     .filter((prefix) => config.accept.some((range) => contains(range, prefix)))

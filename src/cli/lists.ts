@@ -16,12 +16,12 @@ import { type CommonOptions, callAndPrint } from './session.ts'
 
 export const listClaims = (shared: CommonOptions): Promise<number> =>
   callAndPrint(shared, 'Claims', {}, ({ claims: all }) =>
-    formatTableOrEmpty(formatTable(all, claimColumns), 'nobody claims a subnet'),
+    formatTableOrPlaceholder(formatTable(all, claimColumns), 'nobody claims a subnet'),
   )
 
 export const listRoutes = (shared: CommonOptions): Promise<number> =>
   callAndPrint(shared, 'Routes', {}, ({ routes: all }) =>
-    formatTableOrEmpty(
+    formatTableOrPlaceholder(
       [
         ...formatTable(all, routeColumns),
         ...pathLines(
@@ -35,11 +35,14 @@ export const listRoutes = (shared: CommonOptions): Promise<number> =>
 
 export const listPeers = (shared: CommonOptions): Promise<number> =>
   callAndPrint(shared, 'Peers', {}, ({ peers: all }) =>
-    formatTableOrEmpty([...formatTable(all, peerColumns), ...pathLines(all)], 'no nodes are known'),
+    formatTableOrPlaceholder(
+      [...formatTable(all, peerColumns), ...pathLines(all)],
+      'no nodes are known',
+    ),
   )
 
 /** Joins the lines of a table, or returns `none` if the table has only its header. */
-export const formatTableOrEmpty = (lines: readonly string[], none: string): string =>
+export const formatTableOrPlaceholder = (lines: readonly string[], none: string): string =>
   lines.length > 1 ? lines.join('\n') : none
 
 const name = { to: 12, keep: 'start' } as const

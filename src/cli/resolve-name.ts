@@ -21,7 +21,7 @@ export async function resolveNodeOrContainer(
   let miss: NameSearchResult | undefined
   const commands = await loadFeatureCommands(features)
   const finders = [
-    ...commands.map(({ findTranslated }) => findTranslated),
+    ...commands.map(({ findServiceAddress }) => findServiceAddress),
     ...commands.map(({ findContainer }) => findContainer),
   ]
   for (const find of finders) {

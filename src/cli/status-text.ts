@@ -8,7 +8,7 @@ import { type NestedProblem, nestedProblems } from '../messages/status/problems.
 import { formatRouteTarget } from '../messages/status/route.ts'
 import { summarizeStatus } from '../messages/status/verdict.ts'
 import type { ProblemMessage, StatusResponse } from '../wire/proto/starling.ts'
-import { clusterStatus } from './cluster-status.ts'
+import { clusterStatusCommand } from './cluster-status.ts'
 import {
   type CliFeatures,
   type FeatureCommands,
@@ -165,8 +165,8 @@ export interface StatusOptions extends CommonOptions {
   readonly timeout: number
 }
 
-export function status(options: StatusOptions): Promise<number> {
-  if (options.cluster) return clusterStatus(options)
+export function statusCommand(options: StatusOptions): Promise<number> {
+  if (options.cluster) return clusterStatusCommand(options)
   const { wait = false } = options
   const waitMs = wait ? Math.max(1, Math.round(options.timeout * 1_000)) : 0
   return withAgent(

@@ -18,7 +18,7 @@ const drawMsMax = 2_000
 /** How many event lines are kept, which is more than any terminal can show. */
 const eventsMax = 200
 
-export const top = (options: TopOptions): Promise<number> =>
+export const topCommand = (options: TopOptions): Promise<number> =>
   withAgent(options, async (agent) => {
     const commands = await loadFeatureCommands(options.features)
     const read = async () => formatStatus(await fetchStatus(agent), commands)

@@ -9,7 +9,7 @@ export interface WatchOptions extends CommonOptions {
   readonly last: number
 }
 
-export const watch = (shared: WatchOptions): Promise<number> =>
+export const watchCommand = (shared: WatchOptions): Promise<number> =>
   withAgent(shared, async (agent) => {
     const stopped = new AbortController()
     for (const signal of ['SIGINT', 'SIGTERM'] as const) {

@@ -14,6 +14,7 @@ import {
 } from './field.ts'
 import {
   absolutePathParser,
+  alsoAcceptingNone,
   boundedPrefixParser,
   hexKeyParser,
   integerParser,
@@ -25,7 +26,6 @@ import {
   nodeNameParser,
   oneOf,
   operatorKeyParser,
-  orNone,
   prefixParser,
   reservedRangeParser,
   seedParser,
@@ -156,7 +156,7 @@ const subnets = groupSettings('Subnets', {
 })
 
 const hostNetwork = groupSettings('Host network', {
-  bridge: scalarSetting(orNone(interfaceNameParser), {
+  bridge: scalarSetting(alsoAcceptingNone(interfaceNameParser), {
     value: 'name',
     default: ['starling0'],
     about:

@@ -14,12 +14,12 @@ export interface FeatureSettings<FeatureFields extends SettingFields = Record<ne
   /** Validates combinations of settings. Settings that failed to parse are absent from `parsed`. */
   check?(
     parsed: Partial<BaseSettings & SettingValuesOf<FeatureFields>>,
-    refuse: RejectSetting,
+    refuse: ReportInvalidSetting,
   ): void
 }
 
 /** Reports an invalid setting. */
-export type RejectSetting = (key: string, message: string, fix: string) => void
+export type ReportInvalidSetting = (key: string, message: string, fix: string) => void
 
 export interface SettingsSchema {
   /** The keys of all settings, in the order of the help and the documentation. */

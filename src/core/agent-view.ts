@@ -7,7 +7,7 @@ import type { Problem } from './note.ts'
 import type { AgentComponents } from './parts.ts'
 import { pathView } from './paths/diagnosis.ts'
 import type { NodeId } from './records/record.ts'
-import { type Context, type ProblemsByTopic, problemsIn } from './step/context.ts'
+import { type Context, flattenProblems, type ProblemsByTopic } from './step/context.ts'
 import type { AgentView, ClaimView, ConvergenceStatus, NodeView } from './view.ts'
 
 /**
@@ -61,7 +61,7 @@ export function createAgentView(deps: AgentComponents, reported: ProblemsByTopic
     },
     lazily: () => ({ routes: kernel.router.states.views(), nodes: nodes(context, deps) }),
     get problems() {
-      return [...problemsIn(reported), ...problems(context, deps)]
+      return [...flattenProblems(reported), ...problems(context, deps)]
     },
     get root() {
       return records.root

@@ -12,7 +12,7 @@ import {
   hasUnderlayChanged,
   haveOnlyListsChanged,
   type NodeId,
-  recordIn,
+  recordOfEntry,
 } from './records/record.ts'
 import { affectsSubnetChoice, type RecordChange } from './records/record-map.ts'
 import {
@@ -197,7 +197,7 @@ export class Agent {
     liveness.changed(change)
     for (const part of features) part.changed(change)
     sponsor.changed(change)
-    if (affectsSubnetChoice(recordIn(before)) || affectsSubnetChoice(recordIn(after)))
+    if (affectsSubnetChoice(recordOfEntry(before)) || affectsSubnetChoice(recordOfEntry(after)))
       this.#context.wake('claims')
     finder.changed(change)
     kernel.changed(change)
@@ -207,8 +207,8 @@ export class Agent {
     const isRestarted = before?.body.version.incarnation !== after?.body.version.incarnation
     if (isRestarted || hasUnderlayChanged(change)) finder.nat.changed(change)
     receiver.changed(change)
-    if (!recordIn(after)) peers.forget(node)
-    else if (!recordIn(before) && peers.has(node)) comparison.reportClocks()
+    if (!recordOfEntry(after)) peers.forget(node)
+    else if (!recordOfEntry(before) && peers.has(node)) comparison.reportClocks()
     overlay.changed(change)
   }
 
@@ -379,7 +379,7 @@ export class Agent {
   /** Restores what an earlier run knew, without publishing it. */
   #restore(restored: StoredState): void {
     const { cache, admission, rotation, cluster, liveness } = this.#parts
-    const { witnessed = [], observed = [] } = recordIn(restored.own.entry) ?? {}
+    const { witnessed = [], observed = [] } = recordOfEntry(restored.own.entry) ?? {}
     cache.restore(
       restored,
       ({ entry: { body }, remainMs }) =>

@@ -18,7 +18,7 @@ import type { LeaveAnnouncer } from './gossip/leave-announcer.ts'
 import type { RecordPublisher } from './gossip/publisher.ts'
 import type { HostKernel } from './host/kernel.ts'
 import type { Prefix } from './ip/prefix.ts'
-import type { Evictions } from './liveness/evictions.ts'
+import type { EvictionTracker } from './liveness/evictions.ts'
 import { isNodeDown } from './liveness/failure-reports.ts'
 import type { LivenessTracker } from './liveness/liveness.ts'
 import { shortenNodeName } from './records/node-name.ts'
@@ -39,7 +39,7 @@ export interface CommandHandlerDeps {
   readonly admission: AdmissionControl
   readonly rotation: KeyRotation
   readonly survey: HealthSurvey
-  readonly endings: Evictions
+  readonly endings: EvictionTracker
   readonly liveness: LivenessTracker
   readonly comparison: AntiEntropy
   readonly publisher: RecordPublisher

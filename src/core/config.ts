@@ -1,7 +1,7 @@
 /** The core's configuration, including facts that identify this agent and host. */
 
 import type { ReservedRange } from './addresses/reserve.ts'
-import type { AdmissionMode, ReadCredential } from './admission/credential.ts'
+import type { AdmissionMode, CredentialVerifier } from './admission/credential.ts'
 import type { Keyring } from './admission/keyring.ts'
 import type { HealthCodec } from './health.ts'
 import type { Address } from './ip/address.ts'
@@ -9,7 +9,12 @@ import type { Pool } from './ip/pool.ts'
 import type { Prefix } from './ip/prefix.ts'
 import type { TableDefinition } from './kernel/tables/table.ts'
 import type { StringHasher } from './lists/pages.ts'
-import type { NodeId, PublicKeyWithProof, SignEntry, WireguardOffer } from './records/record.ts'
+import type {
+  AdvertisedWireguard,
+  NodeId,
+  PublicKeyWithProof,
+  SignEntry,
+} from './records/record.ts'
 
 export interface CoreConfig {
   readonly self: NodeId
@@ -73,7 +78,7 @@ export interface CoreConfig {
 export interface AdmissionConfig {
   /** `signed`: nodes need a certificate from the operator. */
   readonly mode: AdmissionMode
-  readonly read: ReadCredential
+  readonly read: CredentialVerifier
   /** This node's certificate, from a file or a join token. */
   readonly certificate?: Uint8Array
   /** Addresses at which this node accepts peers. */
@@ -92,7 +97,7 @@ export interface TunnelConfig {
 
 /** WireGuard settings. The core never sees the private key. */
 export interface EncryptionConfig {
-  readonly offer: Omit<WireguardOffer, 'relays' | 'isUserspace'>
+  readonly offer: Omit<AdvertisedWireguard, 'relays' | 'isUserspace'>
   isProven(key: PublicKeyWithProof, node: NodeId): boolean
 }
 

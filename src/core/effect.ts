@@ -8,15 +8,15 @@ import type { Address, Family } from './ip/address.ts'
 import type { Prefix } from './ip/prefix.ts'
 import type { ResourceRequest } from './kernel/resources.ts'
 import type {
+  EffectiveRouteQuery,
   LinkAddress,
   NeighbourQuery,
   NextHopQuery,
   RouteChange,
-  RouteUsageQuery,
 } from './kernel/route.ts'
 import type { PagedList } from './lists/pages.ts'
 import type { FailureCode, Note } from './note.ts'
-import type { RelayDetour } from './paths/path.ts'
+import type { StoredRelayChoice } from './paths/path.ts'
 import type { ProbeBatch } from './paths/probe.ts'
 import type { Entry, NodeId } from './records/record.ts'
 import type { EntryWithTtl, SyncMessage } from './sync-message.ts'
@@ -36,7 +36,7 @@ export interface OwnNodeState {
   readonly announced: readonly Prefix[]
   /** Addresses that this agent put on the host's links. */
   readonly gateways: readonly LinkAddress[]
-  readonly detours?: readonly RelayDetour[]
+  readonly detours?: readonly StoredRelayChoice[]
   readonly certificate?: Uint8Array
   /** The operator's revocations, and the uses of join tokens. */
   readonly credentials?: readonly Uint8Array[]
@@ -167,7 +167,7 @@ export type Effect =
   /** Answered by `next-hops-looked-up`. */
   | { readonly type: 'look-up-next-hops'; readonly questions: readonly NextHopQuery[] }
   /** Answered by `usage-looked-up`. */
-  | { readonly type: 'look-up-usage'; readonly questions: readonly RouteUsageQuery[] }
+  | { readonly type: 'look-up-usage'; readonly questions: readonly EffectiveRouteQuery[] }
   /** Answered by `uplink-located` or `kernel-unreadable`. Addresses in this node's `subnets` are never next hops. */
   | { readonly type: 'locate-uplink'; readonly subnets: readonly Prefix[] }
   /** Brings a kernel resource into its desired state, one request at a time per resource. Answered by `reconciled`. */

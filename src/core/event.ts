@@ -14,11 +14,11 @@ import type { Prefix } from './ip/prefix.ts'
 import type { ResourceOutcome } from './kernel/resources.ts'
 import type {
   BridgeScan,
+  EffectiveRouteResult,
   KernelChange,
   KernelDump,
   NextHopAnswer,
   RouteResult,
-  RouteUsageResult,
 } from './kernel/route.ts'
 import type { PrefixActivity } from './kernel/tables/activity.ts'
 import type { Uplink } from './kernel/uplink.ts'
@@ -137,7 +137,7 @@ export type Event =
   | { readonly type: 'kernel-overrun'; readonly reason: string }
   | { readonly type: 'routes-applied'; readonly results: readonly RouteResult[] }
   | { readonly type: 'next-hops-looked-up'; readonly answers: readonly NextHopAnswer[] }
-  | { readonly type: 'usage-looked-up'; readonly answers: readonly RouteUsageResult[] }
+  | { readonly type: 'usage-looked-up'; readonly answers: readonly EffectiveRouteResult[] }
   | { readonly type: 'uplink-located'; readonly uplink: Uplink }
   | {
       readonly type: 'reconciled'

@@ -29,7 +29,7 @@ import { isSubnet } from './ip/pool.ts'
 import type { Prefix } from './ip/prefix.ts'
 import { HostInterfaces } from './kernel/networks.ts'
 import { ListReplication } from './lists/lists.ts'
-import { Evictions } from './liveness/evictions.ts'
+import { EvictionTracker } from './liveness/evictions.ts'
 import { HostInventory } from './liveness/inventory.ts'
 import { LivenessTracker } from './liveness/liveness.ts'
 import { registerStagedEncryption } from './paths/encryption/stage.ts'
@@ -37,7 +37,7 @@ import { PathFinder } from './paths/path-finder.ts'
 import { OwnRecord, type RecordContents } from './records/own-record.ts'
 import { OwnStateStore } from './records/own-state.ts'
 import { Peers } from './records/peers.ts'
-import { recordIn } from './records/record.ts'
+import { recordOfEntry } from './records/record.ts'
 import { RecordCache } from './records/record-cache.ts'
 import { type RecordChange, RecordMap, type RecordMapLimits } from './records/record-map.ts'
 import { StagedSettings } from './records/staged-settings.ts'
@@ -73,7 +73,7 @@ export function createAgentComponents(
   restored: StoredState,
   order: AgentCallbacks,
 ) {
-  const former = recordIn(restored.own.entry)
+  const former = recordOfEntry(restored.own.entry)
   const peers = new Peers()
   const host = new HostInterfaces()
   const trust = new TrustStore(config, restored.own)
@@ -121,7 +121,7 @@ export function createAgentComponents(
     unreachable: (node) => finder.nat.site.split(node),
   })
   const inventory = new HostInventory(context, records, reclaimSoon)
-  const endings: Evictions = new Evictions(context, { ...known, liveness, inventory })
+  const endings: EvictionTracker = new EvictionTracker(context, { ...known, liveness, inventory })
 
   const cluster = new ClusterState(context, records, trust, peers, (node) =>
     endings.pending.has(node),

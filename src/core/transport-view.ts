@@ -1,7 +1,7 @@
 /** Answers the questions that the transport asks before it dials or accepts a peer. */
 
 import type { AgentComponents } from './parts.ts'
-import { fullMeshMax } from './records/peers.ts'
+import { fullMeshNodeLimit } from './records/peers.ts'
 import type { NodeId } from './records/record.ts'
 
 export interface TransportView {
@@ -42,7 +42,7 @@ export function transportViewOf(parts: AgentComponents): TransportView {
     knows: (node) => records.get(node) !== undefined,
     hasMember,
     memberAt: (address) =>
-      records.size > fullMeshMax
+      records.size > fullMeshNodeLimit
         ? records.members.find((node) => addressesOf(node).includes(address) && isOther(node))
         : undefined,
     isListed: (address) => inventory.hasAddress(address),

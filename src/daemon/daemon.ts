@@ -39,7 +39,7 @@ import type { Discovery } from '../ports/discovery.ts'
 import { addDuration, emptyHistogram } from '../ports/durations.ts'
 import { errorMessageOf } from '../ports/errors.ts'
 import type { Firewall } from '../ports/firewall.ts'
-import type { FeatureOffers } from '../ports/offers.ts'
+import type { SharedFeatureServices } from '../ports/offers.ts'
 import type { PeerRpc } from '../ports/peer-rpc.ts'
 import type { Store } from '../ports/store.ts'
 import { systemClock } from '../ports/system-clock.ts'
@@ -59,7 +59,7 @@ import {
   createDiscovery,
   netlinkOptions,
   transportOptions,
-  wallOffsetMs,
+  wallClockOffsetMs,
 } from './wiring.ts'
 
 /**
@@ -214,7 +214,7 @@ class Daemon {
     const ended = new Promise<AgentExit>((resolve) => {
       this.#end = resolve
     })
-    const offers: FeatureOffers = {}
+    const offers: SharedFeatureServices = {}
     const { describe, apis, ownTables } = features
     const shared = {
       config,
@@ -258,7 +258,7 @@ class Daemon {
       kernel: this.#kernel,
       traffic: this.#traffic,
       applied: this.#applied,
-      wallMs: () => systemClock.now() + wallOffsetMs,
+      wallMs: () => systemClock.now() + wallClockOffsetMs,
       kernelWaitMs: () => (this.#loop.isClosed ? undefined : this.#runner.kernelWaitMs),
     }
     const stopListening = this.#listenTo(stop)

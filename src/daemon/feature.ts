@@ -1,6 +1,6 @@
 /** The hooks through which a feature extends the daemon, and the loading of enabled features. */
 
-import { type FeatureTables, ownTablesOf } from '../adapters/firewall/own-tables.ts'
+import { type FeatureWithNftTables, ownTablesOf } from '../adapters/firewall/own-tables.ts'
 import type { FeatureApi } from '../api/feature.ts'
 import type { Config } from '../config/derived.ts'
 import type { SettingFields, SettingValuesOf } from '../config/field.ts'
@@ -14,7 +14,7 @@ import type { AgentHooks } from './hooks.ts'
 export interface DaemonFeature<FeatureFields extends SettingFields = Record<never, never>>
   extends FeatureSettings<FeatureFields>,
     FeatureCodeGroup,
-    FeatureTables {
+    FeatureWithNftTables {
   /**
    * Whether the feature is enabled, so that `part` and `agent` are loaded. If absent, the feature is always enabled.
    */

@@ -18,7 +18,7 @@ import type { FlowEvaluator } from '../ports/inspection.ts'
 import type { Kernel } from '../ports/kernel.ts'
 import type { LinkCache } from '../ports/links.ts'
 import type { ClosableListener } from '../ports/listener.ts'
-import type { FeatureOffers } from '../ports/offers.ts'
+import type { SharedFeatureServices } from '../ports/offers.ts'
 import type { PeerRpc } from '../ports/peer-rpc.ts'
 import type { TimestampedNote } from '../ports/telemetry.ts'
 import type { TrafficCounters } from '../ports/traffic.ts'
@@ -52,7 +52,7 @@ export interface FeatureMetric {
   readonly labels: Readonly<Record<string, readonly string[] | string>>
   readonly help: string
   /** Never rejects. */
-  read(offers: FeatureOffers): Promise<readonly MetricSample[]>
+  read(offers: SharedFeatureServices): Promise<readonly MetricSample[]>
 }
 
 export interface MetricSample {
@@ -81,7 +81,7 @@ export interface DaemonContext<FeatureFields extends SettingFields = Record<neve
   readonly traffic: TrafficCounters
   /** A histogram of how long route writes took. */
   readonly applied: DurationHistogram
-  readonly offers: FeatureOffers
+  readonly offers: SharedFeatureServices
   /** The metrics of all features that are on. */
   readonly metrics: readonly FeatureMetric[]
   readonly describe: DescribeNote

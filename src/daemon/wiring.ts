@@ -97,7 +97,7 @@ export function coreConfig(deps: CoreDeps): AgentConfig {
     ...config,
     admission,
     bootId,
-    wallOffsetMs,
+    wallOffsetMs: wallClockOffsetMs,
     self: keys.id,
     software: version,
     seal: createEntrySigner(keys),
@@ -129,4 +129,4 @@ export const createDiscovery = (
  * The offset from the monotonic clock to the wall clock. It is fixed at start-up, so that later clock changes do not
  * affect leases and claims.
  */
-export const wallOffsetMs = Date.now() - systemClock.now()
+export const wallClockOffsetMs = Date.now() - systemClock.now()

@@ -10,7 +10,7 @@ import type { Address } from '../core/ip/address.ts'
 import type { NodeId } from '../core/records/record.ts'
 
 declare module '../ports/offers.ts' {
-  interface FeatureOffers {
+  interface SharedFeatureServices {
     startGate?: ContainerStartGate
     docker?: DockerContainers
     dns?: DnsServer

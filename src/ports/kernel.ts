@@ -11,6 +11,8 @@ import type {
 } from '../core/kernel/resources.ts'
 import type {
   BridgeScan,
+  EffectiveRouteQuery,
+  EffectiveRouteResult,
   ForwardingCheckResult,
   KernelDump,
   NeighbourProbeResults,
@@ -19,8 +21,6 @@ import type {
   NextHopQuery,
   RouteChange,
   RouteResult,
-  RouteUsageQuery,
-  RouteUsageResult,
 } from '../core/kernel/route.ts'
 import type { PrefixActivity } from '../core/kernel/tables/activity.ts'
 import type { Uplink } from '../core/kernel/uplink.ts'
@@ -57,7 +57,9 @@ export interface Kernel {
   /** Performs all changes in order, even if some fail. Returns one result per change. */
   apply(changes: readonly RouteChange[]): AsyncResult<readonly RouteResult[]>
   lookUpNextHops(questions: readonly NextHopQuery[]): AsyncResult<readonly NextHopAnswer[]>
-  lookUpUsage(questions: readonly RouteUsageQuery[]): AsyncResult<readonly RouteUsageResult[]>
+  lookUpUsage(
+    questions: readonly EffectiveRouteQuery[],
+  ): AsyncResult<readonly EffectiveRouteResult[]>
   /** Finds the interface and addresses at which peers reach this host. Addresses inside `subnets` do not count. */
   locateUplink(subnets: readonly Prefix[]): AsyncResult<Uplink>
   /**

@@ -2,7 +2,7 @@
 
 import type { Link } from '../core/kernel/route.ts'
 
-export interface LinkFacts extends Link {
+export interface LinkDetails extends Link {
   readonly removed: boolean
   /** The link type, such as `bridge` or `veth`. Empty for a physical interface. */
   readonly kind: string
@@ -24,5 +24,5 @@ export interface LinkCache {
    * The cached links, which may lag the kernel by a few milliseconds. Undefined before the first dump, and after
    * notifications were lost.
    */
-  knownLinks(): readonly LinkFacts[] | undefined
+  knownLinks(): readonly LinkDetails[] | undefined
 }

@@ -27,17 +27,17 @@ import {
   tombstoneOf,
   versionLimits,
 } from '../core/records/record.ts'
-import { decodePathOffers, packPathOffers } from './offers.ts'
+import { decodeAdvertisedPaths, packAdvertisedPaths } from './offers.ts'
 import { pack, unpack } from './packing.ts'
 import {
   type AddressParseCache,
-  expectAtMost,
   expectBoolean,
   expectBytes,
+  expectIntegerAtMost,
   expectList,
   expectMap,
   expectMultiaddr,
-  expectNatural,
+  expectNonNegativeInteger,
   expectPrintable,
   expectString,
   expectTuple,
@@ -94,7 +94,7 @@ export function decodeBody(
   reader: BodyDecodingContext,
 ): EntryBody | undefined {
   const fields = expectMap(unpack(payload), 'the body')
-  expectNatural(fields.protocol, 'protocol')
+  expectNonNegativeInteger(fields.protocol, 'protocol')
   switch (fields.kind) {
     case 'record':
       return recordFrom(fields, author, reader.parsed)
@@ -133,7 +133,7 @@ const packedRecord = (record: NodeRecord) => ({
   ...(record.moves === undefined ? {} : { moves: record.moves }),
   ...(record.formerly ? { formerly: record.formerly.map((hop) => hop.text) } : {}),
   ...(record.copies ? { copies: record.copies.map((copy) => copy.text) } : {}),
-  ...packPathOffers(record),
+  ...packAdvertisedPaths(record),
   ...(record.keys && { keys: [record.keys.serial, record.keys.proofs] }),
   ...(record.staged && { staged: record.staged.map(({ setting, isReady }) => [setting, isReady]) }),
   ...(record.lists && { lists: record.lists.map(packedHead) }),
@@ -183,7 +183,7 @@ function recordFrom(
     cluster: expectPrintable(fields.cluster, recordLimits.nameLength, 'cluster'),
     version: versionFrom(fields.version),
     name: expectPrintable(fields.name, recordLimits.nameLength, 'name'),
-    bootedAtMs: expectNatural(fields.bootedAtMs, 'bootedAtMs'),
+    bootedAtMs: expectNonNegativeInteger(fields.bootedAtMs, 'bootedAtMs'),
     nextHops: hops,
     addresses: expectList(fields.addresses, recordLimits.addresses, 'addresses', (value) =>
       expectMultiaddr(value, 'an address'),
@@ -207,7 +207,7 @@ function recordFrom(
     draining: expectBoolean(fields.draining, 'draining'),
     software: expectPrintable(fields.software, recordLimits.nameLength, 'software'),
     ...placesFrom(fields, parsed),
-    ...decodePathOffers(fields, parsed),
+    ...decodeAdvertisedPaths(fields, parsed),
     ...(fields.keys !== undefined && { keys: keysFrom(fields.keys) }),
     ...(fields.staged !== undefined && {
       staged: expectList(fields.staged, recordLimits.staged, 'staged', stagedFrom),
@@ -221,7 +221,7 @@ function recordFrom(
 function keysFrom(value: unknown): ClusterKeyProofs {
   const [serial, proofs] = expectTuple(value, 16, 'keys')
   return {
-    serial: expectNatural(serial, 'a serial'),
+    serial: expectNonNegativeInteger(serial, 'a serial'),
     proofs: expectList(proofs, recordLimits.keyProofs, 'proofs', (proof) =>
       expectString(proof, 64, 'a proof'),
     ),
@@ -270,7 +270,7 @@ function placesFrom(
   const read = (value: unknown, most: number, what: string) =>
     expectList(value, most, what, (place) => parsed.address(place, `an address of ${what}`))
   return {
-    ...(moves !== undefined && { moves: expectNatural(moves, 'moves') }),
+    ...(moves !== undefined && { moves: expectNonNegativeInteger(moves, 'moves') }),
     ...(formerly !== undefined && { formerly: read(formerly, recordLimits.nextHops, 'formerly') }),
     ...(copies !== undefined && { copies: read(copies, recordLimits.copies, 'copies') }),
   }
@@ -300,7 +300,7 @@ const certificateFrom = ({ certificate }: Record<string, unknown>): { certificat
 
 function versionFrom(value: unknown): RecordVersion {
   const [incarnation, seqno] = expectList(value, 2, 'version', (part) =>
-    expectAtMost(part, versionLimits.version, 'a version number'),
+    expectIntegerAtMost(part, versionLimits.version, 'a version number'),
   )
   return incarnation === undefined || seqno === undefined
     ? throwMalformed('version')
@@ -310,7 +310,7 @@ function versionFrom(value: unknown): RecordVersion {
 function poolFrom(value: unknown, parsed: AddressParseCache): Pool {
   const [packedPrefix, length] = expectTuple(value, 2, 'a pool')
   const prefix = parsed.prefix(packedPrefix, 'a pool')
-  const subnetLength = expectNatural(length, 'a subnet length')
+  const subnetLength = expectNonNegativeInteger(length, 'a subnet length')
   return subnetLength >= prefix.length && subnetLength <= addressBits(prefix.family)
     ? { prefix, subnetLength }
     : throwMalformed('a pool that cannot be divided so')
@@ -321,10 +321,10 @@ function claimFrom(value: unknown, parsed: AddressParseCache): Claim {
   const [packedPrefix, fence, confirmed, used, confirmedAtMs] = expectTuple(value, 16, 'a claim')
   return {
     prefix: parsed.prefix(packedPrefix, 'a claim'),
-    fence: expectAtMost(fence, versionLimits.fence, 'a fence'),
+    fence: expectIntegerAtMost(fence, versionLimits.fence, 'a fence'),
     state: expectBoolean(confirmed, 'confirmed') ? 'confirmed' : 'tentative',
     used: expectBoolean(used, 'used'),
-    confirmedAtMs: expectNatural(confirmedAtMs, 'confirmedAtMs'),
+    confirmedAtMs: expectNonNegativeInteger(confirmedAtMs, 'confirmedAtMs'),
   }
 }
 
@@ -354,11 +354,11 @@ function allObservedFrom(value: unknown): FailureReport[] {
 
 function observedFrom(value: unknown): FailureReport {
   const [node, incarnation, observer, state] = expectTuple(value, 16, 'an observation')
-  const failing = failings[expectNatural(state, 'a state')]
+  const failing = failings[expectNonNegativeInteger(state, 'a state')]
   return {
     node: expectString(node, 64, 'an observed node') as NodeId,
-    incarnation: expectAtMost(incarnation, versionLimits.version, 'an incarnation'),
-    observer: expectAtMost(observer, versionLimits.version, 'an incarnation'),
+    incarnation: expectIntegerAtMost(incarnation, versionLimits.version, 'an incarnation'),
+    observer: expectIntegerAtMost(observer, versionLimits.version, 'an incarnation'),
     state: failing ?? throwMalformed('an unknown state'),
   }
 }

@@ -4,8 +4,8 @@ import { createHmac } from 'node:crypto'
 import {
   type ClusterKey,
   type Keyring,
-  rosterTag,
-  rosterTagLength,
+  shortNodeTag,
+  shortNodeTagLength,
 } from '../core/admission/keyring.ts'
 import type { NodeId } from '../core/records/record.ts'
 
@@ -45,9 +45,9 @@ export const keyringOf = (key: string, changes: readonly AppliedKeyChange[]): Ke
   })),
 })
 
-export function nodeTagsOf(key: string, nodes: readonly NodeId[]): string[] {
+export function shortNodeTagsOf(key: string, nodes: readonly NodeId[]): string[] {
   const clusterKey = clusterKeyOf(key)
-  return nodes.map((node) => rosterTag(clusterKey, node))
+  return nodes.map((node) => shortNodeTag(clusterKey, node))
 }
 
 export const keyChangePrefix = 'starling-key:'
@@ -75,7 +75,7 @@ export function parseKeyChange(written: string): KeyChange | string {
     key,
     serial: Number(serial),
     replaces: replaces.split(','),
-    roster: roster.match(new RegExp(`.{${rosterTagLength}}`, 'g')) ?? [],
+    roster: roster.match(new RegExp(`.{${shortNodeTagLength}}`, 'g')) ?? [],
     lockedOut: lockedOut.split(',').filter((node) => node !== '') as NodeId[],
   }
 }

@@ -21,7 +21,7 @@ import {
   expectCanonicalAddress,
   expectCanonicalPrefix,
   expectList,
-  expectNatural,
+  expectNonNegativeInteger,
   expectString,
   expectTuple,
   throwMalformed,
@@ -228,7 +228,7 @@ function messageFrom(
     }
     case 'summary': {
       const buckets = expectList(fields[1], syncLimits.buckets, 'buckets', (value) =>
-        expectNatural(value, 'a bucket'),
+        expectNonNegativeInteger(value, 'a bucket'),
       )
       const stamps = expectList(fields[2], syncLimits.stamps, 'stamps', stampFrom)
       return { type, buckets, stamps, last: expectBoolean(fields[3], 'last') }
@@ -256,7 +256,7 @@ function messageFrom(
         ),
       }
     case 'clock':
-      return { type, wallMs: expectNatural(fields[1], 'a time') }
+      return { type, wallMs: expectNonNegativeInteger(fields[1], 'a time') }
     case 'trust':
       return { type, digest: digest(fields[1]), asks: expectBoolean(fields[2], 'asks') }
     case 'papers': {
@@ -298,8 +298,8 @@ function pathMessageFrom(fields: readonly unknown[]): PathTestMessage | undefine
       step,
       family: family === 4 || family === 6 ? family : throwMalformed('an unknown family'),
       candidate: expectString(candidate, 128, 'a candidate'),
-      test: expectNatural(test, 'a test'),
-      mtu: expectNatural(mtu, 'an MTU'),
+      test: expectNonNegativeInteger(test, 'a test'),
+      mtu: expectNonNegativeInteger(mtu, 'an MTU'),
       seenAt: addressFrom(seenAt),
       ...(fields.at(-1) === true && { sharesGateway: true }),
       ...(to !== undefined && {
@@ -321,7 +321,10 @@ function stampFrom(value: unknown): VersionStamp {
   const [id, first, second, hash] = expectTuple(value, 4, 'a stamp')
   return {
     id: expectString(id, 64, 'an id'),
-    version: [expectNatural(first, 'a version number'), expectNatural(second, 'a version number')],
+    version: [
+      expectNonNegativeInteger(first, 'a version number'),
+      expectNonNegativeInteger(second, 'a version number'),
+    ],
     hash: expectString(hash, 16, 'a hash'),
   }
 }
@@ -347,7 +350,10 @@ export function decodeEntryWithLifetime(
   if (!decoded.ok) return undefined
   return {
     entry: decoded.value,
-    remainMs: remainMs === null ? Number.POSITIVE_INFINITY : expectNatural(remainMs, 'a remainder'),
+    remainMs:
+      remainMs === null
+        ? Number.POSITIVE_INFINITY
+        : expectNonNegativeInteger(remainMs, 'a remainder'),
   }
 }
 

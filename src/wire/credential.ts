@@ -4,9 +4,9 @@ import { sign } from 'node:crypto'
 import {
   type Certificate,
   type Credential,
+  type CredentialVerifier,
   credentialLimits,
   type InvalidCredentialReason,
-  type ReadCredential,
   type Revocation,
 } from '../core/admission/credential.ts'
 import { type NodeId, recordLimits } from '../core/records/record.ts'
@@ -16,7 +16,7 @@ import {
   expectBytes,
   expectCanonicalPrefix,
   expectList,
-  expectNatural,
+  expectNonNegativeInteger,
   expectPrintable,
   expectString,
   expectTuple,
@@ -73,7 +73,7 @@ export function certifyWithToken(token: JoinToken, node: NodeId, name: string): 
  * Creates a caching verifier for credentials. It accepts those signed by one of the `operators` (32-byte public keys),
  * or by any key if the list is empty.
  */
-export function createCredentialVerifier(operators: readonly Uint8Array[]): ReadCredential {
+export function createCredentialVerifier(operators: readonly Uint8Array[]): CredentialVerifier {
   const isOperator = (key: Uint8Array): boolean =>
     operators.length === 0 || operators.some((each) => Buffer.compare(each, key) === 0)
   const known = new Map<string, Credential | InvalidCredentialReason>()
@@ -221,7 +221,7 @@ function certificateFrom(fields: readonly unknown[]): Omit<Certificate, 'kind' |
     return throwMalformed('two pinned prefixes of one family')
   return {
     cluster: expectString(cluster, recordLimits.nameLength, 'cluster'),
-    serial: expectNatural(serial, 'serial'),
+    serial: expectNonNegativeInteger(serial, 'serial'),
     node: expectString(node, 64, 'node') as NodeId,
     name: expectPrintable(name, recordLimits.nameLength, 'name'),
     pinned: prefixes,
@@ -234,7 +234,7 @@ function certificateFrom(fields: readonly unknown[]): Omit<Certificate, 'kind' |
 
 const revocationFrom = (fields: readonly unknown[]): Omit<Revocation, 'kind'> => ({
   cluster: expectString(fields[2], recordLimits.nameLength, 'cluster'),
-  serial: expectNatural(fields[3], 'serial'),
+  serial: expectNonNegativeInteger(fields[3], 'serial'),
   subject: expectString(fields[4], 64, 'subject') as NodeId,
 })
 
@@ -251,7 +251,7 @@ function tokenFrom(packed: Uint8Array): SignedGrant {
   const publicKey = expectBytes(fields[4], 32, "the token's key")
   const grant: JoinTokenGrant = {
     cluster: expectString(fields[2], recordLimits.nameLength, 'cluster'),
-    serial: expectNatural(fields[3], 'serial'),
+    serial: expectNonNegativeInteger(fields[3], 'serial'),
     names: expectPrintable(fields[5], recordLimits.nameLength, 'names'),
     notAfterMs: timeFrom(fields[6]),
   }
@@ -261,7 +261,7 @@ function tokenFrom(packed: Uint8Array): SignedGrant {
 }
 
 const timeFrom = (value: unknown): number | undefined =>
-  value === null ? undefined : expectNatural(value, 'a time')
+  value === null ? undefined : expectNonNegativeInteger(value, 'a time')
 
 const isSame = (a: Uint8Array, b: Uint8Array): boolean => Buffer.compare(a, b) === 0
 

@@ -14,7 +14,7 @@ import {
   expectBoolean,
   expectList,
   expectMap,
-  expectNatural,
+  expectNonNegativeInteger,
   expectString,
   expectTuple,
   throwMalformed,
@@ -73,7 +73,10 @@ function reportFrom(value: unknown): Omit<HealthReport, 'node'> {
       converged: flagAt(4),
     },
     problems,
-    problemCount: Math.max(problems.length, expectNatural(fields.problemCount, 'a count')),
+    problemCount: Math.max(
+      problems.length,
+      expectNonNegativeInteger(fields.problemCount, 'a count'),
+    ),
   }
 }
 

@@ -1,7 +1,12 @@
 /** The rules for rotating the cluster key: which key changes a host accepts, and what a new change contains. */
 
 import type { NodeId } from '../core/records/record.ts'
-import { type AppliedKeyChange, clusterKeyOf, type KeyChange, nodeTagsOf } from './cluster-key.ts'
+import {
+  type AppliedKeyChange,
+  clusterKeyOf,
+  type KeyChange,
+  shortNodeTagsOf,
+} from './cluster-key.ts'
 
 /** A host's cluster key, with the changes that led to it, oldest first. */
 export interface KeyHistory {
@@ -33,7 +38,7 @@ export function createKeyChange({ changes }: KeyHistory, request: RotationReques
     key,
     serial: Math.max(Math.round(wallMs), (changes.at(-1)?.serial ?? 0) + 1),
     replaces: keyIds,
-    roster: nodeTagsOf(key, staying),
+    roster: shortNodeTagsOf(key, staying),
     lockedOut: [...new Set([...earlier, ...leaving])].filter((node) => !staying.includes(node)),
   }
 }
@@ -42,7 +47,7 @@ export function createKeyChange({ changes }: KeyHistory, request: RotationReques
  * How a key change relates to the changes that a host has already applied. `next` follows directly from the current
  * key. A rival comes from a concurrent rotation, and wins if it has the higher serial number.
  */
-export type KeyChangeRelation =
+export type KeyChangeClassification =
   | 'next'
   | 'applied'
   | 'earlier'
@@ -53,7 +58,7 @@ export type KeyChangeRelation =
 export function classifyKeyChange(
   change: KeyChange,
   { key, changes }: KeyHistory,
-): KeyChangeRelation {
+): KeyChangeClassification {
   const formerKeys = changes.map(({ former }) => former)
   const isReplaced = (each: string) => change.replaces.includes(clusterKeyOf(each).id)
   if (change.key === key) return 'applied'

@@ -7,15 +7,15 @@ import {
   listLimits,
   type PagedList,
   type StringHasher,
-  utf8LengthBound,
+  utf8LengthUpperBound,
 } from '../core/lists/pages.ts'
 import { type NodeId, recordLimits } from '../core/records/record.ts'
 import type { ListMessage } from '../core/sync-message.ts'
 import {
-  expectAtMost,
   expectBoolean,
+  expectIntegerAtMost,
   expectList,
-  expectNatural,
+  expectNonNegativeInteger,
   expectString,
   expectTuple,
   throwMalformed,
@@ -39,7 +39,7 @@ export function decodeListMessage(
   type: ListMessage['type'],
   [, packedId, packedLists, isCut]: readonly unknown[],
 ): ListMessage {
-  const id = expectNatural(packedId, 'the id of a request')
+  const id = expectNonNegativeInteger(packedId, 'the id of a request')
   if (type === 'pages') {
     const lists = expectList(packedLists, listLimits.wants, 'lists', (pages) =>
       expectList(pages, listLimits.pages, 'pages', pageFrom),
@@ -87,7 +87,10 @@ const hashesFrom = (value: unknown): string[] =>
 function pageFrom(value: unknown): ListPage {
   const [index, packed] = expectTuple(value, 2, 'a page')
   const lines = expectString(packed, listLimits.pageBytes, 'a page')
-  if (utf8LengthBound(lines) > listLimits.pageBytes || linesOf(lines).length > listLimits.pageLines)
+  if (
+    utf8LengthUpperBound(lines) > listLimits.pageBytes ||
+    linesOf(lines).length > listLimits.pageLines
+  )
     return throwMalformed('a page is too long')
-  return [expectAtMost(index, listLimits.pages - 1, 'the index of a page'), lines]
+  return [expectIntegerAtMost(index, listLimits.pages - 1, 'the index of a page'), lines]
 }

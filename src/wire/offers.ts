@@ -1,21 +1,21 @@
 /** Encodes and decodes the record fields that tell peers how to reach a host. */
 
 import {
+  type AdvertisedPathInfo,
+  type AdvertisedTunnel,
+  type AdvertisedWireguard,
   type NatLocation,
   type NodeId,
   type NodeRecord,
-  type PathOffer,
   recordLimits,
-  type TunnelOffer,
-  type WireguardOffer,
 } from '../core/records/record.ts'
 import {
   type AddressParseCache,
-  expectAtMost,
   expectBoolean,
   expectBytes,
+  expectIntegerAtMost,
   expectList,
-  expectNatural,
+  expectNonNegativeInteger,
   expectString,
   expectTuple,
   throwMalformed,
@@ -23,7 +23,7 @@ import {
 
 type Offers = Pick<NodeRecord, 'tunnel' | 'paths' | 'nat' | 'wireguard'>
 
-export const packPathOffers = ({ tunnel, paths, nat, wireguard }: Offers): object => ({
+export const packAdvertisedPaths = ({ tunnel, paths, nat, wireguard }: Offers): object => ({
   ...(tunnel && { tunnel: packedTunnel(tunnel) }),
   ...(paths && { paths: packedPaths(paths) }),
   ...(nat && { nat: packedNat(nat) }),
@@ -31,7 +31,7 @@ export const packPathOffers = ({ tunnel, paths, nat, wireguard }: Offers): objec
 })
 
 /** Throws on malformed input. */
-export const decodePathOffers = (
+export const decodeAdvertisedPaths = (
   { tunnel, paths, nat, wireguard }: Record<string, unknown>,
   parsed: AddressParseCache,
 ): Offers => ({
@@ -41,15 +41,19 @@ export const decodePathOffers = (
   ...(wireguard !== undefined && { wireguard: wireguardFrom(wireguard) }),
 })
 
-const packedTunnel = ({ port, isAlways, hasGateway }: TunnelOffer) => [port, isAlways, hasGateway]
+const packedTunnel = ({ port, isAlways, hasGateway }: AdvertisedTunnel) => [
+  port,
+  isAlways,
+  hasGateway,
+]
 
-const packedPaths = ({ probePort, mtu, publicAddresses, alternates }: PathOffer) => [
+const packedPaths = ({ probePort, mtu, publicAddresses, alternates }: AdvertisedPathInfo) => [
   probePort,
   mtu,
   ...[publicAddresses, alternates].map((all) => all.map((one) => one.text)),
 ]
 
-const packedWireguard = (offer: WireguardOffer) => [
+const packedWireguard = (offer: AdvertisedWireguard) => [
   offer.port,
   Buffer.from(offer.publicKey, 'base64'),
   Buffer.from(offer.proof, 'base64'),
@@ -59,22 +63,22 @@ const packedWireguard = (offer: WireguardOffer) => [
   offer.relays,
 ]
 
-function tunnelFrom(value: unknown): TunnelOffer {
+function tunnelFrom(value: unknown): AdvertisedTunnel {
   // Later versions may append fields.
   const [port, isAlways, hasGateway] = expectTuple(value, 16, 'a tunnel')
   return {
-    port: expectAtMost(port, 65_535, 'a port'),
+    port: expectIntegerAtMost(port, 65_535, 'a port'),
     isAlways: expectBoolean(isAlways, 'isAlways'),
     hasGateway: expectBoolean(hasGateway, 'hasGateway'),
   }
 }
 
-function pathsFrom(value: unknown, parsed: AddressParseCache): PathOffer {
+function pathsFrom(value: unknown, parsed: AddressParseCache): AdvertisedPathInfo {
   const [probePort, mtu, publicAddresses, alternates] = expectTuple(value, 16, 'paths')
   const endpoint = (each: unknown) => parsed.address(each, 'an endpoint')
   return {
-    probePort: expectAtMost(probePort, 65_535, 'a port'),
-    mtu: expectNatural(mtu, 'an MTU'),
+    probePort: expectIntegerAtMost(probePort, 65_535, 'a port'),
+    mtu: expectNonNegativeInteger(mtu, 'an MTU'),
     publicAddresses: expectList(
       publicAddresses,
       recordLimits.nextHops,
@@ -91,7 +95,7 @@ function packedNat({ outside, site, isSeen, former }: NatLocation): unknown[] {
 
 function natFrom(value: unknown, parsed: AddressParseCache): NatLocation {
   const [outside, site, isSeen, former] = expectTuple(value, 16, 'nat')
-  const siteFrom = (one: unknown) => expectNatural(one, 'a site')
+  const siteFrom = (one: unknown) => expectNonNegativeInteger(one, 'a site')
   return {
     outside: parsed.address(outside, 'an outside address'),
     site: siteFrom(site),
@@ -102,14 +106,14 @@ function natFrom(value: unknown, parsed: AddressParseCache): NatLocation {
   }
 }
 
-function wireguardFrom(value: unknown): WireguardOffer {
+function wireguardFrom(value: unknown): AdvertisedWireguard {
   const [port, publicKey, proof, isRequired, isRelay, isUserspace, relays] = expectTuple(
     value,
     16,
     'wireguard',
   )
   return {
-    port: expectAtMost(port, 65_535, 'a port'),
+    port: expectIntegerAtMost(port, 65_535, 'a port'),
     publicKey: base64From(publicKey, 32, 'a WireGuard key'),
     proof: base64From(proof, 96, 'a proof'),
     isRequired: expectBoolean(isRequired, 'isRequired'),

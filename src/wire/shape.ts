@@ -64,7 +64,7 @@ export function expectMultiaddr(value: unknown, what: string): string {
     : throwMalformed(`${what} is no address and port`)
 }
 
-export function expectNatural(value: unknown, what: string): number {
+export function expectNonNegativeInteger(value: unknown, what: string): number {
   return typeof value === 'number' && Number.isSafeInteger(value) && value >= 0
     ? value
     : throwMalformed(`${what} is not a natural number`)
@@ -118,7 +118,7 @@ function keep<T extends { readonly text: string }>(among: QuickLRU<unknown, T>, 
   return parsed
 }
 
-export const expectAtMost = (value: unknown, most: number, what: string): number => {
-  const number = expectNatural(value, what)
+export const expectIntegerAtMost = (value: unknown, most: number, what: string): number => {
+  const number = expectNonNegativeInteger(value, what)
   return number <= most ? number : throwMalformed(`${what} is above ${most}`)
 }

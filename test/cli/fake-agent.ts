@@ -18,7 +18,7 @@ import type { NamesView, ServicesView } from '../../src/features/offers.ts'
 import type { AgentControl } from '../../src/ports/agent-control.ts'
 import type { Clock } from '../../src/ports/clock.ts'
 import type { HostInspector } from '../../src/ports/inspection.ts'
-import type { FeatureOffers } from '../../src/ports/offers.ts'
+import type { SharedFeatureServices } from '../../src/ports/offers.ts'
 import type { PeerRpc } from '../../src/ports/peer-rpc.ts'
 import type { TimestampedNote } from '../../src/ports/telemetry.ts'
 import type { SettingMessage } from '../../src/wire/proto/starling.ts'
@@ -99,7 +99,7 @@ export async function startFakeAgent(
   }
   const server = await serveApi({
     features: await Promise.all(features.flatMap((feature) => feature.api?.() ?? [])),
-    offers: { policy } as FeatureOffers,
+    offers: { policy } as SharedFeatureServices,
     describe: catalogue.describe,
     socket,
     services: servicesOf(operator),

@@ -7,7 +7,7 @@ import { createProgram } from '../../src/cli/cli.ts'
 import { grammarOf } from '../../src/cli/completion/grammar.ts'
 import { parseExamples } from '../../src/cli/examples.ts'
 import { loadFeatureCommands } from '../../src/cli/feature.ts'
-import { allMessageCodes, help } from '../../src/cli/help.ts'
+import { allMessageCodes, helpCommand } from '../../src/cli/help.ts'
 import { addSettingsHelp } from '../../src/cli/settings-help.ts'
 import { flagNameOf } from '../../src/config/names.ts'
 import { features } from '../../src/features/features.ts'
@@ -162,7 +162,7 @@ describe('starling alone', () => {
 function helpOf(name: string): string {
   const log = mock.method(console, 'log', () => undefined)
   try {
-    assert.equal(help({ program, features }, [name]), 0)
+    assert.equal(helpCommand({ program, features }, [name]), 0)
     return log.mock.calls.map(({ arguments: words }) => words.join(' ')).join('\n')
   } finally {
     log.mock.restore()

@@ -17,7 +17,7 @@ import type { Kernel } from '../../src/ports/kernel.ts'
 import { EventLog } from './event-log.ts'
 
 /** Changes the kernel's state as another program would, bypassing the adapter under test. */
-export interface ExternalChanges {
+export interface ExternalKernelEditor {
   addRoute(route: ExternalRoute): Promise<void>
   removeRoute(route: ExternalRoute): Promise<void>
   setLink(name: string, state: 'up' | 'down'): Promise<void>
@@ -47,7 +47,7 @@ export interface ExternalRoute {
 export interface ConformanceHost {
   /** The adapter under test, not yet started. It manages table 254 and watches 172.16.0.0/12. */
   readonly kernel: Kernel
-  readonly hand: ExternalChanges
+  readonly hand: ExternalKernelEditor
   /** The only link apart from loopback. It is up and has 10.0.1.70/24. The watched prefix initially has no routes. */
   readonly link: string
   /** Stops the kernel and removes the host. */

@@ -11,8 +11,8 @@ const network = printedJsonShape('src/cli/network-parameters.ts', 'printNetwork'
 const removed = printedJsonShape('src/features/cni/cli/install.ts', 'printRemoved')
 
 export const jsonOutputShapes = {
-  up: printedJsonShape('src/cli/up/up.ts', 'up'),
-  down: printedJsonShape('src/cli/down/down.ts', 'down'),
+  up: printedJsonShape('src/cli/up/up.ts', 'upCommand'),
+  down: printedJsonShape('src/cli/down/down.ts', 'downCommand'),
   'agent --dry-run': printedJsonShape('src/daemon/dry-run/dry-run.ts', 'dryRun'),
   config: printedJsonShape('src/cli/config.ts', 'showConfig'),
   set: printedJsonShape('src/cli/set/set.ts', 'changeSettings'),
@@ -31,7 +31,7 @@ export const jsonOutputShapes = {
   'explain PREFIX': messageShape('ExplainPrefixResponse'),
   'explain NODE': messageShape('ExplainNodeResponse'),
   'explain ADDRESS ADDRESS': messageShape('ExplainPathResponse'),
-  doctor: printedJsonShape('src/cli/doctor/doctor.ts', 'doctor'),
+  doctor: printedJsonShape('src/cli/doctor/doctor.ts', 'doctorCommand'),
   watch: {
     ...event,
     // The API sends `fields` as a string, which the command parses into an object.

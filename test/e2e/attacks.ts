@@ -14,7 +14,7 @@ import { requireRootAndIproute } from '../../simulations/lab/iproute.ts'
  * Registers a test for each attack that the given part of the agent (`fixes`) defends against. Other attacks that run
  * on the same cluster are included.
  */
-export function testAttacks(fixes: AttackCase['fixes']): void {
+export function registerAttackTests(fixes: AttackCase['fixes']): void {
   suite(`an attacker, and the ${fixes}`, () => {
     requireRootAndIproute()
 

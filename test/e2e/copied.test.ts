@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { readIdentity } from '../../src/adapters/store/identity.ts'
 import { readStoredState } from '../../src/adapters/store/store.ts'
-import { recordIn } from '../../src/core/records/record.ts'
+import { recordOfEntry } from '../../src/core/records/record.ts'
 import {
   fetchProblems,
   isHealthy,
@@ -146,7 +146,7 @@ test('a template that boots takes nothing from a clone that has long been the no
     assert.ok(keys)
     await until(
       'the clone has settled',
-      async () => recordIn((await readStoredState(state, keys.id)).own.entry)?.moves === 1,
+      async () => recordOfEntry((await readStoredState(state, keys.id)).own.entry)?.moves === 1,
     )
     await clone.stopAgent()
     await clone.startAgent(options)

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { startFakeEngine } from '../cli/fake-engine.ts'
-import { eventually, Machine } from '../runtimes/machine.ts'
+import { eventually, IsolatedMachine } from '../runtimes/machine.ts'
 import { withLab } from './lab.ts'
 
 const socket = '--socket /run/second/starling.sock'
@@ -20,7 +20,7 @@ const state = `(${files}) | sort; ip -4 -brief address show starling0; ls /var/l
 test('down removes only what belongs to its agent', (t) =>
   withLab('down', async (lab) => {
     const engine = await startFakeEngine()
-    const machine = await Machine.on(await lab.addHost())
+    const machine = await IsolatedMachine.on(await lab.addHost())
     const down = (flags: string) =>
       machine.sh(`DOCKER_HOST=${engine.host} starling down --delete-settings ${flags}`)
     const startSecond = async () => {

@@ -7,7 +7,7 @@ import { describe, test } from 'node:test'
 import { starlingExecutable } from '../../simulations/lab/agent-host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
 import { LineBasedProcess } from '../../simulations/lab/line-program.ts'
-import { execute } from '../../simulations/lab/programs.ts'
+import { runAllowingFailure } from '../../simulations/lab/programs.ts'
 import { wg } from '../../simulations/lab/wireguard.ts'
 import { fetchProblems, shell, statusOf, until, withLab } from './lab.ts'
 import { startMarkerCapture, startMarkerTraffic } from './markers.ts'
@@ -23,7 +23,8 @@ import {
 
 /** Agents then use it, and not wireguard-go. */
 const hasKernelDevice =
-  (await execute(['unshare', '--net', 'ip', 'link', 'add', 'type', 'wireguard'])).exitCode === 0
+  (await runAllowingFailure(['unshare', '--net', 'ip', 'link', 'add', 'type', 'wireguard']))
+    .exitCode === 0
 const required = ['--encrypt', 'required']
 
 async function restart({ host }: HostWithContainer, mode: string, program?: string): Promise<void> {

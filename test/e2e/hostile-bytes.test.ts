@@ -1,5 +1,5 @@
 /** Runs every attack of simulations/hostile that uses malformed bytes, streams or connections. */
 
-import { testAttacks } from './attacks.ts'
+import { registerAttackTests } from './attacks.ts'
 
-testAttacks('transport')
+registerAttackTests('transport')

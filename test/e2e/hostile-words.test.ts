@@ -1,5 +1,5 @@
 /** Runs every attack of simulations/hostile that uses well-formed messages. */
 
-import { testAttacks } from './attacks.ts'
+import { registerAttackTests } from './attacks.ts'
 
-testAttacks('core')
+registerAttackTests('core')

@@ -135,7 +135,7 @@ async function startExitNode({ lab, near, far }: UnderlayTestContext): Promise<v
   })
 }
 
-export const internetUnderlays: readonly UnderlayScenario[] = [
+export const internetScenarios: readonly UnderlayScenario[] = [
   {
     name: 'a host behind NAT that is set up anew',
     lan: serverAndHome,

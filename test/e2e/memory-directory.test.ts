@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { execute, type LabProgramResult } from '../../simulations/lab/programs.ts'
+import { type LabProgramResult, runAllowingFailure } from '../../simulations/lab/programs.ts'
 
 const source = new URL('../../simulations/lab/memory-directory.ts', import.meta.url).href
 
@@ -16,7 +16,7 @@ function onMachine(options: string, script: string): Promise<LabProgramResult> {
     if (process.env.KILLED) process.kill(process.pid, 'SIGKILL')`
   const whole = `mount -t ramfs ramfs /mnt; mount -t tmpfs -o ${options} tmpfs /dev/shm
     export TMPDIR=/mnt; run() { "$0" --eval "$PROGRAM"; }; ${script}; ls -A /mnt; ls -A /dev/shm`
-  return execute(['unshare', '--mount', 'sh', '-c', whole, process.execPath], {
+  return runAllowingFailure(['unshare', '--mount', 'sh', '-c', whole, process.execPath], {
     variables: { PROGRAM: program },
   })
 }

@@ -8,7 +8,7 @@ import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
-import { internetUnderlays } from './internets.ts'
+import { internetScenarios } from './internets.ts'
 import { shell, statusOf, until, withLab } from './lab.ts'
 import { startMarkerCapture, startMarkerTraffic } from './markers.ts'
 import {
@@ -21,7 +21,7 @@ import {
   waitUntilAllHealthy,
 } from './pair.ts'
 import {
-  dropByDefault,
+  defaultDropFirewallScript,
   dropSpoofedSourcesScript,
   dropTenthOfUdp,
   oneToOneNat,
@@ -32,7 +32,7 @@ import {
 } from './underlays.ts'
 
 describe('packets cross', { concurrency: 2 }, () => {
-  for (const [index, underlay] of [...internetUnderlays, ...underlayScenarios].entries()) {
+  for (const [index, underlay] of [...internetScenarios, ...underlayScenarios].entries()) {
     test(underlay.name, () => withLab(`underlay${index}`, (lab) => judge(lab, underlay)))
   }
 })
@@ -181,7 +181,7 @@ test('three hosts behind 1:1 NAT, in three public networks, need only one seed',
 test('doctor does not take an input policy for a network that drops packets', () =>
   withLab('closed-input', async (lab) => {
     const [{ host }] = await startPair(lab, { lan: 1 })
-    await run(lab, { hosts: dropByDefault('input') })
+    await run(lab, { hosts: defaultDropFirewallScript('input') })
     assert.match((await host.cliInside('doctor')).stdout, /ok +reachability/)
   }))
 

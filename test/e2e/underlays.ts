@@ -78,7 +78,7 @@ const strict = 'sysctl -qw net.ipv4.conf.all.rp_filter=1'
 const narrow = 'ip link set br1 mtu 1400; ip link set br2 mtu 1400'
 const noFragments = `${narrow}; ${drop('ip frag-off & 0x3fff != 0')}`
 
-export const dropByDefault = (hook: 'input' | 'output'): string =>
+export const defaultDropFirewallScript = (hook: 'input' | 'output'): string =>
   filter(
     'inet own',
     hook,
@@ -122,7 +122,7 @@ export const underlayScenarios: readonly UnderlayScenario[] = [
     name: 'a source check on one port, strict rp_filter and input policy drop',
     lan: 1,
     network: dropSpoofedSourcesScript('p-h2'),
-    hosts: `${strict}; ${dropByDefault('input')}`,
+    hosts: `${strict}; ${defaultDropFirewallScript('input')}`,
     route: wrapped('10.1.0.72'),
   },
   {
@@ -171,17 +171,22 @@ export const underlayScenarios: readonly UnderlayScenario[] = [
     advice: /\[forward-dropped\].* (--open-forward)/,
     route: direct,
   },
-  { name: 'input policy drop on one LAN', lan: 1, hosts: dropByDefault('input'), route: direct },
+  {
+    name: 'input policy drop on one LAN',
+    lan: 1,
+    hosts: defaultDropFirewallScript('input'),
+    route: direct,
+  },
   {
     name: 'input policy drop behind a router',
     lan: 2,
-    hosts: dropByDefault('input'),
+    hosts: defaultDropFirewallScript('input'),
     route: wrapped('10.2.0.72'),
   },
   {
     name: 'output policy drop',
     lan: 2,
-    hosts: dropByDefault('output'),
+    hosts: defaultDropFirewallScript('output'),
     advice: /\[probes-blocked\].*:7871 allow UDP/,
     mend: { hosts: 'nft add rule inet own output-hook udp dport 7871 accept' },
     route: wrapped('10.2.0.72'),
@@ -300,7 +305,7 @@ export const underlayScenarios: readonly UnderlayScenario[] = [
   {
     name: 'encryption, and input policy drop without its port',
     lan: 1,
-    hosts: `${dropByDefault('input')}; nft insert rule inet own input-hook udp dport 7873 drop`,
+    hosts: `${defaultDropFirewallScript('input')}; nft insert rule inet own input-hook udp dport 7873 drop`,
     options: ['--encrypt', 'on'],
     advice: /\[encrypted-path-silent\].* open UDP port 7873/,
     mend: { hosts: 'nft insert rule inet own input-hook udp dport 7873 accept' },

@@ -7,7 +7,10 @@ import { executable } from '../../simulations/lab/host.ts'
 /**
  * Writes a wrapper script that runs starling with the given `nft` command on its PATH, and returns the script's path.
  */
-export async function starlingWithNft(nft: readonly string[], directory: string): Promise<string> {
+export async function writeWrapperWithCustomNft(
+  nft: readonly string[],
+  directory: string,
+): Promise<string> {
   const programs = join(directory, 'bin')
   await mkdir(programs, { recursive: true })
   const script = (name: string, command: string) =>

@@ -33,5 +33,5 @@ export function ignoringErrors<T>(
   }
 }
 
-export const jsonOf = (value: unknown): string =>
+export const stringifyIgnoringBigints = (value: unknown): string =>
   JSON.stringify(value, (_key, part: unknown) => (typeof part === 'bigint' ? 0 : part)) ?? ''

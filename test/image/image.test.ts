@@ -19,7 +19,7 @@ import type { DockerCli } from '../../simulations/lab/docker.ts'
 import { Dockerd, removeDockerd, requireDocker } from '../../simulations/lab/dockerd.ts'
 import { ip, requireRootAndIproute } from '../../simulations/lab/iproute.ts'
 import type { ObservedHost } from '../../simulations/lab/observed.ts'
-import { execute, type LabProgramResult, run } from '../../simulations/lab/programs.ts'
+import { type LabProgramResult, run, runAllowingFailure } from '../../simulations/lab/programs.ts'
 import { prefixOf } from '../../simulations/literal.ts'
 import { overlaps } from '../../src/core/ip/prefix.ts'
 import { until } from '../e2e/lab.ts'
@@ -98,12 +98,14 @@ describe('the image', () => {
       const onHost = ['nsenter', '--net', '--target', `${await host.pid()}`]
       const nft = [...onHost, ...(await nftOf('trixie'))]
       const masquerades = async () =>
-        (await execute([...nft, 'list table inet starling'])).stdout.includes('masquerade')
+        (await runAllowingFailure([...nft, 'list table inet starling'])).stdout.includes(
+          'masquerade',
+        )
       await until('the table stands', masquerades)
       assert.match(await run([...onHost, 'nft', 'list ruleset']), /^\t\ttype ipv4_addr$/m)
       const foreign = 'add table inet host; add set inet host blocked { type ipv4_addr; }'
       await run([...nft, `${foreign}; delete table inet starling`])
-      assert.notEqual((await execute([...onHost, 'nft', 'list ruleset'])).exitCode, 0)
+      assert.notEqual((await runAllowingFailure([...onHost, 'nft', 'list ruleset'])).exitCode, 0)
       await until('the table is back', masquerades)
       const { exitCode, stdout } = await host.cli('status', '--wait')
       assert.equal(exitCode, 0, stdout)
@@ -240,7 +242,7 @@ describe('the image', () => {
     for (const link of ['eth0', 'lan']) await ip(`-n ${namespace} link set ${link} up`)
     await ip(`-n ${namespace} address add 10.0.9.1/24 dev eth0`)
     const forward = ['sh', '-c', 'echo 1 > /proc/sys/net/ipv4/ip_forward'] as const
-    await execute(['nsenter', `--net=/run/netns/${namespace}`, ...forward])
+    await runAllowingFailure(['nsenter', `--net=/run/netns/${namespace}`, ...forward])
     const directory = await mkdtemp(join(tmpdir(), 'starling-host-'))
     // Replaces the directories of this machine.
     const override = join(directory, 'override.yml')

@@ -10,7 +10,7 @@ import { Dockerd } from '../../simulations/lab/dockerd.ts'
 import { run } from '../../simulations/lab/programs.ts'
 import { version } from '../../src/config/version.ts'
 import { guideCodeBlock } from '../runtimes/guide.ts'
-import { debFor, imageArchive, release, tarballFor } from './files.ts'
+import { debFor, imageArchive, releaseDirectory, tarballFor } from './files.ts'
 
 const architectures = platforms.map(({ architecture }) => architecture)
 
@@ -18,9 +18,9 @@ describe('the release', () => {
   it('has a checksum for each of its files', async () => {
     const packages = architectures.flatMap((each) => [debFor(each), tarballFor(each)])
     const names = [...packages, imageArchive, 'starling.yaml'].map((path) => basename(path)).sort()
-    const checked = await run(['sha256sum', '--check', 'SHA256SUMS'], { cwd: release })
+    const checked = await run(['sha256sum', '--check', 'SHA256SUMS'], { cwd: releaseDirectory })
     assert.equal(checked, names.map((name) => `${name}: OK\n`).join(''))
-    assert.deepEqual((await readdir(release)).sort(), ['SHA256SUMS', ...names])
+    assert.deepEqual((await readdir(releaseDirectory)).sort(), ['SHA256SUMS', ...names])
   })
 
   it('needs no newer glibc and libstdc++ than those of RHEL 8', async (t) => {
@@ -51,8 +51,8 @@ describe('the release', () => {
     const load = guideCodeBlock('docs/guides/containers.md', 'Get the image', 1, {
       'skopeo copy': 'skopeo copy --dest-daemon-host "$DOCKER_HOST"',
     })
-    await run(['sh', '-ec', load], { cwd: release, variables: docker.variables })
-    const manifest = await readFile(join(release, 'starling.yaml'), 'utf8')
+    await run(['sh', '-ec', load], { cwd: releaseDirectory, variables: docker.variables })
+    const manifest = await readFile(join(releaseDirectory, 'starling.yaml'), 'utf8')
     const [, image = ''] = /image: &image (.*)/.exec(manifest) ?? []
     assert.equal(
       await docker.run('run', '--rm', '--network', 'none', image, '--version'),

@@ -4,9 +4,9 @@ import { join } from 'node:path'
 import { version } from '../../src/config/version.ts'
 import { projectRoot } from '../tiers.ts'
 
-export const release = join(projectRoot, 'release')
-export const imageArchive = join(release, `starling-${version}.oci.tar`)
+export const releaseDirectory = join(projectRoot, 'release')
+export const imageArchive = join(releaseDirectory, `starling-${version}.oci.tar`)
 export const debFor = (architecture: string): string =>
-  join(release, `starling_${version}_${architecture}.deb`)
+  join(releaseDirectory, `starling_${version}_${architecture}.deb`)
 export const tarballFor = (architecture: string): string =>
-  join(release, `starling-${version}-linux-${architecture}.tar.gz`)
+  join(releaseDirectory, `starling-${version}-linux-${architecture}.tar.gz`)

@@ -2,13 +2,13 @@
 
 import { runtimesDirectory } from '../../setup/runtimes.ts'
 import { until } from '../e2e/lab.ts'
-import type { Machine } from './machine.ts'
+import type { IsolatedMachine } from './machine.ts'
 
 /**
  * Starts `dockerd` with its default networking, and loads `images`, an archive from `saveImages`. `docker compose` runs
  * the pinned version, and `docker-compose` runs Debian's.
  */
-export async function startDockerd(machine: Machine, images?: string): Promise<void> {
+export async function startDockerd(machine: IsolatedMachine, images?: string): Promise<void> {
   await machine.sh(`mkdir -p .docker/cli-plugins
     ln -sf '${runtimesDirectory}/bin/docker-compose' .docker/cli-plugins`)
   await machine.start('dockerd', `dockerd --cgroup-parent ${machine.controlGroup}`)

@@ -10,7 +10,7 @@ import { schema } from '../product.ts'
 import { startDockerd } from './dockerd.ts'
 import { guideCodeBlock } from './guide.ts'
 import { saveImages, webImage } from './images.ts'
-import { eventually, Machine } from './machine.ts'
+import { eventually, IsolatedMachine } from './machine.ts'
 import { assertConnected, containerIpv4Address, startAgentWithPrintedCommand } from './pair.ts'
 import { assertNoPingLost } from './pings.ts'
 
@@ -23,8 +23,8 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
     const images = await saveImages(lab, {})
     await addServer(lab, 1)
     for (const site of [2, 3]) await addNatSite(lab, site, 1)
-    const machines = await Promise.all(lab.hosts.map((host) => Machine.on(host)))
-    const [server, home, twin] = machines as [Machine, Machine, Machine]
+    const machines = await Promise.all(lab.hosts.map((host) => IsolatedMachine.on(host)))
+    const [server, home, twin] = machines as [IsolatedMachine, IsolatedMachine, IsolatedMachine]
     await using _power = {
       [Symbol.asyncDispose]: async () =>
         void (await Promise.all(machines.map((each) => each.powerOff()))),
@@ -91,7 +91,7 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
   }))
 
 /** These hosts have no systemd, so the test restarts the agent. */
-async function widenPool(machine: Machine): Promise<void> {
+async function widenPool(machine: IsolatedMachine): Promise<void> {
   const command = guideCodeBlock('docs/guides/operations.md', 'Widen the pool')
   assert.match(await machine.sh(command), /restart the agent, then run this command again/)
   await machine.stop('agent')
@@ -100,7 +100,7 @@ async function widenPool(machine: Machine): Promise<void> {
 }
 
 /** Joins with the invitation as it was before the cluster encrypted, and does what `up` then advises. */
-async function joinWithOlderInvitation(machine: Machine, join: string): Promise<void> {
+async function joinWithOlderInvitation(machine: IsolatedMachine, join: string): Promise<void> {
   const values = parseInvitation(schema, join)
   assert.ok(typeof values === 'object')
   const older = new Map([...values].filter(([key]) => key !== 'encrypt'))

@@ -4,11 +4,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { withLab } from '../e2e/lab.ts'
 import { guideCodeBlock } from './guide.ts'
-import { Machine } from './machine.ts'
+import { IsolatedMachine } from './machine.ts'
 
 test('grpcurl lists the services and gets an address', () =>
   withLab('grpcurl', async (lab) => {
-    const machine = await Machine.on(await lab.addHost())
+    const machine = await IsolatedMachine.on(await lab.addHost())
     await machine.installStarling()
     await machine.start('agent', 'starling agent')
     await machine.sh('starling status --wait')

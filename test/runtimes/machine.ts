@@ -11,7 +11,12 @@ import { removeControlGroups } from '../../simulations/lab/leftovers.ts'
 import { LineBasedProcess } from '../../simulations/lab/line-program.ts'
 import { until } from '../../simulations/lab/poll.ts'
 import { childrenOf } from '../../simulations/lab/processes.ts'
-import { execute, type LabProgramResult, run, waitForExit } from '../../simulations/lab/programs.ts'
+import {
+  type LabProgramResult,
+  run,
+  runAllowingFailure,
+  waitForExit,
+} from '../../simulations/lab/programs.ts'
 import { projectRoot } from '../tiers.ts'
 
 /** These directories survive a power cut. /run does not. */
@@ -39,7 +44,7 @@ export abstract class Shell {
   abstract attempt(script: string): Promise<LabProgramResult>
 }
 
-export class Machine extends Shell {
+export class IsolatedMachine extends Shell {
   /** The parent cgroup of this machine's containers. */
   readonly controlGroup: string
   #init: LineBasedProcess | undefined
@@ -50,8 +55,8 @@ export class Machine extends Shell {
   }
 
   /** Creates and boots a machine, without installing starling. Commands run in /srv, which has a copy of deploy/. */
-  static async on(host: LabHost): Promise<Machine> {
-    const machine = new Machine(host)
+  static async on(host: LabHost): Promise<IsolatedMachine> {
+    const machine = new IsolatedMachine(host)
     for (const each of [...kept, 'usr/local/bin'])
       await mkdir(machine.fileOf(each), { recursive: true })
     const basics = 'alternatives,passwd,group,protocols,services,ld.so.cache,os-release,iproute2'
@@ -119,7 +124,7 @@ export class Machine extends Shell {
    * do not apply.
    */
   attempt(script: string): Promise<LabProgramResult> {
-    return execute([
+    return runAllowingFailure([
       ...['nsenter', '--target', `${this.#pid}`, '--net', '--mount', '--uts', '--ipc', '--pid'],
       ...['env', '--ignore-environment', '--chdir=/srv', `PATH=${path}`, 'HOME=/srv'],
       ...['bash', '--norc', '-eo', 'pipefail', '-c', `exec < /dev/null\n${script}`],

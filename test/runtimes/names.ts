@@ -1,7 +1,7 @@
 /** Checks that a container can be reached by name soon after it starts. */
 
 import assert from 'node:assert/strict'
-import type { Machine } from './machine.ts'
+import type { IsolatedMachine } from './machine.ts'
 
 /** Returns a shell command that prints the host name of the web server at `name`. */
 export const fetchHostnameCommand = (name: string): string =>
@@ -13,7 +13,7 @@ export const fetchHostnameCommand = (name: string): string =>
  * which polls throughout.
  */
 export async function assertNameResolvesQuickly(
-  machine: Machine,
+  machine: IsolatedMachine,
   exec: string,
   start: () => Promise<string>,
 ): Promise<number> {

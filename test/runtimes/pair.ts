@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import { withLab } from '../e2e/lab.ts'
 import { guideCodeBlock } from './guide.ts'
 import { saveImages } from './images.ts'
-import { eventually, Machine } from './machine.ts'
+import { eventually, IsolatedMachine } from './machine.ts'
 
-export type MachinePair = readonly [Machine, Machine]
+export type MachinePair = readonly [IsolatedMachine, IsolatedMachine]
 
 /** The seed addresses that appear in the guides. */
 export const exampleSeeds = '10.0.1.70,10.0.1.71'
@@ -20,8 +20,8 @@ export const withTwoMachines = (
   withLab(name, async (lab) => {
     const images = await saveImages(lab, builds)
     const pair: MachinePair = [
-      await Machine.on(await lab.addHost()),
-      await Machine.on(await lab.addHost()),
+      await IsolatedMachine.on(await lab.addHost()),
+      await IsolatedMachine.on(await lab.addHost()),
     ]
     try {
       // Start with forwarding off, as a real host does. That makes dockerd set the FORWARD policy to DROP.
@@ -34,10 +34,10 @@ export const withTwoMachines = (
 
 export const runOnBothMachines = <T>(
   [a, b]: MachinePair,
-  step: (machine: Machine) => Promise<T>,
+  step: (machine: IsolatedMachine) => Promise<T>,
 ): Promise<[T, T]> => Promise.all([step(a), step(b)])
 
-export const prepareHost = (machine: Machine): Promise<string> =>
+export const prepareHost = (machine: IsolatedMachine): Promise<string> =>
   machine.sh(guideCodeBlock('docs/guides/containers.md', 'Prepare the host'))
 
 /** Checks that a container on each machine reaches the other with its own address. */
@@ -49,7 +49,7 @@ export async function assertConnected(pair: MachinePair, exec: string): Promise<
 
 /** Returns the source address that the web image at `target` sees. `exec` runs a program in the calling container. */
 export async function observedSourceAddress(
-  machine: Machine,
+  machine: IsolatedMachine,
   { exec = '', target }: { readonly exec?: string; readonly target: string },
 ): Promise<string | undefined> {
   const script = `timeout 5 ${exec} busybox wget -qO- http://${target}/cgi-bin/who`
@@ -57,12 +57,12 @@ export async function observedSourceAddress(
 }
 
 /** Returns a container's IPv4 address. */
-export const containerIpv4Address = (machine: Machine, exec: string): Promise<string> =>
+export const containerIpv4Address = (machine: IsolatedMachine, exec: string): Promise<string> =>
   eventually(machine, `${exec} ip -4 address show eth0 | grep -oP 'inet \\K[0-9.]+'`)
 
 /** Runs `line`, then starts the agent command that it prints, as a user would on a host without systemd. */
 export async function startAgentWithPrintedCommand(
-  machine: Machine,
+  machine: IsolatedMachine,
   line: string,
 ): Promise<string> {
   const printed = await machine.sh(line)

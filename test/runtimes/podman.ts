@@ -1,10 +1,10 @@
 /** Sets podman up on a machine, which has no systemd. */
 
 import { runtimesDirectory } from '../../setup/runtimes.ts'
-import type { Machine } from './machine.ts'
+import type { IsolatedMachine } from './machine.ts'
 
 /** Writes podman's configuration, and loads `images`, an archive from `saveImages`. */
-export async function configurePodman(machine: Machine, images?: string): Promise<void> {
+export async function configurePodman(machine: IsolatedMachine, images?: string): Promise<void> {
   const files = {
     'containers.conf': `[containers]
 default_ulimits = ["nofile=1024:1024", "nproc=1024:1024"]

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { startDockerd } from './dockerd.ts'
 import { guideCodeBlock } from './guide.ts'
 import { webImage } from './images.ts'
-import { eventually, type Machine } from './machine.ts'
+import { eventually, type IsolatedMachine } from './machine.ts'
 import { assertNameResolvesQuickly, fetchHostnameCommand } from './names.ts'
 import {
   assertConnected,
@@ -117,7 +117,7 @@ test('starling up connects the containers of two hosts', (t) =>
       async (t) => {
         const shop = 'cd deploy/examples/shop'
         const [web, db] = ['web', 'db'].map((each) => `docker compose up -d --no-deps ${each}`)
-        const idOf = (machine: Machine, compose: string) =>
+        const idOf = (machine: IsolatedMachine, compose: string) =>
           machine.sh(`${shop}; ${compose} ps -q db | cut -c -12`)
         await runOnBothMachines(pair, (machine) =>
           machine.sh(`${shop}; printf '%s_IMAGE=${webImage}\\n' WEB DB > .env`),

@@ -13,7 +13,7 @@ import {
   checkRouteConvergence,
   checkUniqueClaims,
 } from '../../simulations/sim/checkers.ts'
-import type { ConnectedGroup, HostSnapshot } from '../../simulations/sim/observed.ts'
+import type { ConnectedHostGroup, HostSnapshot } from '../../simulations/sim/observed.ts'
 import type { Scenario } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
 import { type OwnedClaim, resolveClaims } from '../../src/core/claims/ownership.ts'
@@ -34,7 +34,7 @@ interface Sketch {
 }
 
 /** Creates two hosts, `a` and `b`, as the sketches describe them. */
-function island(a: Sketch, b: Sketch): ConnectedGroup {
+function island(a: Sketch, b: Sketch): ConnectedHostGroup {
   const hosts = [observed('a', a), observed('b', b)]
   const claims = hosts.flatMap(({ id, own }) =>
     (own?.claims ?? []).map((claim) => ({ origin: id, claim })),

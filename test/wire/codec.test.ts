@@ -7,8 +7,8 @@ import { credentialLimits } from '../../src/core/admission/credential.ts'
 import {
   type EntryBody,
   legacyListTextOf,
-  recordIn,
   recordLimits,
+  recordOfEntry,
   versionLimits,
 } from '../../src/core/records/record.ts'
 import { syncLimits } from '../../src/core/sync-message.ts'
@@ -151,7 +151,7 @@ describe('an entry', () => {
     const read = (names: unknown) => {
       const decoded = decodeEntry(altered(recordOf(author), { names }))
       assert.ok(decoded.ok)
-      return legacyListTextOf(recordIn(decoded.value), field)
+      return legacyListTextOf(recordOfEntry(decoded.value), field)
     }
     assert.equal(read('n'.repeat(100)), 'n'.repeat(100))
     for (const names of [7, ['db'], 'n'.repeat(101)]) assert.equal(read(names), undefined)
@@ -161,7 +161,7 @@ describe('an entry', () => {
     const many = Array.from({ length: 1_000 }, (_, at) => [`x${at}`, ''])
     const decoded = decodeEntry(altered(recordOf(author), Object.fromEntries(many)))
     assert.deepEqual(
-      decoded.ok && recordIn(decoded.value)?.extensions,
+      decoded.ok && recordOfEntry(decoded.value)?.extensions,
       many.slice(0, recordLimits.extensions),
     )
   })

@@ -5,7 +5,7 @@
 
 import type { Millis } from '../../../src/core/step/rng.ts'
 import { type FaultName, faultDefinitionOf } from '../plan/catalogue.ts'
-import { areSeparatedInRing } from '../plan/ring.ts'
+import { areCutOffByRingPartition } from '../plan/ring.ts'
 import type { ScheduledFault } from '../plan/schedule.ts'
 
 /** An injected fault with its recorded times. */
@@ -104,7 +104,7 @@ function isHit(
     case 'between':
       return hits === 2
     case 'ring':
-      return areSeparatedInRing(hosts, from, to)
+      return areCutOffByRingPartition(hosts, from, to)
   }
 }
 

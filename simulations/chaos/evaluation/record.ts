@@ -12,7 +12,12 @@ export interface FaultEvidence {
   readonly count: number
 }
 
-export type LossKind = 'silence' | 'unreachable' | 'wrong-responder' | 'source-changed' | 'late'
+export type PacketLossKind =
+  | 'silence'
+  | 'unreachable'
+  | 'wrong-responder'
+  | 'source-changed'
+  | 'late'
 
 export type StreamFailure = 'stalled' | 'broken' | 'disordered'
 
@@ -54,7 +59,7 @@ export type ChaosLogLine =
       readonly type: 'lost'
       readonly from: number
       readonly to: number
-      readonly kind: LossKind
+      readonly kind: PacketLossKind
       readonly isFull: boolean
       /** True if the sender expected ICMP errors, so that silence is the failure. */
       readonly isProbe: boolean

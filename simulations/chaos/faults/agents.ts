@@ -39,7 +39,7 @@ export const restartAgent: InjectFault = async ({ site, host }) => {
   return () => waitForRestart(host, before)
 }
 
-export const killMonitor: InjectFault = async ({ host }) => {
+export const killKernelMonitorProcess: InjectFault = async ({ host }) => {
   const before = await host.monitorPid()
   if (before === 0) throw new FaultNotApplicable('its agent has no reader')
   process.kill(before, 'SIGKILL')

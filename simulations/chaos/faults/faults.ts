@@ -17,7 +17,7 @@ import * as wireguard from './wireguard.ts'
 
 export const faultInjectors: Readonly<Record<FaultName, InjectFault>> = {
   'kill-agent': agents.killAgent,
-  'kill-reader': agents.killMonitor,
+  'kill-reader': agents.killKernelMonitorProcess,
   'kill-at-sync': disks.killAgentDuringFsync,
   'stop-agent': agents.stopAgent,
   'freeze-agent': agents.freezeAgent,
@@ -65,8 +65,8 @@ export const faultInjectors: Readonly<Record<FaultName, InjectFault>> = {
   'failing-disk': disks.injectDiskErrors,
   'full-disk': states.fillDisk,
   'read-only-disk': states.makeDiskReadOnly,
-  'damaged-state': states.damageState,
-  'rolled-back': states.rollBackState,
+  'damaged-state': states.corruptStateFiles,
+  'rolled-back': states.restoreOlderStateFiles,
   'clock-ahead': clocks.setClockAhead,
   'clock-behind': clocks.setClockBehind,
   'no-names': names.breakNameResolution,
@@ -76,7 +76,7 @@ export const faultInjectors: Readonly<Record<FaultName, InjectFault>> = {
   'announce-storm': operators.floodAnnouncements,
   'evict-living': operators.evictRunningNode,
   'change-settings': operators.changeSettings,
-  purge: operators.purge,
+  purge: operators.purgeRoutes,
   'down-wireguard': wireguard.takeWireguardDown,
   'block-wireguard': wireguard.blockWireguard,
   'new-key': wireguard.replaceWireguardKey,

@@ -4,7 +4,7 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { ip, runInNamespace } from '../../lab/iproute.ts'
 import { poll } from '../../lab/poll.ts'
-import { pool } from '../pool.ts'
+import { chaosPool } from '../pool.ts'
 import { FaultNotApplicable, faultEffectTimeoutMs, type InjectFault } from './fault.ts'
 
 const bridge = 'starling0'
@@ -20,7 +20,7 @@ export const deleteRoutes: InjectFault = async ({ host }) => {
 
 export const flushRoutes: InjectFault = async ({ host }) => {
   const count = (await host.routes()).length
-  await host.ip(`route flush root ${pool} proto 83`)
+  await host.ip(`route flush root ${chaosPool} proto 83`)
   return async () => ({ what: 'routes flushed', count })
 }
 
@@ -71,10 +71,10 @@ export const addMoreSpecificRoute: InjectFault = async ({ site, host }) => {
 export const addForeignRule: InjectFault = async ({ host, fault }) => {
   const table = foreignTable + fault.id
   await host.ip(`route add unreachable default table ${table}`)
-  await host.ip(`rule add priority 100 to ${pool} lookup ${table}`)
+  await host.ip(`rule add priority 100 to ${chaosPool} lookup ${table}`)
   return async () => {
     const shown = await host.ip(`-j rule show table ${table}`)
-    await host.ip(`rule del priority 100 to ${pool} lookup ${table}`)
+    await host.ip(`rule del priority 100 to ${chaosPool} lookup ${table}`)
     await host.ip(`route del unreachable default table ${table}`)
     return { what: 'rules', count: (JSON.parse(shown) as unknown[]).length }
   }

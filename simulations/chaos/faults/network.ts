@@ -7,7 +7,7 @@ import { LineBasedProcess } from '../../lab/line-program.ts'
 import { repeatInBackground } from '../../lab/poll.ts'
 import type { ChaosHost } from '../chaos-host.ts'
 import { addCounters } from '../counters.ts'
-import { areSeparatedInRing } from '../plan/ring.ts'
+import { areCutOffByRingPartition } from '../plan/ring.ts'
 import type { ChaosCluster } from '../site.ts'
 import type { InjectFault, RepairFault } from './fault.ts'
 
@@ -29,7 +29,7 @@ export const partitionIntoRing: InjectFault = async ({ site, fault, hosts }) => 
   const all = macs(hosts)
   const rules = hosts.flatMap((one, at) => {
     const far = hosts.flatMap((other, index) =>
-      areSeparatedInRing(fault.hosts, one.number, other.number) ? [all[index] ?? ''] : [],
+      areCutOffByRingPartition(fault.hosts, one.number, other.number) ? [all[index] ?? ''] : [],
     )
     const set = `{ ${far.join(', ')} }`
     return far.length === 0 ? [] : [`ether saddr ${all[at]} ether daddr ${set} counter drop`]

@@ -53,7 +53,7 @@ export const changeSettings: InjectFault = async ({ site, host }) => {
 }
 
 /** Removes all our routes from the kernel until a resync. */
-export const purge: InjectFault = async ({ host }) => {
+export const purgeRoutes: InjectFault = async ({ host }) => {
   const count = (await host.routes()).length
   await host.ask('Purge', {}, callMs).catch(throwAgentUnresponsive)
   const left = (await host.routes()).length

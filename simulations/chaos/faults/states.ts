@@ -41,7 +41,7 @@ export const makeDiskReadOnly: InjectFault = async ({ site, host }) => {
   }
 }
 
-export const damageState: InjectFault = async ({ site, fault, host }) => {
+export const corruptStateFiles: InjectFault = async ({ site, fault, host }) => {
   await stop(site, host)
   const kept = `${host.state}-kept`
   const [file, damage] = choiceOf(fault.share)
@@ -63,7 +63,7 @@ export const damageState: InjectFault = async ({ site, fault, host }) => {
   }
 }
 
-export const rollBackState: InjectFault = async ({ site, host }) => {
+export const restoreOlderStateFiles: InjectFault = async ({ site, host }) => {
   const kept = `${host.state}-kept`
   const earlier = await incarnationOf(host)
   await stop(site, host)

@@ -8,7 +8,7 @@ import { createInterface } from 'node:readline'
 import { type AttackerConfig, attackFinishedMessage } from '../../hostile/facts.ts'
 import { poll } from '../../lab/poll.ts'
 import { stopProcess } from '../../lab/programs.ts'
-import { ForeignDevice } from '../stranger.ts'
+import { ForeignLanDevice } from '../stranger.ts'
 import { faultEffectTimeoutMs, type InjectFault } from './fault.ts'
 
 const port = 7871
@@ -29,7 +29,7 @@ const twinAddress = (id: number): string => `192.168.77.${120 + (id % 60)}`
 const attackerAddress = (id: number): string => `192.168.77.${180 + (id % 60)}`
 
 export const occupyHostAddress: InjectFault = async ({ site, fault, host }) => {
-  const thief = await ForeignDevice.arrive(site, fault.id, [host.address])
+  const thief = await ForeignLanDevice.arrive(site, fault.id, [host.address])
   return async () => {
     const count = await thief.sent()
     await thief.leave()
@@ -39,7 +39,7 @@ export const occupyHostAddress: InjectFault = async ({ site, fault, host }) => {
 
 export const startHostileMember: InjectFault = async ({ site, fault, hosts }) => {
   const address = attackerAddress(fault.id)
-  const attacker = await ForeignDevice.arrive(site, fault.id, [address])
+  const attacker = await ForeignLanDevice.arrive(site, fault.id, [address])
   const facts: AttackerConfig = {
     attack: attacks[Math.floor(fault.share * attacks.length)] ?? '',
     cluster: 'starling',

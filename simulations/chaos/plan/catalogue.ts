@@ -10,7 +10,7 @@ export interface FaultDefinition {
   /** Minimum and maximum duration. Both are 0 if the fault is over at once. */
   readonly lastsMs: readonly [Millis, Millis]
   readonly hits: FaultScope
-  readonly costs: AllowedLoss
+  readonly costs: AllowedPacketLoss
   /**
    * True if the affected hosts cannot have another fault in the same round, because this fault removes their agents or
    * namespaces.
@@ -30,10 +30,10 @@ export interface FaultDefinition {
    * Problems that agents deliberately keep reporting for a while after the fault. All other checks keep the normal time
    * limit.
    */
-  readonly lingering?: LingeringProblems
+  readonly lingering?: ProblemsAllowedAfterRepair
 }
 
-export interface LingeringProblems {
+export interface ProblemsAllowedAfterRepair {
   readonly codes: readonly ProblemCode[]
   readonly forMs: Millis
 }
@@ -71,7 +71,7 @@ export type FaultScope = 'one' | 'pair' | 'minority' | 'half' | 'all' | 'ring'
  * - `full`: like `own`, but only full-size echoes.
  * - `edges`: like `across`, but only as the fault starts and ends.
  */
-export type AllowedLoss = 'nothing' | 'own' | 'across' | 'between' | 'ring' | 'full' | 'edges'
+export type AllowedPacketLoss = 'nothing' | 'own' | 'across' | 'between' | 'ring' | 'full' | 'edges'
 
 /** The recovery time that every round is allowed at least. */
 export const minimumRecoveryLimitMs = 10_000

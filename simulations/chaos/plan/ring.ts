@@ -1,7 +1,11 @@
 /** Network partitions with overlapping majorities: each host reaches only its neighbours in a ring. */
 
 /** True if two hosts do not reach each other. */
-export function areSeparatedInRing(ring: readonly number[], one: number, other: number): boolean {
+export function areCutOffByRingPartition(
+  ring: readonly number[],
+  one: number,
+  other: number,
+): boolean {
   const steps = Math.abs(ring.indexOf(one) - ring.indexOf(other))
   return Math.min(steps, ring.length - steps) > Math.round(ring.length / 4)
 }

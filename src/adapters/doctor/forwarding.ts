@@ -5,7 +5,11 @@ import type { Prefix } from '../../core/ip/prefix.ts'
 import type { TableDefinition } from '../../core/kernel/tables/table.ts'
 import type { FirewallVerdict, Packet } from '../../core/paths/explain/lookup.ts'
 import { nftCrashFix } from '../../core/text/nft-crash.ts'
-import { type ReadRules, readBaseChains, readNftBaseChains } from '../firewall/forwarded.ts'
+import {
+  type RunRuleListingCommand,
+  readBaseChains,
+  readNftBaseChains,
+} from '../firewall/forwarded.ts'
 import {
   type IptablesVariant,
   readIptablesVariants,
@@ -46,7 +50,7 @@ export async function evaluateForwardChains(
 ): Promise<HostFact<readonly ForwardingChain[]>> {
   try {
     const shown = tablesManagedByIptables(iptables.isKnown ? iptables.value : [])
-    const packets = passage.pools.flatMap((pool) => samplePacketsIn(pool, passage))
+    const packets = passage.pools.flatMap((pool) => samplePacketsForPool(pool, passage))
     const chains = await readNftBaseChains([4, 6], shown, ownTables)
     return knownFact(
       chains.map((chain) => {
@@ -87,7 +91,7 @@ export async function findFamiliesWithOpenForwarding(
 }
 
 /** Runs a listing command. If nft is not installed, its rule set is assumed to be empty. */
-const list: ReadRules = async (words) =>
+const list: RunRuleListingCommand = async (words) =>
   words[0] === 'nft'
     ? ((await runProgram(words).catch(ignoreMissingProgram)) ?? '{}')
     : runProgram(words)
@@ -95,7 +99,7 @@ const list: ReadRules = async (words) =>
 /** Sample addresses, 192.0.2.1 and 2001:db8::1. They are reserved for documentation, so no rule should mention them. */
 const strangers = { 4: 0xc000_0201n, 6: (0x2001_0db8n << 96n) + 1n } as const
 
-export function samplePacketsIn(
+export function samplePacketsForPool(
   { family, first, last }: Prefix,
   { bridge, uplink }: ContainerTrafficPath,
 ): (Packet & { readonly direction: 'from' | 'to' })[] {

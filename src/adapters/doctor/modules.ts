@@ -41,7 +41,7 @@ export interface KernelModules {
 }
 
 /** A field is undefined if this process cannot read its file. */
-export interface KernelFiles {
+export interface KernelModuleFiles {
   /** The options that are set, each to `y` or `m`. */
   readonly config: ReadonlyMap<string, string> | undefined
   /** /proc/modules, modules.dep and modules.builtin. */
@@ -54,7 +54,7 @@ export interface KernelFiles {
 export async function readKernelModules(): Promise<KernelModules> {
   const directory = `/lib/modules/${release()}`
   const others = globSync('/lib/modules/*/modules.dep')
-  const files: KernelFiles = {
+  const files: KernelModuleFiles = {
     config: await readConfig(),
     loaded: await tryReadText('/proc/modules'),
     installed: await tryReadText(`${directory}/modules.dep`),
@@ -64,18 +64,21 @@ export async function readKernelModules(): Promise<KernelModules> {
   }
   return {
     release: release(),
-    modules: mapModules((module) => moduleAvailabilityOf(module, files)),
+    modules: buildModuleAvailabilityMap((module) => moduleAvailabilityOf(module, files)),
   }
 }
 
-export const mapModules = (
+export const buildModuleAvailabilityMap = (
   presence: (module: KernelModule) => ModuleAvailability,
 ): KernelModules['modules'] =>
   Object.fromEntries(
     Object.keys(options).map((name) => [name, presence(name as KernelModule)]),
   ) as KernelModules['modules']
 
-export function moduleAvailabilityOf(module: KernelModule, files: KernelFiles): ModuleAvailability {
+export function moduleAvailabilityOf(
+  module: KernelModule,
+  files: KernelModuleFiles,
+): ModuleAvailability {
   const { config, loaded = '', installed, builtIn } = files
   const value = config && (config.get(options[module]) ?? 'n')
   const file = new RegExp(`/${module.replaceAll('_', '[_-]')}[.]ko`)

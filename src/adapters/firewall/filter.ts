@@ -2,7 +2,11 @@
 
 import type { ForwardAcceptRules } from '../../core/kernel/resources.ts'
 import type { IptablesTable as Filter } from './iptables-variants.ts'
-import { acceptBridgeTrafficRules, hasDockerChains, hasPassChain } from './transit/pass-chain.ts'
+import {
+  acceptBridgeTrafficRules,
+  hasDockerChains,
+  hasPassThroughChain,
+} from './transit/pass-chain.ts'
 
 export interface OwnIptablesRules {
   readonly chain: string
@@ -36,7 +40,7 @@ export function addAcceptRulesScript(
   { bridge, relay, pools }: ForwardAcceptRules,
 ): string {
   const { chain, jump } = ours
-  const hasDockersPolicy = hasDockerChains(filter) || hasPassChain(filter)
+  const hasDockersPolicy = hasDockerChains(filter) || hasPassThroughChain(filter)
   const accepts = acceptBridgeTrafficRules(bridge, hasDockersPolicy ? pools : undefined)
   if (relay) accepts.push(`-i ${relay} -o ${relay} -j ACCEPT`)
   const places = parentsIn(filter, ours).map((parent) => {

@@ -25,9 +25,9 @@ import { AcceptRuleInstaller } from './opening.ts'
 import {
   ProgramError,
   prespawnNft,
+  type RunFirewallCommand,
   runProgram,
   stopPrespawnedNft,
-  type WriteRules,
 } from './program.ts'
 import { surveyHostRules } from './survey.ts'
 import {
@@ -46,7 +46,7 @@ export interface FirewallOptions {
   /** Subscribes to nftables changes. If absent, every request rewrites a whole table. */
   readonly listen?: ListenToNftables
   /** Runs the programs that change the firewall. A dry run only records them. */
-  readonly write?: WriteRules
+  readonly write?: RunFirewallCommand
 }
 
 const spareMs = 500

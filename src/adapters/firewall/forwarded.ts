@@ -49,13 +49,13 @@ export async function evaluateForwardedPacket(
   }
 }
 
-export type ReadRules = (words: readonly [string, ...string[]]) => Promise<string>
+export type RunRuleListingCommand = (words: readonly [string, ...string[]]) => Promise<string>
 
 /** Reads other programs' base chains from iptables and nftables, in hook order. Rejects with a ProgramError. */
 export async function readBaseChains(
   family: Family,
   ownTables: readonly TableDefinition[],
-  read: ReadRules,
+  read: RunRuleListingCommand,
   isWanted: typeof seesForwardedPackets = () => true,
 ): Promise<readonly BaseChain[]> {
   const { found, unread } = await readIptablesVariants(family, { read })
@@ -89,4 +89,4 @@ export async function readNftBaseChains(
   return chains
 }
 
-const listing: ReadRules = (words) => runProgram(words, '', ruleListingLengthMax)
+const listing: RunRuleListingCommand = (words) => runProgram(words, '', ruleListingLengthMax)

@@ -4,7 +4,7 @@ import type { Family } from '../../core/ip/address.ts'
 import type { TableDefinition } from '../../core/kernel/tables/table.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { NftChange } from '../../ports/nftables.ts'
-import { type ReadRules, readBaseChains, ruleListingLengthMax } from './forwarded.ts'
+import { type RunRuleListingCommand, readBaseChains, ruleListingLengthMax } from './forwarded.ts'
 import { loadedLegacyTables } from './iptables-variants.ts'
 import { isOwnTable } from './own-tables.ts'
 import { ProgramError, runProgram } from './program.ts'
@@ -96,7 +96,7 @@ export class HostRulesCache {
     return false
   }
 
-  readonly #read: ReadRules = async (words) => {
+  readonly #read: RunRuleListingCommand = async (words) => {
     const command = words.join(' ')
     const listing = this.#listings.get(command) ?? (await list(command))
     this.#listings.set(command, listing)

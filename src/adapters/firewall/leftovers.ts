@@ -7,7 +7,7 @@ import { acceptChainName } from './nft-opening.ts'
 import { AcceptRuleInstaller } from './opening.ts'
 import { ignoreMissingProgram, tryRunProgram } from './program.ts'
 import { kernelTableNames, removeTable } from './table.ts'
-import { passChainName } from './transit/pass-chain.ts'
+import { passThroughChainName } from './transit/pass-chain.ts'
 import { hasSetIpv6DropPolicy, removeForwardPolicyRules } from './transit/transit.ts'
 
 export interface FirewallLeftovers {
@@ -36,7 +36,7 @@ export async function findFirewallLeftovers(
     kernelTableNames(name, table).some((each) => lines?.has(`table ${each} {`))
   const tables = ownTables.filter(hasTable)
   const filtersBridge = tables.some((table) => table.filtersBridge)
-  const hasTransit = lines?.has(`chain ${passChainName(name)} {`) || hasSetIpv6DropPolicy()
+  const hasTransit = lines?.has(`chain ${passThroughChainName(name)} {`) || hasSetIpv6DropPolicy()
   const hasAny = hasOpening || hasTransit || tables.length > 0
   return { hasOpening, hasTable, filtersBridge, hasAny }
 }

@@ -8,12 +8,12 @@
 import type { TableContents } from '../../core/kernel/tables/table.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { NftChange } from '../../ports/nftables.ts'
-import { ProgramError, type WriteRules } from './program.ts'
+import { ProgramError, type RunFirewallCommand } from './program.ts'
 import { ManagedTable, type TableWriteOutcome } from './table.ts'
 
 export interface ManagedTablesDeps {
   readonly clock: Clock
-  readonly write: WriteRules
+  readonly write: RunFirewallCommand
   /** Waits until all finished transactions have been reported. See `NftListener`. */
   catchUp(): Promise<boolean>
   /** Called when a table needs repair. */
@@ -129,7 +129,7 @@ export class ManagedTables {
     return entry
   }
 
-  async #write(entry: Entry, words: Parameters<WriteRules>): Promise<void> {
+  async #write(entry: Entry, words: Parameters<RunFirewallCommand>): Promise<void> {
     const { write, catchUp } = this.#deps
     entry.isExpecting = true
     const [outcome] = await Promise.allSettled([write(...words)])

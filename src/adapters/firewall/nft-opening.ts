@@ -19,7 +19,7 @@ import {
   tablesWithChain,
 } from './nft-chains.ts'
 import { isOwnTable } from './own-tables.ts'
-import { ProgramError, runProgram, tryRunProgram, type WriteRules } from './program.ts'
+import { ProgramError, type RunFirewallCommand, runProgram, tryRunProgram } from './program.ts'
 import type { TableWriteOutcome } from './table.ts'
 
 export const acceptChainName = (name: string): string => `${name}-opening`
@@ -43,12 +43,16 @@ export class NftAcceptRuleInstaller {
   readonly #name: string
   readonly #ours: string
   readonly #ownTables: readonly TableDefinition[]
-  readonly #write: WriteRules
+  readonly #write: RunFirewallCommand
   /** For each table, the chains that jumped to our chain at the last check. */
   readonly #opened = new Map<string, readonly string[]>()
   #watched: ReadonlySet<string> = new Set()
 
-  constructor(name: string, ownTables: readonly TableDefinition[], write: WriteRules = runProgram) {
+  constructor(
+    name: string,
+    ownTables: readonly TableDefinition[],
+    write: RunFirewallCommand = runProgram,
+  ) {
     this.#ownTables = ownTables
     this.#name = name
     this.#ours = acceptChainName(name)

@@ -21,17 +21,26 @@ import {
   tablesManagedByIptables,
 } from './iptables-variants.ts'
 import { NftAcceptRuleInstaller } from './nft-opening.ts'
-import { ignoreMissingProgram, ProgramError, runProgram, type WriteRules } from './program.ts'
+import {
+  ignoreMissingProgram,
+  ProgramError,
+  type RunFirewallCommand,
+  runProgram,
+} from './program.ts'
 import type { TableWriteOutcome } from './table.ts'
 
 export class AcceptRuleInstaller {
   readonly #ours: OwnIptablesRules
-  readonly #write: WriteRules
+  readonly #write: RunFirewallCommand
   readonly #inNftables: NftAcceptRuleInstaller
   /** The iptables variants in which our rule is known to be installed. */
   readonly #installedIn = new Set<string>()
 
-  constructor(name: string, ownTables: readonly TableDefinition[], write: WriteRules = runProgram) {
+  constructor(
+    name: string,
+    ownTables: readonly TableDefinition[],
+    write: RunFirewallCommand = runProgram,
+  ) {
     this.#ours = ownIptablesRulesFor(name)
     this.#write = write
     this.#inNftables = new NftAcceptRuleInstaller(name, ownTables, write)

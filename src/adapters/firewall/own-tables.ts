@@ -3,12 +3,14 @@
 import type { TableDefinition } from '../../core/kernel/tables/table.ts'
 import { baseNftTables } from '../../core/kernel/tables/tables.ts'
 
-export interface FeatureTables {
+export interface FeatureWithNftTables {
   /** The feature's tables. They are removed while the feature is disabled, and by `starling down`. */
   readonly tables?: readonly TableDefinition[]
 }
 
-export const ownTablesOf = (features: readonly FeatureTables[]): readonly TableDefinition[] => [
+export const ownTablesOf = (
+  features: readonly FeatureWithNftTables[],
+): readonly TableDefinition[] => [
   ...baseNftTables,
   ...features.flatMap(({ tables = [] }) => tables),
 ]

@@ -93,7 +93,7 @@ function takeSpare(words: CommandLine): typeof spare {
   return taken
 }
 
-export type WriteRules = (words: CommandLine, input?: string) => Promise<unknown>
+export type RunFirewallCommand = (words: CommandLine, input?: string) => Promise<unknown>
 
 /**
  * Runs a program and returns its stdout. On failure, rejects with a ProgramError that includes the program's error

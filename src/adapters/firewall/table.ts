@@ -15,9 +15,9 @@ import {
   firstErrorLine,
   ignoreMissingProgram,
   ProgramExitError,
+  type RunFirewallCommand,
   runProgram,
   tryRunProgram,
-  type WriteRules,
 } from './program.ts'
 import {
   diffTableScript,
@@ -37,14 +37,14 @@ export class ManagedTable {
    * one.
    */
   readonly #names: readonly string[]
-  readonly #write: WriteRules
+  readonly #write: RunFirewallCommand
   /** The last contents written under each name. Another program may have changed them since. */
   #written: readonly TableObjects[] | undefined
   #isInDoubt = false
   /** The sets that another program has changed. Undefined if no foreign change is pending repair. */
   #altered: Set<string> | undefined
 
-  constructor(names: readonly string[], write: WriteRules = runProgram) {
+  constructor(names: readonly string[], write: RunFirewallCommand = runProgram) {
     this.#names = names
     this.#write = write
   }
@@ -222,7 +222,7 @@ export const kernelTableNames = (name: string, { suffix, frames }: TableDefiniti
 export async function removeTable(
   name: string,
   table: TableDefinition,
-  write: WriteRules = runProgram,
+  write: RunFirewallCommand = runProgram,
 ): Promise<void> {
   for (const each of kernelTableNames(name, table)) {
     if ((await listTable(each).catch(ignoreMissingProgram)) !== undefined)

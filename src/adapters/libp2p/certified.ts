@@ -25,7 +25,7 @@ export interface RefusedPeer {
   readonly certificate: Uint8Array
 }
 
-export interface CertificateWatcher {
+export interface CertificateCheckListener {
   refused(refused: RefusedPeer): void
   admitted?(peer: NodeId, certificate: Uint8Array): void
 }
@@ -40,7 +40,7 @@ const notAdmitted = 'not admitted: '
 export function createEncrypters(
   noise: Encrypter,
   credentials: HandshakeCredentials | undefined,
-  watcher: CertificateWatcher,
+  watcher: CertificateCheckListener,
 ): Encrypter[] {
   if (!credentials) return [noise]
   const certified: Encrypter = (components) => {
@@ -63,7 +63,10 @@ export function parseRefusalReason(message: string): string | undefined {
   return at < 0 ? undefined : message.slice(at + notAdmitted.length)
 }
 
-function prover({ required, own, refusal }: HandshakeCredentials, watcher: CertificateWatcher) {
+function prover(
+  { required, own, refusal }: HandshakeCredentials,
+  watcher: CertificateCheckListener,
+) {
   return async (
     secured: SecuredConnection,
     address: string,

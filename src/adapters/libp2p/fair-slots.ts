@@ -3,7 +3,7 @@
  * loses one, so no address can monopolize them.
  */
 
-export interface SlotLimits {
+export interface ConcurrencySlotLimits {
   readonly most: number
   readonly mostEach: number
   /** Whether an address loses its oldest or its newest slot. */
@@ -11,7 +11,7 @@ export interface SlotLimits {
 }
 
 /** The result of requesting a slot. `displaced` is the holder that was evicted to make room. */
-export interface SlotResult<T> {
+export interface SlotRequestResult<T> {
   readonly admitted: boolean
   readonly displaced: T | undefined
 }
@@ -19,12 +19,12 @@ export interface SlotResult<T> {
 const refused = { admitted: false, displaced: undefined } as const
 
 export class FairConcurrencyLimiter<T extends object> {
-  readonly #limits: SlotLimits
+  readonly #limits: ConcurrencySlotLimits
   /** The slot holders of each address, in order of arrival. */
   readonly #holders = new Map<string, Set<T>>()
   readonly #addresses = new Map<T, string>()
 
-  constructor(limits: SlotLimits) {
+  constructor(limits: ConcurrencySlotLimits) {
     this.#limits = limits
   }
 
@@ -36,7 +36,7 @@ export class FairConcurrencyLimiter<T extends object> {
     return this.#addresses.keys()
   }
 
-  take(address: string, holder: T): SlotResult<T> {
+  take(address: string, holder: T): SlotRequestResult<T> {
     const { most, mostEach, loser } = this.#limits
     const own = this.#holders.get(address)?.size ?? 0
     if (own >= mostEach || (this.size >= most && own >= this.#largest().size)) {
@@ -64,7 +64,7 @@ export class FairConcurrencyLimiter<T extends object> {
     this.#addresses.set(holder, address)
   }
 
-  #replace(address: string, { from, holder }: { from: string; holder: T }): SlotResult<T> {
+  #replace(address: string, { from, holder }: { from: string; holder: T }): SlotRequestResult<T> {
     const candidates = [...(this.#holders.get(from) ?? [])]
     const displaced = this.#limits.loser === 'first' ? candidates[0] : candidates.at(-1)
     if (displaced) this.free(displaced)

@@ -11,7 +11,7 @@ import type { NodeId } from '../../core/records/record.ts'
 import { TokenBucket, type TokenRate } from '../../core/step/bucket.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { PeerRateLimiters } from './accounts.ts'
-import { FairConcurrencyLimiter, type SlotLimits } from './fair-slots.ts'
+import { type ConcurrencySlotLimits, FairConcurrencyLimiter } from './fair-slots.ts'
 import { socketOf } from './internals/connection.ts'
 
 export interface GateLimits {
@@ -19,12 +19,12 @@ export interface GateLimits {
    * Limits on connections that are still in their handshake. A handshake takes tens of ms, so the oldest connection is
    * the least likely to be genuine and is dropped first.
    */
-  readonly halfOpen: SlotLimits
+  readonly halfOpen: ConcurrencySlotLimits
   /**
    * Limits on connections from unknown nodes. The newest connection is dropped first, so that a flood cannot displace
    * established connections.
    */
-  readonly strangers: SlotLimits
+  readonly strangers: ConcurrencySlotLimits
   readonly handshakes: TokenRate
   /**
    * Maximum connections per node. Two nodes that dial each other have two connections, and a node that was cut off

@@ -9,7 +9,7 @@ import type { SyncMessage } from '../../core/sync-message.ts'
 import type { Clock } from '../../ports/clock.ts'
 
 /** Processes one message in steps. Each step yields its cost, where validating one entry costs 1. */
-export type MessageReadSteps = Iterator<number, void>
+export type IncrementalMessageReader = Iterator<number, void>
 
 /**
  * Entries processed per turn of the event loop. An entry takes a third of a millisecond, half of which is the signature
@@ -38,7 +38,7 @@ export function estimateMessageCost(message: SyncMessage): number {
 export class InboundMessageQueue {
   #waiting: {
     readonly peer: NodeId
-    readonly reading: MessageReadSteps
+    readonly reading: IncrementalMessageReader
     readonly bytes: number
   }[] = []
   readonly #clock: Pick<Clock, 'now'>
@@ -52,7 +52,7 @@ export class InboundMessageQueue {
   }
 
   /** Queues a message. It is processed immediately unless this turn of the event loop has used up its budget. */
-  push(peer: NodeId, reading: MessageReadSteps, bytes: number): void {
+  push(peer: NodeId, reading: IncrementalMessageReader, bytes: number): void {
     this.#waiting.push({ peer, reading, bytes: bytes + overheadBytes })
     this.#bytes += bytes + overheadBytes
     this.#read()
@@ -60,7 +60,7 @@ export class InboundMessageQueue {
 
   /** Queues `read` for one gossiped entry. The cost is two entries, because forwarding takes as long as validation. */
   gossiped(peer: NodeId, bytes: number, read: () => void): void {
-    function* reading(): MessageReadSteps {
+    function* reading(): IncrementalMessageReader {
       read()
       yield 2
     }

@@ -8,7 +8,7 @@ import type { Address } from '../../core/ip/address.ts'
 import { CodedError, errorMessageOf } from '../../ports/errors.ts'
 import type { KeyPair } from '../../wire/signature.ts'
 import {
-  type CertificateWatcher,
+  type CertificateCheckListener,
   createEncrypters,
   type HandshakeCredentials,
 } from './certified.ts'
@@ -17,7 +17,7 @@ import { handshakeTimeoutMs } from './handshake-limit.ts'
 import { staticIdentifyService } from './internals/identify.ts'
 import { noiseWithSelfDetection } from './internals/own-identity.ts'
 import { yamuxWithFewerWindowUpdates } from './internals/window-updates.ts'
-import { clusterKeyProtector, type HandshakeWatcher } from './protector.ts'
+import { clusterKeyProtector, type HandshakeListener } from './protector.ts'
 import { tcpMultiaddr } from './seeds.ts'
 
 export interface Libp2pNodeSettings {
@@ -34,10 +34,10 @@ export interface Libp2pNodeSettings {
   readonly port: number
 }
 
-interface NodeOptions extends Libp2pNodeSettings, CertificateWatcher {
+interface NodeOptions extends Libp2pNodeSettings, CertificateCheckListener {
   readonly topic: string
   readonly gater: ConnectionGater
-  readonly handshakes: HandshakeWatcher
+  readonly handshakes: HandshakeListener
   /** Called when another process at that address has this node's own identity. */
   readonly selfMet: (address: Address) => void
 }

@@ -30,7 +30,7 @@ const refusalMsMax = 3_000
 const offerMs = 10_000
 
 /** Follows the handshakes of connections. */
-export interface HandshakeWatcher {
+export interface HandshakeListener {
   reached(address: Multiaddr): void
   /** Called when the peer has a different cluster key, or no key. `evidence` describes the symptom. */
   keyRefused(address: Multiaddr, evidence: string): void
@@ -44,7 +44,7 @@ export interface HandshakeWatcher {
  */
 export function clusterKeyProtector(
   currentKeys: () => readonly Uint8Array[],
-  watcher: HandshakeWatcher,
+  watcher: HandshakeListener,
 ): () => ConnectionProtector {
   // The dialling side speaks first, so it must guess which key the other side accepts. After a refusal, it offers the
   // next key at that address.
@@ -85,7 +85,7 @@ export function clusterKeyProtector(
  * Handles an outbound connection when this node has no key. A peer that has a key sends its nonce first. Abort in that
  * case, or the peer would wait for our nonce until it times out.
  */
-function plain(connection: MultiaddrConnection, watcher: HandshakeWatcher): MultiaddrConnection {
+function plain(connection: MultiaddrConnection, watcher: HandshakeListener): MultiaddrConnection {
   socketOf(connection).prependOnceListener('data', (first: Buffer) => {
     if (first.length !== nonceBytes || first.includes(header)) return
     watcher.keyRefused(connection.remoteAddr, 'it asks for a cluster key, and this node has none')
@@ -98,7 +98,7 @@ function plain(connection: MultiaddrConnection, watcher: HandshakeWatcher): Mult
 async function accept(
   connection: MultiaddrConnection,
   keys: readonly Uint8Array[],
-  watcher: HandshakeWatcher,
+  watcher: HandshakeListener,
   options?: AbortOptions,
 ): Promise<MultiaddrConnection> {
   const { nonces, stream } = await exchangeNonces(connection, options)

@@ -15,7 +15,7 @@ const keepAliveMs = 1_000
 /** An unused sentinel connection is closed after this time, which is longer than the interval between probes. */
 const unusedMs = 3 * dialBackoff.maxMs
 
-export interface SentinelDeps {
+export interface SentinelConnectionDeps {
   readonly clock: Clock
   /** Returns the current handshake timeout. */
   readonly limitMs: () => Millis
@@ -27,11 +27,11 @@ interface Sentinel {
 }
 
 export class SentinelConnections {
-  readonly #deps: SentinelDeps
+  readonly #deps: SentinelConnectionDeps
   readonly #all = new Map<string, Sentinel>()
   #isStopped = false
 
-  constructor(deps: SentinelDeps) {
+  constructor(deps: SentinelConnectionDeps) {
     this.#deps = deps
   }
 

@@ -28,7 +28,7 @@ import { InboundMessageQueue } from './inbox.ts'
 import { PeerLinks } from './links.ts'
 import { createNode, type Libp2pNode, startNode } from './node.ts'
 import type { Libp2pOptions } from './options.ts'
-import type { HandshakeWatcher } from './protector.ts'
+import type { HandshakeListener } from './protector.ts'
 import { RedialScheduler } from './redial.ts'
 import type { SeedDialler } from './seed-dialler.ts'
 import { SentinelConnections } from './sentinels.ts'
@@ -149,7 +149,7 @@ export async function openTransportSession(
       return (links.has(id) || !isOnline) && !dialler.isProbing(id)
     },
   }
-  const handshakes: HandshakeWatcher = {
+  const handshakes: HandshakeListener = {
     reached: (address) => dialler.reached(address),
     keyRefused: (address, evidence) => dialler.keyRefused(address, evidence),
     protectedBy: (connection, key) => void keysUsed.set(connection, key),

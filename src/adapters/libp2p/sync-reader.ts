@@ -6,7 +6,11 @@ import type { TransportEvent } from '../../ports/transport.ts'
 import { decodeMessage, splitDelta } from '../../wire/codec.ts'
 import type { VerifiedEntryCache } from '../../wire/verified.ts'
 import type { PeerRateLimiter } from './accounts.ts'
-import { entriesPerEventLoopTurn, estimateMessageCost, type MessageReadSteps } from './inbox.ts'
+import {
+  entriesPerEventLoopTurn,
+  estimateMessageCost,
+  type IncrementalMessageReader,
+} from './inbox.ts'
 
 import type { PeerConnection, PeerLink } from './link.ts'
 
@@ -31,7 +35,7 @@ export function* readSyncFrame(
   frame: Uint8Array,
   source: FrameSource,
   deps: SyncReaderDeps,
-): MessageReadSteps {
+): IncrementalMessageReader {
   const { link, lane } = source
   const { peer } = link
   const { verified, traffic, deliver } = deps

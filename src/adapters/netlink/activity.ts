@@ -7,12 +7,12 @@ import { type Address, address, type Family } from '../../core/ip/address.ts'
 import { type PrefixActivity, trafficActivityTable } from '../../core/kernel/tables/activity.ts'
 import { firewallTableName } from '../../core/text/device-names.ts'
 import { readAddressValue } from './interner.ts'
-import { protocolNetfilter } from './rtnetlink.ts'
+import { netlinkNetfilterProtocol } from './rtnetlink.ts'
 import { dumpSetElements } from './set-elements.ts'
 import { RequestSocket } from './socket.ts'
 
 export class TrafficActivityReader {
-  readonly #socket = new RequestSocket(32_768, { protocol: protocolNetfilter })
+  readonly #socket = new RequestSocket(32_768, { protocol: netlinkNetfilterProtocol })
   readonly #table: string
 
   constructor(protocol: number) {

@@ -3,9 +3,9 @@
  * reattached.
  */
 
-import type { LinkFacts } from '../../ports/links.ts'
+import type { LinkDetails } from '../../ports/links.ts'
 
-type Port = Pick<LinkFacts, 'ifindex' | 'name'>
+type Port = Pick<LinkDetails, 'ifindex' | 'name'>
 
 export class BridgePortTracker {
   readonly #name: string
@@ -20,13 +20,13 @@ export class BridgePortTracker {
     this.#name = name
   }
 
-  read(links: readonly LinkFacts[]): void {
+  read(links: readonly LinkDetails[]): void {
     // Process the bridge first, because its index is needed to recognize its ports.
     for (const link of links) if (link.name === this.#name) this.observe(link)
     for (const link of links) this.observe(link)
   }
 
-  observe({ ifindex, name, master, removed }: LinkFacts): void {
+  observe({ ifindex, name, master, removed }: LinkDetails): void {
     if (removed) return this.#remove(ifindex)
     if (name === this.#name) this.#bridge = ifindex
     // The port was attached again, to this bridge or another one.

@@ -7,7 +7,7 @@ import type { BridgeState } from '../../core/kernel/resources.ts'
 import type { NeighbourProxyConfig } from '../../core/kernel/route.ts'
 import { sysctlName } from '../../core/text/sysctl.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
-import type { LinkFacts } from '../../ports/links.ts'
+import type { LinkDetails } from '../../ports/links.ts'
 import type { BridgePortTracker } from './bridge-ports.ts'
 import { disableAutoconfig, ensureSysctl } from './forwarding.ts'
 import type { AddressWithLength, LinkEditor } from './link-editor.ts'
@@ -68,7 +68,7 @@ export class BridgeConfigurator {
     }
   }
 
-  async #create(name: string): Promise<LinkFacts> {
+  async #create(name: string): Promise<LinkDetails> {
     await this.#editor.write(`cannot create bridge ${name}`, {
       type: 'bridge',
       name,
@@ -81,7 +81,7 @@ export class BridgeConfigurator {
   }
 
   /** Prevents containers from changing the host's routes or the bridge's MAC address. */
-  async #isolate({ ifindex, name, mac: found }: LinkFacts): Promise<void> {
+  async #isolate({ ifindex, name, mac: found }: LinkDetails): Promise<void> {
     if (await disableAutoconfig(name, this.#editor.settings)) await this.#forgetLearned(ifindex)
     if (this.#fixed === ifindex) return
     // A bridge that has lost all its ports has an all-zero MAC address. Use our own address in that case.
@@ -94,7 +94,7 @@ export class BridgeConfigurator {
    * Switches netfilter on or off for bridged packets. Uses the bridge's own flags, because the sysctls would affect all
    * bridges.
    */
-  async #filter(bridge: LinkFacts, { isFiltered }: BridgeState): Promise<void> {
+  async #filter(bridge: LinkDetails, { isFiltered }: BridgeState): Promise<void> {
     if (isFiltered === undefined || isFiltered === (bridge.isFiltered === true)) return
     await this.#change(`cannot set nf_call_iptables of ${bridge.name}`, bridge.ifindex, {
       isFiltered,
@@ -133,7 +133,7 @@ export class BridgeConfigurator {
    * exception is a new address in the same subnet as an obsolete one. The kernel would delete both together, so it is
    * added afterwards.
    */
-  async #readdress(wanted: BridgeState, links: readonly LinkFacts[], ifindex = 0): Promise<void> {
+  async #readdress(wanted: BridgeState, links: readonly LinkDetails[], ifindex = 0): Promise<void> {
     const addresses = await this.#editor.addresses()
     const obsolete = obsoleteAddresses(wanted, { addresses, links }, this.#editor.protocol)
     const isHeld = (each: AddressWithLength) =>
@@ -167,7 +167,7 @@ export class BridgeConfigurator {
 
   /** Answers ARP and neighbour solicitations for addresses that are routed elsewhere. */
   async #configureProxies(
-    { ifindex, name }: LinkFacts,
+    { ifindex, name }: LinkDetails,
     { arp, neighbours, afresh = false }: NeighbourProxyConfig,
   ): Promise<void> {
     const isWanted = arp || neighbours.length > 0
@@ -234,7 +234,7 @@ function macOf(node: string): Uint8Array {
 /** Returns addresses that this agent added anywhere and no longer needs. Never includes another program's. */
 function obsoleteAddresses(
   { name, addresses, former }: BridgeState,
-  held: { readonly addresses: readonly KernelAddress[]; readonly links: readonly LinkFacts[] },
+  held: { readonly addresses: readonly KernelAddress[]; readonly links: readonly LinkDetails[] },
   ours: number,
 ): readonly KernelAddress[] {
   return held.addresses.filter((one) => {

@@ -1,4 +1,4 @@
-/** Removes entries from the kernel's connection tracking. Needs a socket of `protocolNetfilter`. */
+/** Removes entries from the kernel's connection tracking. Needs a socket of `netlinkNetfilterProtocol`. */
 
 import type { Address, Family } from '../../core/ip/address.ts'
 import { dumpObjects } from './dump.ts'

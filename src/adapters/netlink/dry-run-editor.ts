@@ -5,7 +5,7 @@
 
 import { sysctlName } from '../../core/text/sysctl.ts'
 import { ignoreMissingFile } from '../../ports/errors.ts'
-import type { LinkFacts } from '../../ports/links.ts'
+import type { LinkDetails } from '../../ports/links.ts'
 import { isSameAddress } from './bridge.ts'
 import { ensureSysctl, kernelSysctls, type SysctlAccess } from './forwarding.ts'
 import type { LinkEdit, LinkEditor } from './link-editor.ts'
@@ -20,7 +20,7 @@ export class DryRunEditor implements LinkEditor {
   readonly #reader: KernelReader
   readonly #record: (command: string) => void
   /** The links that were added, changed or removed, by their indexes. */
-  readonly #links = new Map<number, LinkFacts>()
+  readonly #links = new Map<number, LinkDetails>()
   #added: KernelAddress[] = []
   readonly #gone: Placed[] = []
 
@@ -31,7 +31,7 @@ export class DryRunEditor implements LinkEditor {
     this.#record = record
   }
 
-  async links(): Promise<LinkFacts[]> {
+  async links(): Promise<LinkDetails[]> {
     const real = (await this.#reader.links()).filter(({ ifindex }) => !this.#links.has(ifindex))
     return [...real, ...this.#links.values()].filter(({ removed }) => !removed)
   }

@@ -16,7 +16,7 @@ import { BridgeConfigurator } from './bridge.ts'
 import { BridgePortTracker } from './bridge-ports.ts'
 import { DryRunEditor } from './dry-run-editor.ts'
 import { ensureForwardingEnabled } from './forwarding.ts'
-import { AddressInterner, linkOf } from './interner.ts'
+import { AddressInterner, toLinkSummary } from './interner.ts'
 import { hostAddressOf, type NetlinkOptions } from './kernel.ts'
 import { KernelReader } from './reader.ts'
 import { RouteScopeFilter, serializeKernelScope } from './scope.ts'
@@ -68,7 +68,7 @@ export class DryRunKernel implements Kernel {
     const stays = (route: KernelRoute) => !(route.owned && this.#removed.has(routeKeyString(route)))
     return {
       routes: [...routes.filter(stays), ...this.#routes.values()],
-      links: (await this.#editor.links()).map(linkOf),
+      links: (await this.#editor.links()).map(toLinkSummary),
       addresses: (await this.#editor.addresses()).map(hostAddressOf),
     }
   }

@@ -6,10 +6,10 @@
 import { type Address, address } from '../../core/ip/address.ts'
 import { type Prefix, prefix } from '../../core/ip/prefix.ts'
 import type { HostAddress, KernelRoute, Link, RouteTarget } from '../../core/kernel/route.ts'
-import type { LinkFacts } from '../../ports/links.ts'
+import type { LinkDetails } from '../../ports/links.ts'
 import type { DecodedAddressMessage } from './address-message.ts'
 import { walkAttributes } from './message.ts'
-import { type DecodedRouteMessage, gatewayOffsets } from './route-message.ts'
+import { type DecodedRouteMessage, multipathGatewayByteOffsets } from './route-message.ts'
 import { encapsulationAttribute, routeType } from './rtnetlink.ts'
 import type { RouteScopeFilter } from './scope.ts'
 
@@ -64,7 +64,7 @@ export class AddressInterner {
     if (tunnel) return { ...tunnel, ...limit }
     const other = { ifindex: oif === 0 ? undefined : oif, text: this.#kindText(facts) }
     if (!owned || !facts.multipath) return { type: 'other', ...other }
-    const nextHops = gatewayOffsets(facts).map((at) =>
+    const nextHops = multipathGatewayByteOffsets(facts).map((at) =>
       this.address(facts.message.data, facts.family, at),
     )
     return { type: 'other', ...other, nextHops }
@@ -118,7 +118,7 @@ const typeNames: ReadonlyMap<number, string> = new Map([
   [routeType.throw, 'throw'],
 ])
 
-export const linkOf = ({ ifindex, name, up, carrier, mtu }: LinkFacts): Link => ({
+export const toLinkSummary = ({ ifindex, name, up, carrier, mtu }: LinkDetails): Link => ({
   ifindex,
   name,
   up,

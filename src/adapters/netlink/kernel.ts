@@ -16,7 +16,7 @@ import { TrafficActivityReader } from './activity.ts'
 import { BridgeConfigurator } from './bridge.ts'
 import { BridgePortTracker } from './bridge-ports.ts'
 import { ensureForwardingEnabled } from './forwarding.ts'
-import { AddressInterner, linkOf } from './interner.ts'
+import { AddressInterner, toLinkSummary } from './interner.ts'
 import { KnownLinks } from './known-links.ts'
 import { createLinkEditor, type LinkEditor } from './link-editor.ts'
 import { KernelMonitor, nativeMonitorPath } from './monitor.ts'
@@ -24,9 +24,9 @@ import type { NotificationBatch } from './monitor-queue.ts'
 import { writeNeighbourRequest } from './neighbour-message.ts'
 import { probeNeighbours, scanBridge } from './neighbours.ts'
 import { readNotifications } from './notification.ts'
-import { OwnWriteLog } from './own-write-log.ts'
+import { OwnRouteWriteLog } from './own-write-log.ts'
 import { type KernelAddress, KernelReader } from './reader.ts'
-import { NetlinkRouteWriter, type WriteOutcome } from './route-writer.ts'
+import { NetlinkRouteWriter, type RouteWriteOutcome } from './route-writer.ts'
 import { RouteScopeFilter, serializeKernelScope, watchedPrefixKey } from './scope.ts'
 import { RequestSocket } from './socket.ts'
 import { configureTunnel } from './tunnel.ts'
@@ -65,7 +65,7 @@ export class NetlinkKernel implements Kernel {
   readonly #bridges: BridgeConfigurator
   readonly #monitor: KernelMonitor
   readonly #turns = new KernelAccessQueue()
-  readonly #ledger = new OwnWriteLog()
+  readonly #ledger = new OwnRouteWriteLog()
   readonly #links = new KnownLinks()
   /** Newly watched routes that must be read once more. */
   readonly #unread = new Map<string, RouteKey>()
@@ -127,7 +127,7 @@ export class NetlinkKernel implements Kernel {
       this.#ports.read(links)
       this.#links.read(links)
       const addresses = (await this.#reader.addresses()).map(hostAddressOf)
-      return { routes, links: links.map(linkOf), addresses }
+      return { routes, links: links.map(toLinkSummary), addresses }
     })
   }
 
@@ -262,7 +262,7 @@ export class NetlinkKernel implements Kernel {
    * Starts watching other programs' routes that blocked one of our writes, even if they lie outside the pools. Those
    * routes are then read again, in case they were removed before the watch began.
    */
-  #watchAliens({ results, failures }: WriteOutcome): void {
+  #watchAliens({ results, failures }: RouteWriteOutcome): void {
     let isNew = false
     for (const index of failures.keys()) {
       const result = results[index]

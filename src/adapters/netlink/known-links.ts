@@ -1,19 +1,19 @@
 /** Mirrors the host's links from dumps and notifications, so that a host with a thousand containers need not dump them often. */
 
-import type { LinkFacts } from '../../ports/links.ts'
+import type { LinkDetails } from '../../ports/links.ts'
 
 export class KnownLinks {
-  #byIndex: Map<number, LinkFacts> | undefined
+  #byIndex: Map<number, LinkDetails> | undefined
 
-  get all(): LinkFacts[] | undefined {
+  get all(): LinkDetails[] | undefined {
     return this.#byIndex && [...this.#byIndex.values()]
   }
 
-  read(links: readonly LinkFacts[]): void {
+  read(links: readonly LinkDetails[]): void {
     this.#byIndex = new Map(links.map((link) => [link.ifindex, link]))
   }
 
-  observe(link: LinkFacts): void {
+  observe(link: LinkDetails): void {
     if (link.removed) this.#byIndex?.delete(link.ifindex)
     else this.#byIndex?.set(link.ifindex, link)
   }

@@ -1,6 +1,6 @@
 /** Reads and writes link messages. */
 
-import type { LinkFacts } from '../../ports/links.ts'
+import type { LinkDetails } from '../../ports/links.ts'
 import { type MessageWriter, type NetlinkMessage, walkAttributes } from './message.ts'
 import * as rt from './rtnetlink.ts'
 
@@ -13,7 +13,7 @@ const linkHeaderBytes = 16
  * is true if either IFF_RUNNING or IFF_LOWER_UP is set, because the kernel marks routes as dead only when both are
  * clear.
  */
-export function readLink(message: NetlinkMessage): LinkFacts | undefined {
+export function readLink(message: NetlinkMessage): LinkDetails | undefined {
   if (message.type !== rt.messageType.newLink && message.type !== rt.messageType.delLink)
     return undefined
   const { view, data } = message

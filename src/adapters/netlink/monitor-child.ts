@@ -12,8 +12,8 @@ import {
   messageFlag,
   messageType,
   multicastGroup,
-  protocolNetfilter,
-  protocolRoute,
+  netlinkNetfilterProtocol,
+  netlinkRouteProtocol,
 } from './rtnetlink.ts'
 
 const receiveBytes = 4 * 1024 * 1024
@@ -54,7 +54,7 @@ function open(protocol: number, msgBufferSize: number, recvBufferSize: number): 
 }
 
 function followNftables(): void {
-  const socket = open(protocolNetfilter, 8_192, 0)
+  const socket = open(netlinkNetfilterProtocol, 8_192, 0)
   socket.addMembership(groupNftables)
   socket.on('message', (data) => {
     const isAcknowledgement = data.readUInt16LE(4) === messageType.error
@@ -70,7 +70,7 @@ function followNftables(): void {
 }
 
 function followRoutes(): void {
-  const socket = open(protocolRoute, messageBytes, receiveBytes)
+  const socket = open(netlinkRouteProtocol, messageBytes, receiveBytes)
   socket.on('message', take)
   socket.on('truncatedMessage', take)
   for (const group of otherGroups) socket.addMembership(group)

@@ -97,10 +97,10 @@ export function writeProxiedNeighbour(
   )
   // Make the entry permanent. Other entries are flushed on carrier loss, which happens when the bridge's last container
   // stops.
-  writer.header(address.family, ifindex, rt.neighbourState.permanent | proxyHeaderFlag)
+  writer.header(address.family, ifindex, rt.neighbourState.permanent | shiftedNeighbourProxyFlag)
   writer.attributeAddress(rt.neighbourAttribute.destination, address.family, address.value)
   if (adding) writer.attributeBytes(rt.neighbourAttribute.protocol, Uint8Array.of(protocol))
 }
 
 /** NTF_PROXY, shifted to its position in the last 32-bit word of struct ndmsg. */
-export const proxyHeaderFlag = rt.neighbourFlagProxy << 16
+export const shiftedNeighbourProxyFlag = rt.neighbourFlagProxy << 16

@@ -1,9 +1,9 @@
 /** Converts the monitor's notifications into changes for the core. */
 
 import type { KernelChange } from '../../core/kernel/route.ts'
-import type { LinkFacts } from '../../ports/links.ts'
+import type { LinkDetails } from '../../ports/links.ts'
 import { readAddress } from './address-message.ts'
-import { type AddressInterner, linkOf } from './interner.ts'
+import { type AddressInterner, toLinkSummary } from './interner.ts'
 import { readLink } from './link-message.ts'
 import { type NetlinkMessage, walkMessages } from './message.ts'
 import type { KernelNotification } from './monitor-queue.ts'
@@ -22,7 +22,7 @@ interface NotificationDeps {
   readonly filter: RouteScopeFilter
   /** The protocol number of the agent's addresses. */
   readonly protocol: number
-  linkSeen(link: LinkFacts): void
+  linkSeen(link: LinkDetails): void
 }
 
 export function readNotifications(
@@ -58,7 +58,7 @@ function changeOf(
     const { ifindex, name } = link
     return link.removed
       ? { type: 'link-removed', ifindex, name }
-      : { type: 'link-changed', link: linkOf(link) }
+      : { type: 'link-changed', link: toLinkSummary(link) }
   }
   const address = readAddress(message)
   if (!address) return undefined

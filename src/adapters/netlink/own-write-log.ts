@@ -2,7 +2,7 @@
 
 import { routeKeyString } from '../../core/kernel/kernel-routes.ts'
 import type { KernelRoute } from '../../core/kernel/route.ts'
-import type { WriteOutcome } from './route-writer.ts'
+import type { RouteWriteOutcome } from './route-writer.ts'
 
 /**
  * Limit on the remembered writes. It is reached only while the monitor is paused, and the oldest writes are then
@@ -10,7 +10,7 @@ import type { WriteOutcome } from './route-writer.ts'
  */
 const resultsMax = 65_536
 
-type Writes = Pick<WriteOutcome, 'firstSeq' | 'results'>
+type Writes = Pick<RouteWriteOutcome, 'firstSeq' | 'results'>
 
 interface Entry extends Writes {
   readonly lastSeq: number
@@ -18,7 +18,7 @@ interface Entry extends Writes {
   index: Map<string, { readonly seq: number; readonly added: boolean }> | undefined
 }
 
-export class OwnWriteLog {
+export class OwnRouteWriteLog {
   #entries: Entry[] = []
   #count = 0
   /** The sequence number of the last write that was dropped before the monitor saw it. */

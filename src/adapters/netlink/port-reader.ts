@@ -4,7 +4,7 @@
  */
 
 import type { Clock } from '../../ports/clock.ts'
-import type { LinkCache, LinkFacts } from '../../ports/links.ts'
+import type { LinkCache, LinkDetails } from '../../ports/links.ts'
 import { readLink, writeLinkQuery } from './link-message.ts'
 import { dumpLinks } from './reader.ts'
 import type { RequestSocket } from './socket.ts'
@@ -16,9 +16,9 @@ const dumpedMax = 64
 
 export interface BridgePortSnapshot {
   /** All links of the host. */
-  readonly links: readonly LinkFacts[]
-  readonly bridge: LinkFacts | undefined
-  readonly ports: readonly LinkFacts[]
+  readonly links: readonly LinkDetails[]
+  readonly bridge: LinkDetails | undefined
+  readonly ports: readonly LinkDetails[]
   /** The container's MAC address for each port index. Containers that have exited in the meantime are missing. */
   readonly macs: ReadonlyMap<number, string>
 }
@@ -28,7 +28,7 @@ export interface BridgePortQuery {
   /**
    * True if a port belongs to a lease and can be cached. The container runtime may still be configuring any other port.
    */
-  isSettled(port: LinkFacts, mac: string): boolean
+  isSettled(port: LinkDetails, mac: string): boolean
   /**
    * The MAC addresses of containers that should already have a port. If any is missing, the cached links may be stale
    * and a dump is taken.
@@ -68,7 +68,7 @@ export class BridgePortReader {
    * Returns the cached links, after refreshing those that may have changed. Returns undefined if a full dump is needed
    * or just as cheap.
    */
-  async #knownLinks(question: BridgePortQuery): Promise<LinkFacts[] | undefined> {
+  async #knownLinks(question: BridgePortQuery): Promise<LinkDetails[] | undefined> {
     const links = this.#deps.knownLinks() ?? []
     const others = links.filter((link) => !this.#isSettled(link, question))
     if (links.length <= dumpedMax || 2 * others.length > links.length) return undefined
@@ -81,13 +81,13 @@ export class BridgePortReader {
   }
 
   async #portsAmong(
-    links: readonly LinkFacts[],
+    links: readonly LinkDetails[],
     question: BridgePortQuery,
   ): Promise<BridgePortSnapshot> {
     const bridge = links.find(({ name, kind }) => name === question.bridge && kind === 'bridge')
     const ports = links.filter(({ master }) => master === bridge?.ifindex)
     const macs = new Map<number, string>()
-    const unread: LinkFacts[] = []
+    const unread: LinkDetails[] = []
     for (const port of ports) {
       const mac = this.#macs.get(port.ifindex)
       if (mac !== undefined && question.isSettled(port, mac)) macs.set(port.ifindex, mac)
@@ -99,17 +99,17 @@ export class BridgePortReader {
     return { links, bridge, ports, macs }
   }
 
-  #isSettled(link: LinkFacts, question: BridgePortQuery): boolean {
+  #isSettled(link: LinkDetails, question: BridgePortQuery): boolean {
     const mac = this.#macs.get(link.ifindex)
     return mac !== undefined && link.peer !== undefined && question.isSettled(link, mac)
   }
 
   /** Sends one link query for each of `links`. The results are keyed by those links' indexes. */
   async #ask(
-    links: readonly LinkFacts[],
-    subjectOf: (link: LinkFacts) => Parameters<typeof writeLinkQuery>[1],
-  ): Promise<Map<number, LinkFacts>> {
-    const answers = new Map<number, LinkFacts>()
+    links: readonly LinkDetails[],
+    subjectOf: (link: LinkDetails) => Parameters<typeof writeLinkQuery>[1],
+  ): Promise<Map<number, LinkDetails>> {
+    const answers = new Map<number, LinkDetails>()
     await this.#socket.requestEach(
       links,
       (writer, link) => writeLinkQuery(writer, subjectOf(link)),

@@ -3,15 +3,15 @@
 import { type Address, type Family, isLinkLocal } from '../../core/ip/address.ts'
 import { routeKeyString } from '../../core/kernel/kernel-routes.ts'
 import type {
+  EffectiveRouteQuery,
+  EffectiveRouteResult,
   HostAddress,
   KernelRoute,
   NextHopAnswer,
   NextHopQuery,
-  RouteUsageQuery,
-  RouteUsageResult,
 } from '../../core/kernel/route.ts'
 import { formatIpRoute } from '../../core/kernel/route-text.ts'
-import type { LinkFacts } from '../../ports/links.ts'
+import type { LinkDetails } from '../../ports/links.ts'
 import { readAddress } from './address-message.ts'
 import { dumpObjects, dumpRequest } from './dump.ts'
 import type { AddressInterner } from './interner.ts'
@@ -20,8 +20,8 @@ import type { NetlinkMessage } from './message.ts'
 import {
   type DecodedNeighbourMessage,
   type NeighbourTable,
-  proxyHeaderFlag,
   readNeighbour,
+  shiftedNeighbourProxyFlag,
 } from './neighbour-message.ts'
 import {
   type RouteQuery,
@@ -93,7 +93,7 @@ export class KernelReader {
     })
   }
 
-  async links(): Promise<LinkFacts[]> {
+  async links(): Promise<LinkDetails[]> {
     const links = await dumpLinks(this.#socket)
     this.#names.clear()
     for (const { ifindex, name } of links) this.#names.set(ifindex, name)
@@ -129,7 +129,7 @@ export class KernelReader {
 
   /** Returns the proxy NDP entries of all links. */
   proxied(): Promise<DecodedNeighbourMessage[]> {
-    const proxies = dumpRequest(rt.messageType.getNeighbour, 6, 0, proxyHeaderFlag)
+    const proxies = dumpRequest(rt.messageType.getNeighbour, 6, 0, shiftedNeighbourProxyFlag)
     return dumpObjects(this.#socket, proxies, (message) => readNeighbour(message, 6))
   }
 
@@ -156,7 +156,7 @@ export class KernelReader {
     })
   }
 
-  async lookUpUsage(questions: readonly RouteUsageQuery[]): Promise<RouteUsageResult[]> {
+  async lookUpUsage(questions: readonly EffectiveRouteQuery[]): Promise<EffectiveRouteResult[]> {
     const none = { type: 'none', error: 'ENETUNREACH' } as const
     const entries = await this.#ask<RouteEntry>(questions, 'entry', none, (message) =>
       this.#readEntry(message),
@@ -235,7 +235,7 @@ export class KernelReader {
   }
 }
 
-export const dumpLinks = (socket: RequestSocket): Promise<LinkFacts[]> =>
+export const dumpLinks = (socket: RequestSocket): Promise<LinkDetails[]> =>
   dumpObjects(socket, writeLinkQuery, readLink)
 
 /** Dumps a neighbour table, without permanent entries such as a bridge's own addresses. */
@@ -249,10 +249,10 @@ export const dumpNeighbours = (
   })
 
 function useOf(
-  { key }: RouteUsageQuery,
+  { key }: EffectiveRouteQuery,
   entry: RouteEntry,
   nameOf: (ifindex: number) => string,
-): RouteUsageResult['use'] {
+): EffectiveRouteResult['use'] {
   if (entry.type === 'none') return entry
   const { route, isDown } = entry
   const isOurs = route.owned && routeKeyString(route) === routeKeyString(key)

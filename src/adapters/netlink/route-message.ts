@@ -190,7 +190,7 @@ export function writeAdvertisedRouteRemoval(
 }
 
 /** Returns the positions of the gateways of a route with several next hops (struct rtnexthop). */
-export function gatewayOffsets({ message, multipath }: DecodedRouteMessage): number[] {
+export function multipathGatewayByteOffsets({ message, multipath }: DecodedRouteMessage): number[] {
   const { view } = message
   const found: number[] = []
   for (let at = multipath?.from ?? 0; at + nextHopHeaderBytes <= (multipath?.end ?? 0); ) {

@@ -14,7 +14,7 @@ const chunkSizeMax = 256
 const messageBytesMax = 204
 
 /** The results of one `apply`. Change `i` had the sequence number `firstSeq + i`. */
-export interface WriteOutcome {
+export interface RouteWriteOutcome {
   readonly firstSeq: number
   readonly results: readonly RouteResult[]
   /** Maps the index of each failed change to the kernel's error. */
@@ -44,7 +44,7 @@ export class NetlinkRouteWriter {
   }
 
   /** Must not be called again before it resolves. */
-  async write(changes: readonly RouteChange[]): Promise<WriteOutcome> {
+  async write(changes: readonly RouteChange[]): Promise<RouteWriteOutcome> {
     const firstSeq = this.#socket.reserve(changes.length)
     const failures = new Map<number, string>()
     for (let from = 0; from < changes.length; from += this.#chunkSize) {

@@ -1,7 +1,7 @@
 /** The constants of rtnetlink that are used here (linux/netlink.h, rtnetlink.h, if_link.h, if_addr.h). */
 
-export const protocolRoute = 0
-export const protocolNetfilter = 12
+export const netlinkRouteProtocol = 0
+export const netlinkNetfilterProtocol = 12
 
 export const headerBytes = 16
 export const messageType = {

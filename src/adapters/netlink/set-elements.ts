@@ -1,5 +1,5 @@
 /**
- * Reads the elements of an nftables set over netlink, which is cheaper than spawning nft. Needs a `protocolNetfilter`
+ * Reads the elements of an nftables set over netlink, which is cheaper than spawning nft. Needs a `netlinkNetfilterProtocol`
  * socket.
  */
 

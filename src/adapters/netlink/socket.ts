@@ -10,7 +10,7 @@ import {
   type WriteRequest,
   walkMessages,
 } from './message.ts'
-import { messageType, protocolRoute } from './rtnetlink.ts'
+import { messageType, netlinkRouteProtocol } from './rtnetlink.ts'
 
 /** The kernel silently limits this to twice net.core.rmem_max. */
 const receiveBytesWanted = 4 * 1024 * 1024
@@ -31,7 +31,7 @@ export class NetlinkError extends CodedError<string> {
   }
 }
 
-export interface NetlinkExchange {
+export interface NetlinkRequestBatch {
   /** Complete messages, which must not change until the exchange ends. */
   readonly bytes: Buffer
   readonly firstSeq: number
@@ -41,7 +41,7 @@ export interface NetlinkExchange {
   readonly visit: (message: NetlinkMessage) => void
 }
 
-interface Pending extends NetlinkExchange {
+interface Pending extends NetlinkRequestBatch {
   readonly resolve: () => void
   readonly reject: (error: Error) => void
 }
@@ -68,7 +68,7 @@ export class RequestSocket {
 
   constructor(
     messageBytes: number,
-    { timeoutMs = defaultTimeoutMs, protocol = protocolRoute } = {},
+    { timeoutMs = defaultTimeoutMs, protocol = netlinkRouteProtocol } = {},
   ) {
     this.#protocol = protocol
     this.#messageBytes = messageBytes
@@ -134,7 +134,7 @@ export class RequestSocket {
     }
   }
 
-  exchange(exchange: NetlinkExchange): Promise<void> {
+  exchange(exchange: NetlinkRequestBatch): Promise<void> {
     return new Promise((resolve, reject) => {
       if (this.#closed) return reject(canceled())
       this.#waiting.push({ ...exchange, resolve, reject })
@@ -267,7 +267,7 @@ export const chunksOf = <T>(all: readonly T[], size: number): T[][] => [
   ...Map.groupBy(all, (_, at) => Math.floor(at / size)).values(),
 ]
 
-const offset = ({ firstSeq }: NetlinkExchange, seq: number): number => (seq - firstSeq) >>> 0
+const offset = ({ firstSeq }: NetlinkRequestBatch, seq: number): number => (seq - firstSeq) >>> 0
 
 const canceled = (): NetlinkError => new NetlinkError('ECANCELED', 'the netlink socket is closed')
 

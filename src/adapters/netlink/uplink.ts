@@ -11,7 +11,7 @@ import {
 import { containsAddress, type Prefix, prefix } from '../../core/ip/prefix.ts'
 import type { MissingUplinkReason, Uplink } from '../../core/kernel/uplink.ts'
 import { recordLimits } from '../../core/records/record.ts'
-import type { LinkFacts } from '../../ports/links.ts'
+import type { LinkDetails } from '../../ports/links.ts'
 import type { KernelAddress, KernelReader } from './reader.ts'
 import { loopbackIndex } from './rtnetlink.ts'
 
@@ -27,7 +27,7 @@ export interface UplinkOptions {
 }
 
 interface HostNetwork {
-  readonly links: readonly LinkFacts[]
+  readonly links: readonly LinkDetails[]
   readonly addresses: readonly KernelAddress[]
   readonly seeds: readonly Address[]
   readonly reader: KernelReader
@@ -224,18 +224,20 @@ function onlyOne(
 }
 
 /** True for a bridge that has a LAN interface as a port, rather than only containers. */
-export const isLanBridge = ({ ifindex, kind }: LinkFacts, links: readonly LinkFacts[]): boolean =>
-  kind === 'bridge' && links.some((port) => port.master === ifindex && isLanLink(port))
+export const isLanBridge = (
+  { ifindex, kind }: LinkDetails,
+  links: readonly LinkDetails[],
+): boolean => kind === 'bridge' && links.some((port) => port.master === ifindex && isLanLink(port))
 
 /** True for an interface that leads to a LAN. A veth does not count, because its other end may be a container. */
-const isLanLink = ({ ifindex, kind }: LinkFacts): boolean =>
+const isLanLink = ({ ifindex, kind }: LinkDetails): boolean =>
   ifindex !== loopbackIndex && kind !== 'veth' && !virtualKinds.has(kind)
 
 /**
  * Returns the interfaces that may lead to routers rather than containers. Always includes `located`, the index of the
  * uplink.
  */
-export const uplinkNames = (links: readonly LinkFacts[], located: number): readonly string[] =>
+export const uplinkNames = (links: readonly LinkDetails[], located: number): readonly string[] =>
   links
     .filter((link) => link.ifindex === located || isLanLink(link) || isLanBridge(link, links))
     .map(({ name }) => name)

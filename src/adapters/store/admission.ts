@@ -13,7 +13,7 @@ import {
   parseOperatorKey,
   parseToken,
 } from '../../wire/credential.ts'
-import { credentialLines } from '../../wire/files/credentials.ts'
+import { parseCredentialFileLines } from '../../wire/files/credentials.ts'
 import type { KeyPair } from '../../wire/signature.ts'
 
 interface Settings {
@@ -83,5 +83,5 @@ async function selfCertified(
 /** Returns undefined if the file does not exist, which may be intended. Rejects on other errors. */
 async function contentsOf(path: string | undefined): Promise<string | undefined> {
   const bytes = path === undefined ? undefined : await readFile(path).catch(ignoreMissingFile)
-  return bytes && credentialLines(bytes).join('\n')
+  return bytes && parseCredentialFileLines(bytes).join('\n')
 }

@@ -13,12 +13,12 @@ import { unreadableError, unwritableError } from './store-error.ts'
 
 export class DurableFile {
   readonly #place: FileLocation
-  readonly #reserve: DiskReserve | undefined
+  readonly #reserve: ReservedDiskSpace | undefined
   #encodeNewest: () => Uint8Array = () => new Uint8Array()
   readonly #writeNewest = coalesceRuns(() => this.#write(this.#encodeNewest()))
 
   /** `reserve` is disk space that is released to retry a failed write. */
-  constructor(place: FileLocation, reserve?: DiskReserve) {
+  constructor(place: FileLocation, reserve?: ReservedDiskSpace) {
     this.#place = place
     this.#reserve = reserve
   }
@@ -136,7 +136,7 @@ function isRunning(pid: number): boolean {
 const reserveBytes = 262_144
 
 /** A placeholder file that is deleted when the disk is full, to make room for essential writes. */
-export class DiskReserve {
+export class ReservedDiskSpace {
   readonly #path: string
   #isThere = false
 

@@ -5,7 +5,7 @@ import { credentialLimits } from '../../core/admission/credential.ts'
 import type { RotationProgress } from '../../core/admission/keyring.ts'
 import type { OwnNodeState } from '../../core/effect.ts'
 import type { LinkAddress } from '../../core/kernel/route.ts'
-import type { RelayDetour } from '../../core/paths/path.ts'
+import type { StoredRelayChoice } from '../../core/paths/path.ts'
 import { type NodeId, recordLimits } from '../../core/records/record.ts'
 import type { EntryWithTtl } from '../../core/sync-message.ts'
 import { decodeEntry, decodeEntryWithLifetime, packEntryWithLifetime } from '../../wire/codec.ts'
@@ -16,7 +16,7 @@ import {
   expectCanonicalPrefix,
   expectList,
   expectMap,
-  expectNatural,
+  expectNonNegativeInteger,
   expectString,
   throwMalformed,
 } from '../../wire/shape.ts'
@@ -120,7 +120,7 @@ export function decodeOwnState(contents: unknown): OwnNodeState {
   const fields = expectMap(contents, 'the own state')
   return {
     entry: fields.entry === null ? undefined : entryFrom(fields.entry),
-    incarnation: expectNatural(fields.incarnation, 'incarnation'),
+    incarnation: expectNonNegativeInteger(fields.incarnation, 'incarnation'),
     announced: expectList(fields.announced, recordLimits.extras, 'announced', (text) =>
       expectCanonicalPrefix(text, 'an announced prefix'),
     ),
@@ -166,7 +166,7 @@ function credentialsFrom({ certificate = null, papers = [] }: Record<string, unk
   }
 }
 
-function detourFrom(value: unknown): RelayDetour {
+function detourFrom(value: unknown): StoredRelayChoice {
   const [node, family, relay] = expectList(value, 3, 'a detour', (part) => part)
   return {
     node: expectString(node, 64, 'a node') as NodeId,
@@ -180,7 +180,7 @@ function gatewayFrom(value: unknown): LinkAddress {
   return {
     link: expectString(link, nameMax, 'a link'),
     address: expectCanonicalAddress(address, 'a gateway'),
-    length: expectNatural(length, 'a prefix length'),
+    length: expectNonNegativeInteger(length, 'a prefix length'),
   }
 }
 

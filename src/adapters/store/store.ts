@@ -6,14 +6,14 @@
 import { existsSync, readFileSync } from 'node:fs'
 import type { StoredState } from '../../core/effect.ts'
 import type { Pool } from '../../core/ip/pool.ts'
-import { type NodeId, recordIn } from '../../core/records/record.ts'
+import { type NodeId, recordOfEntry } from '../../core/records/record.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import type { Store } from '../../ports/store.ts'
 import {
-  DiskReserve,
   DurableFile,
   type FileLocation,
   pathOf,
+  ReservedDiskSpace,
   readIfPresent,
   removeStaleTemporaryFiles,
 } from './durable-file.ts'
@@ -36,7 +36,7 @@ import { invalidContentError } from './store-error.ts'
 export async function openStore(directory: string, self: NodeId): Promise<Store> {
   await removeStaleTemporaryFiles(directory)
   await removeStaleTemporaryFiles(listsDirectory(directory))
-  const own = new DurableFile({ directory, name: 'own' }, new DiskReserve(directory))
+  const own = new DurableFile({ directory, name: 'own' }, new ReservedDiskSpace(directory))
   const known = new DurableFile({ directory, name: 'known' })
   const framed = (kind: StateFileKind, contents: unknown) =>
     encodeStateFile({ kind, owner: self, contents })
@@ -75,7 +75,7 @@ export function readStoredPools(directory: string): readonly Pool[] {
   try {
     const bytes = readFileSync(pathOf({ directory, name: 'own' }))
     const unframed = decodeStateFile(bytes, { kind: 'own', owner: 'any' })
-    const record = unframed.ok ? recordIn(decodeOwnState(unframed.contents).entry) : undefined
+    const record = unframed.ok ? recordOfEntry(decodeOwnState(unframed.contents).entry) : undefined
     // The `used` flag is reliable only if the agent manages a bridge, which `probePort` indicates. Without a bridge,
     // containers get their addresses elsewhere.
     const isUnused = record?.paths?.probePort && !record.claims.some(({ used }) => used)

@@ -4,7 +4,7 @@ import type { SeverityLevel } from '../../core/codes/code.ts'
 import type { Note } from '../../core/note.ts'
 import type { Clock } from '../../ports/clock.ts'
 
-export interface SuppressedSummary {
+export interface SuppressedLogSummary {
   readonly code: Note['code']
   /** The highest level among the suppressed notes. */
   readonly level: SeverityLevel
@@ -24,7 +24,7 @@ export interface BurstLimiter {
  */
 export function createBurstLimiter(
   clock: Clock,
-  summarise: (summary: SuppressedSummary) => void,
+  summarise: (summary: SuppressedLogSummary) => void,
 ): BurstLimiter {
   const windows = new Map<Note['code'], Window>()
   const end = (code: Note['code'], window: Window): void => {

@@ -147,7 +147,7 @@ export const failureFinding = finding('fail')
 export const unknownFinding = finding('unknown')
 
 /** Evaluates a fact with the given callback. If the fact could not be determined, returns an `unknown` finding. */
-export function evaluateFact<T>(
+export function evaluateFactIfKnown<T>(
   fact: HostFact<T>,
   what: string,
   evaluate: (value: T) => CheckFindings,

@@ -14,7 +14,10 @@ import { formatReport } from './report.ts'
  * Runs the command. It accepts the agent's settings as flags, so that a host can be checked before its agent first
  * starts.
  */
-export async function doctor(args: readonly string[], features: CliFeatures): Promise<number> {
+export async function doctorCommand(
+  args: readonly string[],
+  features: CliFeatures,
+): Promise<number> {
   const { value: bundle, rest } = extractOption(args, '--bundle')
   const all = rest.includes('--all')
   const anonymize = rest.includes('--anonymize')

@@ -1,6 +1,6 @@
 /** Checks that other programs' firewall rules let containers' packets pass. */
 
-import { type ForwardingChain, samplePacketsIn } from '../../adapters/doctor/forwarding.ts'
+import { type ForwardingChain, samplePacketsForPool } from '../../adapters/doctor/forwarding.ts'
 import { parseIptablesChains } from '../../adapters/firewall/iptables-chains.ts'
 import {
   type IptablesVariant,
@@ -14,7 +14,7 @@ import {
   type CheckFindings,
   type DoctorCheck,
   type DoctorFacts,
-  evaluateFact,
+  evaluateFactIfKnown,
   failureFinding,
   okFinding,
   unknownFinding,
@@ -38,14 +38,14 @@ const bridgeChecks = asFirewallChecks([
     wrong: 'iptables drops forwarded packets, and no rule accepts those to and from the bridge.',
     fix: 'Start the agent with --open-forward.',
     evaluate: (facts) =>
-      evaluateFact(facts.iptables, 'iptables', (all) => checkPolicies(all, facts)),
+      evaluateFactIfKnown(facts.iptables, 'iptables', (all) => checkPolicies(all, facts)),
   },
   {
     code: 'forward-chain',
     wrong: 'A chain of nftables drops packets between containers of different hosts.',
     fix: 'Start the agent with --open-forward, or accept iifname "starling0" and oifname "starling0" in that chain.',
     evaluate: (facts) =>
-      evaluateFact(facts.forwarding, 'nftables', (chains) => {
+      evaluateFactIfKnown(facts.forwarding, 'nftables', (chains) => {
         const findings = chains
           .filter(({ table }) => table !== 'firewalld')
           .flatMap((chain) => checkChain(chain, facts))
@@ -59,7 +59,7 @@ const bridgeChecks = asFirewallChecks([
     wrong: 'firewalld rejects packets from or to containers.',
     fix: 'Make the pool a source of the zone trusted, and open the ports of the agents and the tunnel.',
     evaluate: (facts) =>
-      evaluateFact(facts.forwarding, 'firewalld', (chains) => {
+      evaluateFactIfKnown(facts.forwarding, 'firewalld', (chains) => {
         const own = chains.filter(({ table }) => table === 'firewalld')
         if (own.length === 0) return okFinding('firewalld does not run')
         const verdicts = own.flatMap((chain) => chain.verdicts)
@@ -192,7 +192,7 @@ const closedFlavours = (
     const chains = parseIptablesChains(saved).filter(({ isOpenable }) => isOpenable)
     const packets = setup.pools
       .filter((pool) => pool.family === family)
-      .flatMap((pool) => samplePacketsIn(pool, { ...setup, uplink }))
+      .flatMap((pool) => samplePacketsForPool(pool, { ...setup, uplink }))
     return packets.some((packet) =>
       chains.some((chain) => evaluateIgnoringUnknownRules(chain, packet).type === 'drop'),
     )

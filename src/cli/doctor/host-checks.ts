@@ -3,7 +3,7 @@
 import {
   type DoctorCheck,
   type DoctorFacts,
-  evaluateFact,
+  evaluateFactIfKnown,
   failureFinding,
   okFinding,
   unknownFinding,
@@ -18,7 +18,7 @@ export const hostChecks: readonly DoctorCheck[] = [
     fix: 'Run it as root, or give its container the capability NET_ADMIN.',
     evaluate: ({ agent, netAdmin }) => {
       if (agent) return okFinding('the agent has CAP_NET_ADMIN')
-      return evaluateFact(netAdmin, 'whether this process has CAP_NET_ADMIN', (has) => [
+      return evaluateFactIfKnown(netAdmin, 'whether this process has CAP_NET_ADMIN', (has) => [
         has
           ? okFinding('CAP_NET_ADMIN is there')
           : failureFinding(
@@ -35,7 +35,7 @@ export const hostChecks: readonly DoctorCheck[] = [
       'Less than 32 MiB free is a warning; with less than 1 MiB the agent cannot store claims and leases.',
     fix: 'Free space on that file system, or name another directory with --state-dir.',
     evaluate: ({ state }) =>
-      evaluateFact(state, 'room for state', ({ path, freeBytes, freeFiles }) => {
+      evaluateFactIfKnown(state, 'room for state', ({ path, freeBytes, freeFiles }) => {
         const fix = `free space there (df -h ${path}; df -i ${path}), or name another directory with --state-dir`
         if (freeFiles === 0) return failureFinding(`no more files can be created in ${path}`, fix)
         const text = `${size(freeBytes)} are free in ${path}`

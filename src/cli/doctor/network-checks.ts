@@ -10,7 +10,7 @@ import {
   type CheckFindings,
   type DoctorCheck,
   type DoctorFacts,
-  evaluateFact,
+  evaluateFactIfKnown,
   failureFinding,
   okFinding,
   unknownFinding,
@@ -68,7 +68,7 @@ export const networkChecks: readonly DoctorCheck[] = [
       'systemd-networkd removes foreign routes when it restarts. The agent puts them back, but packets are lost meanwhile.',
     fix: 'Set ManageForeignRoutes=no in /etc/systemd/networkd.conf.d/starling.conf.',
     evaluate: ({ networkd }) =>
-      evaluateFact(networkd, 'systemd-networkd', ({ isRunning, managesForeignRoutes }) => {
+      evaluateFactIfKnown(networkd, 'systemd-networkd', ({ isRunning, managesForeignRoutes }) => {
         if (!isRunning) return okFinding('systemd-networkd does not run')
         if (!managesForeignRoutes) return okFinding('systemd-networkd leaves foreign routes alone')
         return warningFinding(
@@ -99,7 +99,7 @@ export const networkChecks: readonly DoctorCheck[] = [
     evaluate: ({ networkManager, setup: { bridge } }) =>
       bridge === ''
         ? []
-        : evaluateFact(networkManager, 'NetworkManager', ({ isRunning, unmanaged }) => {
+        : evaluateFactIfKnown(networkManager, 'NetworkManager', ({ isRunning, unmanaged }) => {
             if (!isRunning) return okFinding('NetworkManager does not run')
             if (unmanaged.some((pattern) => matchesGlob(pattern, bridge))) {
               return okFinding(`NetworkManager leaves ${bridge} alone`)

@@ -8,7 +8,7 @@ import {
   type CheckFindings,
   type DoctorCheck,
   type DoctorFacts,
-  evaluateFact,
+  evaluateFactIfKnown,
   failureFinding,
   okFinding,
   unknownFinding,
@@ -116,7 +116,7 @@ const dockerDefaults = [
 ]
 
 function checkDockerPools({ docker, setup }: DoctorFacts): CheckFindings {
-  return evaluateFact(docker, 'Docker', ({ isThere, pools }) => {
+  return evaluateFactIfKnown(docker, 'Docker', ({ isThere, pools }) => {
     if (!isThere) return okFinding('no Docker is here')
     const bases = (pools ?? dockerDefaults).flatMap((text) => parsePrefix(text) ?? [])
     const inside = bases.filter((base) => setup.pools.some((pool) => overlaps(pool, base)))

@@ -17,7 +17,7 @@ import { leaveCluster, withAgentRunning } from './membership.ts'
 
 const flags = ['--json', '--dry-run', '--delete-settings']
 
-export async function down(args: readonly string[], features: CliFeatures): Promise<number> {
+export async function downCommand(args: readonly string[], features: CliFeatures): Promise<number> {
   const steps = new StepReporter(args)
   if (process.getuid?.() !== 0)
     throw new CommandError('not-removed', 'only root can take this host down: use sudo')

@@ -4,20 +4,24 @@ import { randomBytes } from 'node:crypto'
 import { buffer } from 'node:stream/consumers'
 import { ApiError, withApiClient } from '../../api/client.ts'
 import type { ProblemCode } from '../../core/note.ts'
-import { isEarlyVersion, type NodeId, recordLimits } from '../../core/records/record.ts'
+import {
+  type NodeId,
+  predatesHealthAndKeyRotation,
+  recordLimits,
+} from '../../core/records/record.ts'
 import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
 import {
   encodeKeyChange,
   type KeyChange,
-  nodeTagsOf,
   parseKeyChange,
+  shortNodeTagsOf,
 } from '../../wire/cluster-key.ts'
 import { decodeText } from '../../wire/files/text.ts'
 import {
   applyKeyChange,
   classifyKeyChange,
   createKeyChange,
-  type KeyChangeRelation,
+  type KeyChangeClassification,
 } from '../../wire/key-history.ts'
 import type { PeerMessage, StatusResponse } from '../../wire/proto/starling.ts'
 import { CommandError, type CommonOptions, exitCode, fetchStatus, printJson } from '../session.ts'
@@ -107,7 +111,7 @@ export async function showKeySwitchCommand(options: CommonOptions): Promise<numb
   return exitCode.fine
 }
 
-const refusals: Readonly<Partial<Record<KeyChangeRelation, string>>> = {
+const refusals: Readonly<Partial<Record<KeyChangeClassification, string>>> = {
   earlier: 'the line is from an earlier rotation: starling key show prints the line of this host',
   'losing-rival':
     'two rotations began at once, and this host has the key of the later one: run the line from starling key show on all other hosts',
@@ -207,7 +211,7 @@ async function apply(
   if (!file.isRunning)
     return steps.print('service', 'no agent runs; it takes the key when it starts')
   if (!steps.isDry) await reloadKey(file.socket)
-  const tags = nodeTagsOf(change.key, idsOf(nodes))
+  const tags = shortNodeTagsOf(change.key, idsOf(nodes))
   const roster = new Set(change.roster)
   const remaining = new Set((await fetchNodes(file.socket)).map(({ node }) => node))
   const dropped = nodes.filter(({ node, self }, at) =>
@@ -222,7 +226,7 @@ function warnAbout(staying: readonly PeerMessage[], steps: StepReporter): void {
   const namesOf = (nodes: readonly PeerMessage[]) =>
     formatShortList(nodes.map(({ name }) => name).sort())
   if (others.length > 0) steps.print('cluster', `waits for ${namesOf(others)}`)
-  const old = others.filter(({ software }) => isEarlyVersion(software))
+  const old = others.filter(({ software }) => predatesHealthAndKeyRotation(software))
   if (old.length > 0)
     steps.print('warning', `upgrade starling on ${namesOf(old)} before you run the line there`)
 }

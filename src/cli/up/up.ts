@@ -42,7 +42,7 @@ import { installTarball, runsFromTarball } from './tarball.ts'
 
 const others = ['--json', '--dry-run', '--join', '--join-file', '--timeout']
 
-export async function up(args: readonly string[], features: CliFeatures): Promise<number> {
+export async function upCommand(args: readonly string[], features: CliFeatures): Promise<number> {
   const steps = new StepReporter(args)
   const options = await readOptions(args, features)
   const { invitation, agentCommand, dockerDns = [], code } = await bringUp(options, steps)

@@ -3,7 +3,7 @@
 import type { DuplicateIdentityGuard } from '../gossip/identity.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
-import { type Claim, recordIn } from '../records/record.ts'
+import { type Claim, recordOfEntry } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import { Ipam } from './ipam.ts'
 import { KeptAddressTracker, type KeptAddressTrackerDeps } from './kept.ts'
@@ -34,7 +34,7 @@ export class ContainerAddresses {
     this.keeping = new KeptAddressTracker(
       context,
       { ...deps, ipam },
-      recordIn(deps.store.stored.entry),
+      recordOfEntry(deps.store.stored.entry),
     )
   }
 
@@ -67,7 +67,7 @@ export class ContainerAddresses {
     const { self } = this.#context.config
     const records = [
       this.#deps.cluster.records.record(self),
-      recordIn(this.#deps.store.stored.entry),
+      recordOfEntry(this.#deps.store.stored.entry),
     ]
     const isThis = (claim: Claim) => claim.prefix.text === prefix.text
     const isConfirmed = records.every((record) =>

@@ -4,7 +4,7 @@ import { type RefusedCommand, refusalResult } from '../effect.ts'
 import type { Address, Family } from '../ip/address.ts'
 import { containsAddress, type Prefix } from '../ip/prefix.ts'
 import type { Context } from '../step/context.ts'
-import { FreeAddresses, type TakenAddress } from './free-addresses.ts'
+import { type AllocatedAddress, FreeAddresses } from './free-addresses.ts'
 import { isPlaceholderLease, type Lease, type LeaseRequest, type ReleasedAddress } from './lease.ts'
 import type { LeaseIndex } from './lease-index.ts'
 import { formatLeaseAddresses, type LeaseWriteQueue } from './lease-writes.ts'
@@ -62,7 +62,10 @@ export class AddressAllocator {
    * Reserves the addresses that a request still needs. `held` lists the leases that the container already has. A
    * refused request reserves nothing.
    */
-  plan(request: LeaseRequest, held: readonly Lease[]): readonly TakenAddress[] | RefusedCommand {
+  plan(
+    request: LeaseRequest,
+    held: readonly Lease[],
+  ): readonly AllocatedAddress[] | RefusedCommand {
     const missing = request.addresses.filter(
       (requested) => !held.some(({ address }) => address.text === requested.text),
     )
@@ -79,7 +82,7 @@ export class AddressAllocator {
     )
     const absent = open.find((family) => !served.includes(family))
     if (absent || served.length === 0) return noSubnetRefusal(absent)
-    const takes: TakenAddress[] = []
+    const takes: AllocatedAddress[] = []
     for (const wanted of [...missing, ...open]) {
       const taken = typeof wanted === 'number' ? this.#take(wanted, request) : this.#claim(wanted)
       if ('code' in taken) {
@@ -127,7 +130,7 @@ export class AddressAllocator {
     return refusalResult('address-taken', message)
   }
 
-  giveBack(takes: readonly TakenAddress[]): void {
+  giveBack(takes: readonly AllocatedAddress[]): void {
     for (const taken of takes.toReversed()) this.free(taken.address)?.giveBack(taken)
   }
 
@@ -149,13 +152,13 @@ export class AddressAllocator {
     return free?.holds(address) ? free : undefined
   }
 
-  #claim(requested: Address): TakenAddress | RefusedCommand {
+  #claim(requested: Address): AllocatedAddress | RefusedCommand {
     const refused = this.refusal(requested)
     if (!refused) this.vacate(requested)
     return refused ?? this.free(requested)?.claim(requested) ?? noSubnetRefusal(requested.family)
   }
 
-  #take(family: Family, { name, within }: LeaseRequest): TakenAddress | RefusedCommand {
+  #take(family: Family, { name, within }: LeaseRequest): AllocatedAddress | RefusedCommand {
     const free = this.#subnets.get(family)
     if (!free) return noSubnetRefusal(family)
     const isHeld = (text: string) => this.#book.holder(text) !== undefined

@@ -15,7 +15,7 @@ import { endOfReservedRange, type ReservedRange } from './reserve.ts'
 const restsMax = 65_536
 
 /** An address taken for a lease, with its previous lease. */
-export interface TakenAddress {
+export interface AllocatedAddress {
   readonly address: Address
   readonly rest: ReleasedAddress | undefined
 }
@@ -92,7 +92,7 @@ export class FreeAddresses {
   }
 
   /** Takes the next free address, or returns undefined if the subnet is full. */
-  take(isHeld: (text: string) => boolean): TakenAddress | undefined {
+  take(isHeld: (text: string) => boolean): AllocatedAddress | undefined {
     const unused = this.#returned.pop() ?? this.#fresh(isHeld)
     const taken = unused ? { address: unused, rest: undefined } : this.#longestRested()
     if (taken) this.#used += 1
@@ -100,7 +100,7 @@ export class FreeAddresses {
   }
 
   /** Returns the lowest unused address in `part` or, if there is none, the lowest released one. */
-  takeWithin(part: Prefix, isHeld: (text: string) => boolean): TakenAddress | undefined {
+  takeWithin(part: Prefix, isHeld: (text: string) => boolean): AllocatedAddress | undefined {
     let rested: Address | undefined
     const last = min(part.last, part.first + BigInt(restsMax))
     for (let value = max(part.first, this.subnet.first + 2n); value <= last; value += 1n) {
@@ -115,7 +115,7 @@ export class FreeAddresses {
   }
 
   /** Takes a specific address, for a request or a stored lease. */
-  claim(requested: Address): TakenAddress {
+  claim(requested: Address): AllocatedAddress {
     const rest = this.#resting.get(requested.text)
     this.#resting.delete(requested.text)
     this.#returned = this.#returned.filter(({ text }) => text !== requested.text)
@@ -125,7 +125,7 @@ export class FreeAddresses {
   }
 
   /** Undoes `take` and `claim`. */
-  giveBack({ address: taken, rest }: TakenAddress): void {
+  giveBack({ address: taken, rest }: AllocatedAddress): void {
     this.#end(taken)
     if (rest) this.#resting = new Map([[taken.text, rest], ...this.#resting])
     else if (!this.isReserved(taken)) this.#returned.push(taken)
@@ -178,7 +178,7 @@ export class FreeAddresses {
     return undefined
   }
 
-  #longestRested(): TakenAddress | undefined {
+  #longestRested(): AllocatedAddress | undefined {
     for (const [text, rest] of this.#resting) {
       this.#resting.delete(text)
       return { address: rest.lease.address, rest }

@@ -9,7 +9,7 @@ import { isEqual } from '../step/equal.ts'
 import type { Timer } from '../step/timer.ts'
 import type { IpamView } from '../view.ts'
 import { AddressAllocator, addressesWithin, noSubnetRefusal } from './allocator.ts'
-import type { TakenAddress } from './free-addresses.ts'
+import type { AllocatedAddress } from './free-addresses.ts'
 import {
   type AddressInUse,
   type Attachment,
@@ -170,7 +170,7 @@ export class Ipam {
     if (this.allocator.serving.length === 0)
       return this.#writes.answer(id, noSubnetRefusal(undefined))
     if (this.#writes.isSlow) return this.#writes.answer(id, slowDiskRefusal)
-    const takes: TakenAddress[] = []
+    const takes: AllocatedAddress[] = []
     const leases: Lease[] = []
     for (const found of held) {
       const free = this.allocator.free(found.address)
@@ -319,7 +319,7 @@ export class Ipam {
       request: { attachment, name, witness, mac, naming, workload },
       held,
       takes,
-    }: { request: LeaseRequest; held: readonly Lease[]; takes: readonly TakenAddress[] },
+    }: { request: LeaseRequest; held: readonly Lease[]; takes: readonly AllocatedAddress[] },
   ): void {
     const sinceMs = this.#wallMs
     const leases = takes.flatMap(({ address, rest }): Lease[] => {
@@ -339,7 +339,7 @@ export class Ipam {
     for (const lease of leases) this.#book.beginGrant(lease)
     const holds = [...held, ...leases].sort(compareLeasesByAddress)
     const key = attachmentKey(attachment)
-    const isEarly = ({ rest }: TakenAddress) =>
+    const isEarly = ({ rest }: AllocatedAddress) =>
       rest !== undefined &&
       sinceMs - rest.releasedAtMs < earlyReuseMs &&
       attachmentKey(rest.lease.attachment) !== key &&
@@ -365,7 +365,7 @@ export class Ipam {
     }
   }
 
-  #cancelGrant(takes: readonly TakenAddress[]): void {
+  #cancelGrant(takes: readonly AllocatedAddress[]): void {
     for (const { address } of takes) this.#book.cancelGrant(address)
     this.allocator.giveBack(takes)
   }

@@ -41,7 +41,7 @@ export type Credential<P extends Certificate | Revocation = Certificate | Revoca
 export type InvalidCredentialReason = 'malformed' | 'forged' | 'foreign-operator'
 
 /** Decodes and verifies a credential. Pure, and never throws. */
-export type ReadCredential = (bytes: Uint8Array) => Credential | InvalidCredentialReason
+export type CredentialVerifier = (bytes: Uint8Array) => Credential | InvalidCredentialReason
 
 export type AdmissionMode = 'open' | 'key' | 'signed'
 

@@ -23,7 +23,7 @@ import {
   type KeyRotationSpec,
   type Keyring,
   type NodePendingRotation,
-  rosterTag,
+  shortNodeTag,
 } from './keyring.ts'
 
 /**
@@ -176,7 +176,7 @@ export class KeyRotation {
    * still return later.
    */
   stopAwaiting(node: NodeId): void {
-    if (this.#keyring) this.#strike(rosterTag(this.#keyring.key, node))
+    if (this.#keyring) this.#strike(shortNodeTag(this.#keyring.key, node))
   }
 
   /**
@@ -221,7 +221,7 @@ export class KeyRotation {
   get #absent(): NodePendingRotation[] {
     if (!this.#keyring) return []
     const { key } = this.#keyring
-    const present = new Set([...this.#unswitched].map((node) => rosterTag(key, node)))
+    const present = new Set([...this.#unswitched].map((node) => shortNodeTag(key, node)))
     return [...this.#awaited.values()].filter(({ tag }) => !present.has(tag))
   }
 
@@ -243,7 +243,7 @@ export class KeyRotation {
     // began this rotation.
     const lockedOut = this.#unfinished.flatMap((rotation) => rotation.lockedOut)
     for (const node of [this.#context.config.self, ...lockedOut])
-      this.#awaited.delete(rosterTag(key, node))
+      this.#awaited.delete(shortNodeTag(key, node))
     this.#showProofs()
   }
 
@@ -287,7 +287,7 @@ export class KeyRotation {
     if (body?.kind === 'record' && this.#isAhead(body)) this.#ahead.add(node)
     if (!body || this.#unfinished.length === 0) return
     const { key } = this.#keyring
-    const tag = rosterTag(key, node)
+    const tag = shortNodeTag(key, node)
     if (body.kind === 'tombstone') {
       const ended = body.ended.body
       const isReinstalled = this.#deps.records.successorOf(ended)?.record.name === ended.name
@@ -334,4 +334,4 @@ const proves = ({ origin, keys }: NodeRecord, key: ClusterKey): boolean =>
   keys?.proofs.includes(key.proofFor(origin)) === true
 
 const isOnRoster = ({ key, roster }: KeyRotationSpec, node: NodeId): boolean =>
-  roster.has(rosterTag(key, node))
+  roster.has(shortNodeTag(key, node))

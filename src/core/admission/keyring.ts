@@ -16,7 +16,7 @@ export interface KeyRotationSpec {
   readonly key: ClusterKey
   /** The key that this host had before. */
   readonly former: ClusterKey
-  /** The nodes that may keep using the former key until they switch, each identified by its `rosterTag`. */
+  /** The nodes that may keep using the former key until they switch, each identified by its `shortNodeTag`. */
   readonly roster: ReadonlySet<string>
   readonly lockedOut: readonly NodeId[]
 }
@@ -48,8 +48,8 @@ export interface NodePendingRotation {
  * The length of a node's tag in characters, which gives 48 bits. An attacker without the new key cannot search for a
  * matching identity offline, so 48 bits are enough.
  */
-export const rosterTagLength = 8
+export const shortNodeTagLength = 8
 
 /** A short form of the node's id, so that the roster of a thousand nodes fits into a command line. */
-export const rosterTag = (key: ClusterKey, node: NodeId): string =>
-  key.proofFor(node).slice(0, rosterTagLength)
+export const shortNodeTag = (key: ClusterKey, node: NodeId): string =>
+  key.proofFor(node).slice(0, shortNodeTagLength)

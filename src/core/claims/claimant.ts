@@ -11,7 +11,7 @@
 import type { Family } from '../ip/address.ts'
 import { formatPool, isSubnet, type Pool } from '../ip/pool.ts'
 import { overlaps, type Prefix } from '../ip/prefix.ts'
-import { widerPool } from '../ip/unused-pool.ts'
+import { doubleSizedPool } from '../ip/unused-pool.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
 import { type Claim, recordLimits } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
@@ -385,7 +385,7 @@ export class SubnetClaimant {
         this.#full.has(family) && {
           code: 'pool-full',
           pool: formatPool(pool),
-          wider: widerPool(pool.prefix)?.text ?? '',
+          wider: doubleSizedPool(pool.prefix)?.text ?? '',
           prefixLength: pool.subnetLength,
           ...(other && { other: { pool: other.prefix.text, prefixLength: other.subnetLength } }),
         },

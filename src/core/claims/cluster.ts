@@ -12,7 +12,7 @@ import {
   hasSameUnderlay,
   type NodeId,
   type NodeRecord,
-  recordIn,
+  recordOfEntry,
 } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
@@ -94,8 +94,8 @@ export class ClusterState implements ExtraPrefixDeps {
   changed({ node, before, after, fences }: RecordChange): void {
     this.reevaluate(fences)
     if (before === after) return
-    const was = recordIn(before)
-    const is = recordIn(after)
+    const was = recordOfEntry(before)
+    const is = recordOfEntry(after)
     const { config, now } = this.#context
     if (this.#context.isSigned) this.reevaluate(this.#trust.updatePins(node, certificateIn(after)))
     if (!is) this.tenure.forget(node)

@@ -3,7 +3,7 @@
 import type { Address } from '../ip/address.ts'
 import { formatPool, type Pool } from '../ip/pool.ts'
 import type { Peers } from '../records/peers.ts'
-import { type NodeId, type NodeRecord, recordIn, type Tombstone } from '../records/record.ts'
+import { type NodeId, type NodeRecord, recordOfEntry, type Tombstone } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
@@ -36,8 +36,8 @@ export class MembershipReporter {
   }
 
   changed({ node, before, after }: RecordChange): void {
-    const was = recordIn(before)
-    const is = recordIn(after)
+    const was = recordOfEntry(before)
+    const is = recordOfEntry(after)
     if (is) this.#noteChanges(is, was)
     else if (was && after?.body.kind === 'tombstone') this.#gone(was, after.body)
     this.#report(node)

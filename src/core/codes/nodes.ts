@@ -20,7 +20,12 @@ import {
 } from './code.ts'
 
 /** How this node came to consider itself in sync. `nobody-heard` means that no other node was discovered on the LAN. */
-export type InSyncReason = 'peer' | 'no-seeds' | 'seeds-are-self' | 'nobody-heard' | 'timeout'
+export type InitialSyncEndReason =
+  | 'peer'
+  | 'no-seeds'
+  | 'seeds-are-self'
+  | 'nobody-heard'
+  | 'timeout'
 
 const copyFix = (where: string): string =>
   `on ${where}, stop the agent, remove its whole state directory and start it again`
@@ -41,7 +46,7 @@ type NodeDown = Readonly<{
 }>
 
 export const nodeCodes = {
-  'in-sync': defineEvent<{ by: InSyncReason }>({
+  'in-sync': defineEvent<{ by: InitialSyncEndReason }>({
     meaning: 'Once after each start: the agent knows the cluster, and removes stale routes.',
     examples: [{ by: 'peer' }],
     describe: ({ by }) =>

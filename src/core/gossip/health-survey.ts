@@ -9,7 +9,7 @@
 import type { HealthCodec, HealthReport, MissingReportReason, NodeHealth } from '../health.ts'
 import type { LivenessTracker } from '../liveness/liveness.ts'
 import type { Peers } from '../records/peers.ts'
-import { isEarlyVersion, type NodeId, type NodeRecord } from '../records/record.ts'
+import { type NodeId, type NodeRecord, predatesHealthAndKeyRotation } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import { TokenBucket } from '../step/bucket.ts'
 import type { Context } from '../step/context.ts'
@@ -141,7 +141,7 @@ export class HealthSurvey {
   #whyNoReport({ origin, software }: NodeRecord): MissingReportReason {
     const state = this.#deps.liveness.of(origin)
     if (state !== 'alive' && state !== 'suspect') return state
-    return isEarlyVersion(software) ? 'too-old' : 'no-answer'
+    return predatesHealthAndKeyRotation(software) ? 'too-old' : 'no-answer'
   }
 
   #flood(id: string, upstream: NodeId | undefined): Query {

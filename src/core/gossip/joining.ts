@@ -2,7 +2,7 @@
 
 import type { KeyRotation } from '../admission/key-rotation.ts'
 import { seedMatchesMultiaddr } from '../codes/causes.ts'
-import type { InSyncReason } from '../codes/nodes.ts'
+import type { InitialSyncEndReason } from '../codes/nodes.ts'
 import type { DiscoveredHost, InventoryHost, ProblemReport } from '../event.ts'
 import type { Uplink } from '../kernel/uplink.ts'
 import type { HostInventory } from '../liveness/inventory.ts'
@@ -33,7 +33,7 @@ export type JoinProgress =
   | { readonly state: 'waiting' }
   /** Other hosts are known to exist, so the node keeps waiting beyond its timeout rather than start alone. */
   | { readonly state: 'held' }
-  | { readonly state: 'in-sync'; readonly by: InSyncReason; readonly at: Millis }
+  | { readonly state: 'in-sync'; readonly by: InitialSyncEndReason; readonly at: Millis }
 
 export class ClusterJoiner {
   progress: JoinProgress = { state: 'waiting' }
@@ -140,7 +140,7 @@ export class ClusterJoiner {
     return members.every((node) => node === self) && this.#hasKnownOthers
   }
 
-  enter(by: InSyncReason): void {
+  enter(by: InitialSyncEndReason): void {
     if (this.#context.isInSync) return
     const { joinTimeoutMs } = this.#context.config.timing
     this.progress = { state: 'in-sync', by, at: this.#context.now }

@@ -3,8 +3,8 @@
 import type { WantedPeer } from '../effect.ts'
 import { isNodeDown } from '../liveness/failure-reports.ts'
 import type { LivenessTracker } from '../liveness/liveness.ts'
-import { fullMeshMax, type Peers } from '../records/peers.ts'
-import { type Entry, type NodeId, recordIn } from '../records/record.ts'
+import { fullMeshNodeLimit, type Peers } from '../records/peers.ts'
+import { type Entry, type NodeId, recordOfEntry } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import { ringNeighbours } from '../records/ring.ts'
 import type { Context } from '../step/context.ts'
@@ -30,7 +30,7 @@ const burstMs = 100
 export function selectOverlayNeighbours(
   self: NodeId,
   members: Iterable<NodeId>,
-  { meshMax = fullMeshMax, hashOf = (other: NodeId) => pairHash(self, other) } = {},
+  { meshMax = fullMeshNodeLimit, hashOf = (other: NodeId) => pairHash(self, other) } = {},
 ): NodeId[] {
   const ring = [...new Set([...members, self])].sort()
   const nearest = ringNeighbours(self, ring, () => true)
@@ -97,14 +97,14 @@ export class PeerOverlay {
   }
 
   changed({ node, before, after }: RecordChange): void {
-    if (!recordIn(after)) this.#hashes.delete(node)
+    if (!recordOfEntry(after)) this.#hashes.delete(node)
     if (dialledAt(before) !== dialledAt(after))
-      this.recomputeIn(this.#deps.records.size <= fullMeshMax ? 0 : burstMs)
+      this.recomputeIn(this.#deps.records.size <= fullMeshNodeLimit ? 0 : burstMs)
   }
 
   /** Schedules a check whether a new connection is needed, if the cluster is too large for a full mesh. */
   connected(): void {
-    if (this.#deps.records.size > fullMeshMax) this.#timer.dueIn(releaseMs)
+    if (this.#deps.records.size > fullMeshNodeLimit) this.#timer.dueIn(releaseMs)
   }
 
   disconnected(peer: NodeId): void {
@@ -174,7 +174,7 @@ export class PeerOverlay {
     const { self } = this.#context.config
     const { sites, watched } = this.#deps.liveness
     const possible = living.filter((node) => sites.mayConnect(node))
-    if (living.length <= fullMeshMax) {
+    if (living.length <= fullMeshNodeLimit) {
       const grownAt = this.#sponsoredAt + growing.calmMs
       if (living.length <= growing.meshMax || grownAt <= this.#context.now)
         return selectOverlayNeighbours(self, possible)
@@ -218,7 +218,7 @@ export class PeerOverlay {
     for (const id of this.#unneededSince.keys()) {
       if (!unneeded.includes(id)) this.#unneededSince.delete(id)
     }
-    if (living <= fullMeshMax || unneeded.length === 0) return
+    if (living <= fullMeshNodeLimit || unneeded.length === 0) return
     const connected = [...wanted].filter((id) => this.#deps.peers.has(id)).length
     let nextMs = releaseMs
     for (const id of unneeded) {
@@ -252,4 +252,4 @@ export class PeerOverlay {
 
 /** Returns the node's addresses as a comparable string, or undefined if the node has left or been evicted. */
 const dialledAt = (entry: Entry | undefined): string | undefined =>
-  recordIn(entry)?.addresses.join()
+  recordOfEntry(entry)?.addresses.join()

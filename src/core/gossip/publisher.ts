@@ -6,7 +6,7 @@ import type { Uplink } from '../kernel/uplink.ts'
 import type { ListReplication } from '../lists/lists.ts'
 import type { OwnRecord, RecordContents } from '../records/own-record.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
-import { fullMeshMax } from '../records/peers.ts'
+import { fullMeshNodeLimit } from '../records/peers.ts'
 import { type Entry, type EntryBody, tombstoneOf } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
@@ -104,7 +104,7 @@ export class RecordPublisher {
 
   /** Publishes a non-urgent change. In a large cluster it travels only by anti-entropy, not by gossip. */
   #publishNonUrgent(): void {
-    if (this.#deps.records.size <= fullMeshMax) this.#publish()
+    if (this.#deps.records.size <= fullMeshNodeLimit) this.#publish()
     else this.#write('comparing')
   }
 

@@ -12,17 +12,17 @@ import type { Event } from '../event.ts'
 import { isSubnet } from '../ip/pool.ts'
 import type { ListReplication } from '../lists/lists.ts'
 import { rateLimitCostOf } from '../lists/pacing.ts'
-import type { Evictions } from '../liveness/evictions.ts'
+import type { EvictionTracker } from '../liveness/evictions.ts'
 import { isNodeDown } from '../liveness/failure-reports.ts'
 import type { LivenessTracker } from '../liveness/liveness.ts'
-import { fullMeshMax, type Peers } from '../records/peers.ts'
+import { fullMeshNodeLimit, type Peers } from '../records/peers.ts'
 import {
   compareVersions,
   type Entry,
   haveOnlyListsChanged,
   type NodeId,
   type NodeRecord,
-  recordIn,
+  recordOfEntry,
 } from '../records/record.ts'
 import { type RecordChange, type RecordMap, supersedes } from '../records/record-map.ts'
 import { TokenBucket } from '../step/bucket.ts'
@@ -51,7 +51,7 @@ export interface EntryReceiverDeps {
   readonly lists: Pick<ListReplication, 'isFlooding'>
   readonly admission: AdmissionControl
   readonly rotation: KeyRotation
-  readonly endings: Evictions
+  readonly endings: EvictionTracker
   readonly liveness: LivenessTracker
   readonly members: MembershipReporter
   readonly identity: DuplicateIdentityGuard
@@ -150,7 +150,7 @@ export class EntryReceiver {
    * duplicates.
    */
   isBurst(kind: keyof typeof rates = 'news', cost = 1): boolean {
-    if (this.#deps.records.size <= fullMeshMax) return false
+    if (this.#deps.records.size <= fullMeshNodeLimit) return false
     const isSpent = !this.#credits[kind].use(cost, this.#context.now)
     if (isSpent) this.#deps.spreadSoon()
     return isSpent
@@ -160,7 +160,7 @@ export class EntryReceiver {
     const { records } = this.#deps
     this.#isFull &&= !(records.hasRoom('record') && records.hasRoom('tombstone'))
     if (!this.#isFull) this.#context.report('full')
-    if (recordIn(after) && this.#distrusted.has(node)) this.#endDistrust(node)
+    if (recordOfEntry(after) && this.#distrusted.has(node)) this.#endDistrust(node)
     this.#context.report(`evicted/${node}`)
   }
 
@@ -188,7 +188,7 @@ export class EntryReceiver {
    */
   #needsForwarding({ body }: Entry, from: NodeId): boolean {
     const { records, peers, sponsor } = this.#deps
-    const isFullMesh = records.size <= fullMeshMax && peers.size >= records.size - 1
+    const isFullMesh = records.size <= fullMeshNodeLimit && peers.size >= records.size - 1
     if (from !== body.origin || !isFullMesh) return true
     const isNewRun = records.record(body.origin)?.version.incarnation !== body.version.incarnation
     return isNewRun && !sponsor.sponsors(from)

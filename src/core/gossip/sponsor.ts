@@ -8,8 +8,8 @@ import type { SubnetClaimant } from '../claims/claimant.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import { isNodeDown } from '../liveness/failure-reports.ts'
 import type { LivenessTracker } from '../liveness/liveness.ts'
-import { fullMeshMax, type Peers } from '../records/peers.ts'
-import { type NodeId, recordIn } from '../records/record.ts'
+import { fullMeshNodeLimit, type Peers } from '../records/peers.ts'
+import { type NodeId, recordOfEntry } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
@@ -23,7 +23,7 @@ const sponsorMs = 10_000
 /** Minimum interval between rounds of messages, so that a burst of updates is relayed as one batch. */
 const passMs = 20
 /** Limit on the updates queued for one peer. Anti-entropy delivers the rest. */
-const newsMax = 2 * fullMeshMax
+const newsMax = 2 * fullMeshNodeLimit
 
 export interface JoinSponsorDeps {
   readonly records: RecordMap
@@ -69,7 +69,7 @@ export class JoinSponsor {
   connected(peer: NodeId): void {
     const context = this.#context
     const isNew = context.isInSync && !this.#deps.records.record(peer)
-    if (!isNew || this.#newcomers.size >= fullMeshMax) return
+    if (!isNew || this.#newcomers.size >= fullMeshNodeLimit) return
     this.#newcomers.set(peer, context.now + sponsorMs)
     this.#timer.dueIn(sponsorMs)
     const subnets = this.#deps.claimant.vacant([...this.#offers.values()].flat())
@@ -86,7 +86,7 @@ export class JoinSponsor {
     // The timer is set whenever a peer is joining, so there is nothing to relay if it is not set.
     if (!this.#timer.isSet) return
     const { config, from, now } = this.#context
-    const { claims = [] } = recordIn(after) ?? {}
+    const { claims = [] } = recordOfEntry(after) ?? {}
     if (claims.length > 0) this.#offers.delete(node)
     // Stop relaying for a node that already has a confirmed claim. It is not new, but comes from another partition and
     // has its own connections.
@@ -96,7 +96,7 @@ export class JoinSponsor {
     // records in a cluster too large for a full mesh.
     if (node === config.self) return
     const { records, peers } = this.#deps
-    const isForAll = from && this.#newcomers.has(from) && records.size <= fullMeshMax
+    const isForAll = from && this.#newcomers.has(from) && records.size <= fullMeshNodeLimit
     for (const peer of isForAll ? peers.ids() : this.#newcomers.keys()) {
       const news = this.#news.get(peer) ?? new Set()
       if (peer !== node && peer !== from && news.size < newsMax)
@@ -152,7 +152,7 @@ export class JoinSponsor {
       records.record(node)?.claims.some(({ state }) => state === 'tentative'),
     )
     if (waiting.length === 0 || root === this.#agreed || this.#awaitedPeers.size > 0) return
-    if (records.size > fullMeshMax) return
+    if (records.size > fullMeshNodeLimit) return
     const living = records.members.filter((node) => node !== self && !isNodeDown(liveness.of(node)))
     if (living.length === 0 || !living.every((node) => peers.isResponsive(node))) return
     const open = living.filter((node) => peers.get(node)?.root !== root)

@@ -13,7 +13,7 @@ import {
 } from '../kernel/route.ts'
 import type { Problem } from '../note.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
-import { recordIn } from '../records/record.ts'
+import { recordOfEntry } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
@@ -60,7 +60,7 @@ export class BridgeResource implements KernelResource<BridgeState> {
 
   constructor(context: Context, deps: BridgeResourceDeps) {
     const { gateways, entry } = deps.store.stored
-    const { kept = [], awarded = [] } = recordIn(entry) ?? {}
+    const { kept = [], awarded = [] } = recordOfEntry(entry) ?? {}
     this.#context = context
     this.#deps = deps
     this.gateways = gateways

@@ -12,9 +12,9 @@ import { needsReevaluation } from './rib.ts'
 import type { RouteDrift } from './route-writer.ts'
 import type { Router } from './router.ts'
 import {
-  type CachedKernelState,
   canAddressAffectRouting,
   classifyKernelChange,
+  type KernelCacheName,
   type StalenessDeps,
   type StalenessTracker,
 } from './staleness.ts'
@@ -47,7 +47,7 @@ export class KernelEventHandler {
    * Schedules a refresh of one kind of cached kernel state. Does nothing if another component is responsible for that
    * kind.
    */
-  ask(belief: CachedKernelState): void {
+  ask(belief: KernelCacheName): void {
     const { kernel, nextHops, writer, checks } = this.#router
     if (belief === 'fib') kernel.needDump()
     if (belief === 'next-hops') {

@@ -3,7 +3,7 @@
 import type { Event } from '../event.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { KernelChange, KernelDump, RouteResult } from '../kernel/route.ts'
-import { recordIn } from '../records/record.ts'
+import { recordOfEntry } from '../records/record.ts'
 import type { RecordChange } from '../records/record-map.ts'
 import { type Backoff, backoffMs } from '../step/backoff.ts'
 import type { Context } from '../step/context.ts'
@@ -139,15 +139,15 @@ export class HostKernel {
   /** Handles a changed record, whose next hops or announced prefixes may have changed. */
   changed({ node, before, after }: RecordChange): void {
     if (node === this.#context.config.self) {
-      const [was = [], is = []] = [before, after].map((entry) => recordIn(entry)?.extras)
+      const [was = [], is = []] = [before, after].map((entry) => recordOfEntry(entry)?.extras)
       if (is.length > 0 && textOf(is) !== textOf(was)) this.resources.checkForwarding()
       if (textOf(is) !== textOf(was)) this.router.checks.ownPrefixesChanged()
       // The firewall rules depend on this node's announced prefixes.
       return this.#context.wake('host')
     }
     const hops = {
-      before: recordIn(before)?.nextHops ?? [],
-      after: recordIn(after)?.nextHops ?? [],
+      before: recordOfEntry(before)?.nextHops ?? [],
+      after: recordOfEntry(after)?.nextHops ?? [],
     }
     if (textOf(hops.before) === textOf(hops.after)) return
     this.router.nextHopsChanged(hops)

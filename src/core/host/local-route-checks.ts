@@ -3,10 +3,10 @@
 import type { Address } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { LocalNetworks } from '../kernel/networks.ts'
-import type { RouteUsageQuery, RouteUsageResult } from '../kernel/route.ts'
+import type { EffectiveRouteQuery, EffectiveRouteResult } from '../kernel/route.ts'
 import type { Problem } from '../note.ts'
 import type { Context } from '../step/context.ts'
-import { sampleAddresses } from './usage.ts'
+import { addressesToTest } from './usage.ts'
 
 export interface LocalRouteChecksDeps {
   readonly locals: LocalNetworks
@@ -36,12 +36,12 @@ export class LocalRouteChecks {
    * Returns the route lookups to perform. Skips prefixes behind a router, because only the operator knows the right
    * route to them.
    */
-  ask(): RouteUsageQuery[] {
+  ask(): EffectiveRouteQuery[] {
     if (!this.isStale) return []
     this.isStale = false
     const { locals, prefixes, isApart } = this.#deps
     const questions = prefixes().flatMap((prefix) => {
-      const destination = [...sampleAddresses(prefix)].find((sample) => !isApart(sample))
+      const destination = [...addressesToTest(prefix)].find((sample) => !isApart(sample))
       const isAttached = locals.linksOf(prefix).some(({ up }) => up)
       return destination && isAttached ? { key: { prefix, metric }, destination } : []
     })
@@ -53,7 +53,7 @@ export class LocalRouteChecks {
   }
 
   /** Handles a lookup result. Returns false if the lookup was not requested by this class. */
-  take(answer: RouteUsageResult): boolean {
+  take(answer: EffectiveRouteResult): boolean {
     const { key } = answer.question
     if (key.metric !== metric) return false
     if (this.#queried.has(key.prefix.text))
@@ -65,7 +65,7 @@ export class LocalRouteChecks {
    * Returns the problem that a route lookup reveals, if any. The kernel may ignore the route of an interface without a
    * carrier, such as an empty bridge, which is not a problem.
    */
-  #problemOf({ question, use }: RouteUsageResult): Problem | undefined {
+  #problemOf({ question, use }: EffectiveRouteResult): Problem | undefined {
     const { prefix } = question.key
     const { locals, poolOf } = this.#deps
     const pool = poolOf(prefix)

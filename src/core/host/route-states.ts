@@ -15,7 +15,7 @@ import type { Context } from '../step/context.ts'
 import type { RouteState, RouteView } from '../view.ts'
 import { isOverRouteLimit, type Rib, type SelectedRoute, type WantedFib } from './rib.ts'
 import type { RouteBypassReason } from './usage.ts'
-import type { RouteUsageChecks } from './usage-checks.ts'
+import type { EffectiveRouteChecks } from './usage-checks.ts'
 
 interface RouteStatesDeps {
   readonly rib: Rib
@@ -23,7 +23,7 @@ interface RouteStatesDeps {
   readonly kernel: KernelRoutes
   readonly paths: PathTable
   readonly locals: LocalNetworks
-  readonly checks: RouteUsageChecks
+  readonly checks: EffectiveRouteChecks
 }
 
 export interface NodeLookupDeps {

@@ -18,7 +18,7 @@ import { isRoutePermitted, Rib, type RouterMode, WantedFib } from './rib.ts'
 import { type NodeLookupDeps, RouteStateTracker } from './route-states.ts'
 import { RouteChangePlanner } from './route-writer.ts'
 import type { StalenessTracker } from './staleness.ts'
-import { RouteUsageChecks } from './usage-checks.ts'
+import { EffectiveRouteChecks } from './usage-checks.ts'
 
 export interface RouterDeps extends NodeLookupDeps {
   readonly host: HostInterfaces
@@ -29,7 +29,7 @@ export class Router {
   readonly host: HostInterfaces
   readonly locals: LocalNetworks
   readonly paths: PathTable
-  readonly checks: RouteUsageChecks
+  readonly checks: EffectiveRouteChecks
   readonly rib: Rib
   readonly kernel = new KernelRoutes()
   readonly nextHops: NextHopCache
@@ -83,7 +83,7 @@ export class Router {
     this.wanted = new WantedFib(config, { rib: this.rib, host: this.host, paths: this.paths })
     const changed = (prefix: Prefix) => this.states.changed(prefix)
     this.writer = new RouteChangePlanner(this.kernel, this.wanted, changed)
-    this.checks = new RouteUsageChecks(context, {
+    this.checks = new EffectiveRouteChecks(context, {
       host,
       staleness,
       ownPrefixes,

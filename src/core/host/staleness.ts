@@ -8,7 +8,7 @@ import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 
 /** A piece of cached kernel state, which can be refreshed with one request. */
-export type CachedKernelState =
+export type KernelCacheName =
   | 'fib'
   /** The link that leads to each next hop. Checked by looking up all of them. */
   | 'next-hops'
@@ -55,7 +55,7 @@ export type StalenessCause =
  * When a link, an address or a nexthop object is removed, the routes must be dumped again, because the kernel drops the
  * dependent routes without a notification.
  */
-export const staleStateByCause: Readonly<Record<StalenessCause, readonly CachedKernelState[]>> = {
+export const cachesInvalidatedBy: Readonly<Record<StalenessCause, readonly KernelCacheName[]>> = {
   'owned-route': ['usage'],
   'alien-route': ['next-hops', 'usage'],
   'port-left': [],
@@ -93,8 +93,8 @@ interface StaleBelief {
 export class StalenessTracker {
   readonly #context: Context
   readonly #timer: Timer
-  readonly #stale = new Map<CachedKernelState, StaleBelief>()
-  readonly #checkedAt = new Map<CachedKernelState, Millis>()
+  readonly #stale = new Map<KernelCacheName, StaleBelief>()
+  readonly #checkedAt = new Map<KernelCacheName, Millis>()
 
   constructor(context: Context) {
     this.#context = context
@@ -105,7 +105,7 @@ export class StalenessTracker {
    * Marks all cached state that depends on `cause` as stale. `changes` is the number of kernel changes with that cause.
    */
   raise(cause: StalenessCause, changes = 1): void {
-    for (const belief of staleStateByCause[cause]) {
+    for (const belief of cachesInvalidatedBy[cause]) {
       const stale = this.#stale.get(belief)
       if (stale) stale.changes += changes
       else this.#stale.set(belief, { changes, since: this.#context.now })
@@ -114,7 +114,7 @@ export class StalenessTracker {
   }
 
   /** Returns the assumptions to check now, and marks them as checked. */
-  take(): CachedKernelState[] {
+  take(): KernelCacheName[] {
     const { now } = this.#context
     const due = [...this.#stale.keys()].filter((belief) => this.#dueAt(belief) <= now).sort()
     for (const belief of due) this.settle(belief)
@@ -122,7 +122,7 @@ export class StalenessTracker {
   }
 
   /** Marks the cached state as fresh. Also called when it is refreshed for an unrelated reason. */
-  settle(belief: CachedKernelState): void {
+  settle(belief: KernelCacheName): void {
     this.#stale.delete(belief)
     this.#checkedAt.set(belief, this.#context.now)
     this.#schedule()
@@ -134,7 +134,7 @@ export class StalenessTracker {
     this.#timer.dueAt(next)
   }
 
-  #dueAt(belief: CachedKernelState): Millis {
+  #dueAt(belief: KernelCacheName): Millis {
     const stale = this.#stale.get(belief)
     if (!stale) return Number.POSITIVE_INFINITY
     const spacing = stale.changes > calmChangesMax ? spacingMs.churn : spacingMs.calm

@@ -4,7 +4,7 @@ import { gatewayOf } from '../ip/pool.ts'
 import type { DesiredResources, TunnelState } from '../kernel/resources.ts'
 import { tunnelGuardTable } from '../kernel/tables/guard.ts'
 import { mtuMin } from '../paths/candidates.ts'
-import { trialAddressOf } from '../paths/path.ts'
+import { pathTestAddressOf } from '../paths/path.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { FirewallDeps } from './firewall.ts'
@@ -41,7 +41,7 @@ export function tunnelResource(
           port: tunnel.port,
           mtu,
           gateways: subnets.map(gatewayOf),
-          trialAddresses: subnets.map(trialAddressOf),
+          trialAddresses: subnets.map(pathTestAddressOf),
         }
       }
       unusedSince ??= context.now

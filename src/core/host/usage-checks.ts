@@ -4,15 +4,15 @@ import { type Address, address } from '../ip/address.ts'
 import { contains, hostPrefix, type Prefix } from '../ip/prefix.ts'
 import { type KernelRoutes, routeKeyString } from '../kernel/kernel-routes.ts'
 import type { HostInterfaces, LocalNetworks } from '../kernel/networks.ts'
-import type { RouteKey, RouteUsageResult } from '../kernel/route.ts'
+import type { EffectiveRouteResult, RouteKey } from '../kernel/route.ts'
 import { formatIpRoute } from '../kernel/route-text.ts'
 import type { PathTable } from '../paths/paths.ts'
-import { batchSize } from '../step/backlog.ts'
+import { kernelRequestBatchSize } from '../step/backlog.ts'
 import type { Context } from '../step/context.ts'
 import { LocalRouteChecks } from './local-route-checks.ts'
 import type { Rib, WantedFib } from './rib.ts'
 import type { StalenessTracker } from './staleness.ts'
-import { isRouteMissing, RouteUsageCache } from './usage.ts'
+import { EffectiveRouteCache, isRouteMissing } from './usage.ts'
 
 interface RouteUsageChecksDeps {
   readonly host: HostInterfaces
@@ -28,8 +28,8 @@ interface RouteUsageChecksDeps {
   changed(prefix: Prefix): void
 }
 
-export class RouteUsageChecks {
-  readonly usage: RouteUsageCache
+export class EffectiveRouteChecks {
+  readonly usage: EffectiveRouteCache
   readonly #context: Context
   readonly #deps: RouteUsageChecksDeps
   readonly #ownRoutes: LocalRouteChecks
@@ -53,7 +53,7 @@ export class RouteUsageChecks {
       isApart,
       poolOf,
     })
-    this.usage = new RouteUsageCache({
+    this.usage = new EffectiveRouteCache({
       table: config.table,
       changed: deps.changed,
       aliensWithin: (prefix) => this.#insiders(prefix),
@@ -107,7 +107,7 @@ export class RouteUsageChecks {
     if (questions.length > 0) this.#context.emit({ type: 'look-up-usage', questions })
   }
 
-  answered(answers: readonly RouteUsageResult[]): void {
+  answered(answers: readonly EffectiveRouteResult[]): void {
     const queried = new Set(this.#missed)
     for (const given of answers) {
       if (this.#ownRoutes.take(given)) continue
@@ -122,14 +122,14 @@ export class RouteUsageChecks {
       }
       this.usage.answer(answer)
     }
-    if (answers.length >= batchSize) this.ask()
+    if (answers.length >= kernelRequestBatchSize) this.ask()
   }
 
   /**
    * Treats two lookup failures as success, because they are expected: EHOSTUNREACH if we installed an unreachable
    * route, and a dead route if the bridge has no containers.
    */
-  #asWanted(answer: RouteUsageResult): RouteUsageResult {
+  #asWanted(answer: EffectiveRouteResult): EffectiveRouteResult {
     const { question, use } = answer
     if (use.type === 'ours') return answer
     const wanted = this.#deps.wanted.of(question.key)?.target.type

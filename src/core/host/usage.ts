@@ -3,8 +3,8 @@
 import { type Address, address } from '../ip/address.ts'
 import { contains, containsAddress, type Prefix } from '../ip/prefix.ts'
 import { routeKeyString } from '../kernel/kernel-routes.ts'
-import type { RouteKey, RouteUsageQuery, RouteUsageResult } from '../kernel/route.ts'
-import { batchSize } from '../step/backlog.ts'
+import type { EffectiveRouteQuery, EffectiveRouteResult, RouteKey } from '../kernel/route.ts'
+import { kernelRequestBatchSize } from '../step/backlog.ts'
 
 /** Why some packets to a prefix do not take our route. */
 export type RouteBypassReason =
@@ -42,10 +42,10 @@ interface RouteUsageDeps {
 /** Limit on the routes inside one prefix that are checked individually. */
 const insidersMax = 4
 
-export class RouteUsageCache {
+export class EffectiveRouteCache {
   readonly #surroundings: RouteUsageDeps
   /** The latest lookup results by route key and destination. Undefined while the first lookup is pending. */
-  readonly #answers = new Map<string, Map<string, RouteUsageResult['use'] | undefined>>()
+  readonly #answers = new Map<string, Map<string, EffectiveRouteResult['use'] | undefined>>()
   readonly #due = new Map<string, RouteKey>()
 
   constructor(surroundings: RouteUsageDeps) {
@@ -58,10 +58,10 @@ export class RouteUsageCache {
   }
 
   /** Returns the next batch of lookups to request, and marks them as requested. */
-  ask(isThere: (key: RouteKey) => boolean): RouteUsageQuery[] {
-    const questions: RouteUsageQuery[] = []
+  ask(isThere: (key: RouteKey) => boolean): EffectiveRouteQuery[] {
+    const questions: EffectiveRouteQuery[] = []
     for (const [text, key] of this.#due) {
-      if (questions.length >= batchSize) break
+      if (questions.length >= kernelRequestBatchSize) break
       this.#due.delete(text)
       if (!isThere(key)) {
         this.#answers.delete(text)
@@ -80,7 +80,7 @@ export class RouteUsageCache {
     return questions
   }
 
-  answer({ question, use }: RouteUsageResult): void {
+  answer({ question, use }: EffectiveRouteResult): void {
     const answers = this.#answers.get(routeKeyString(question.key))
     const { text } = question.destination
     if (!answers?.has(text)) return
@@ -121,7 +121,7 @@ export class RouteUsageCache {
       insiders.push(alien.prefix)
     }
     const found: Address[] = []
-    for (const sample of sampleAddresses(prefix)) {
+    for (const sample of addressesToTest(prefix)) {
       if (insiders.some((inside) => containsAddress(inside, sample))) continue
       if (prefix.first !== prefix.last && isApart(sample)) continue
       found.push(sample)
@@ -143,7 +143,7 @@ export class RouteUsageCache {
    */
   #takerOf(
     prefix: Prefix,
-    [destination, use]: [string, RouteUsageResult['use'] | undefined],
+    [destination, use]: [string, EffectiveRouteResult['use'] | undefined],
   ): { by: string; isInPool: boolean } {
     const { aliensWithin, poolOf } = this.#surroundings
     if (use?.type === 'other') return { by: use.route, isInPool: !!poolOf(use.prefix) }
@@ -159,7 +159,7 @@ export class RouteUsageCache {
  * True if the lookup suggests that our route is missing. The kernel silently drops routes when their link or address is
  * removed.
  */
-export const isRouteMissing = ({ question, use }: RouteUsageResult): boolean => {
+export const isRouteMissing = ({ question, use }: EffectiveRouteResult): boolean => {
   if (use.type === 'none') return true
   const { prefix } = question.key
   return (
@@ -171,7 +171,7 @@ export const isRouteMissing = ({ question, use }: RouteUsageResult): boolean => 
 }
 
 /** Yields addresses to test: the first usable one, and others far away from it. */
-export function* sampleAddresses(prefix: Prefix): Generator<Address> {
+export function* addressesToTest(prefix: Prefix): Generator<Address> {
   const { family, first, last } = prefix
   yield firstSample(prefix)
   if (last - first < 2n) return
@@ -184,5 +184,5 @@ export function* sampleAddresses(prefix: Prefix): Generator<Address> {
 const firstSample = ({ family, first, last }: Prefix): Address =>
   address(family, last - first < 2n ? first : first + 1n)
 
-const formatRouteUse = (use: RouteUsageResult['use']): string =>
+const formatRouteUse = (use: EffectiveRouteResult['use']): string =>
   use.type === 'other' ? use.route : use.type === 'none' ? `none ${use.error}` : use.type

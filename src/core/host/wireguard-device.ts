@@ -6,7 +6,7 @@ import { containsAddress, type Prefix } from '../ip/prefix.ts'
 import type { DesiredResources, WireguardPeer, WireguardState } from '../kernel/resources.ts'
 import { isEncrypted, mtuMin, type PathCandidate, wireguardOverhead } from '../paths/candidates.ts'
 import type { WireguardHandshakeMonitor } from '../paths/encryption/handshakes.ts'
-import { type Path, trialAddressOf } from '../paths/path.ts'
+import { type Path, pathTestAddressOf } from '../paths/path.ts'
 import type { PathFinder } from '../paths/path-finder.ts'
 import type { PathTable } from '../paths/paths.ts'
 import type { OwnRecord } from '../records/own-record.ts'
@@ -60,7 +60,7 @@ export function wireguardResource(
         // The kernel disables IPv6 on a device whose MTU is below the minimum.
         mtu: Math.max(mtuMin[6], (here.paths?.mtu || 1_500) - wireguardOverhead),
         gateways: subnets.map(gatewayOf),
-        trialAddresses: subnets.map(trialAddressOf),
+        trialAddresses: subnets.map(pathTestAddressOf),
         peers: peersOf(router, handshakes, here),
       }))
     },

@@ -28,7 +28,7 @@ export const findUnusedPool = (
   [...preferred, ...candidates].find((pool) => !used.some((each) => poolClashesWith(pool, each)))
 
 /** Returns the pool of twice the size, unless that is too broad for a pool or would hide public addresses. */
-export function widerPool({ family, first, length }: Prefix): Prefix | undefined {
+export function doubleSizedPool({ family, first, length }: Prefix): Prefix | undefined {
   const wider = prefix(family, first, length - 1)
   const isAllowed = family === 4 || wider.length >= 16
   return isAllowed && nonPublic.some((space) => contains(space, wider)) ? wider : undefined

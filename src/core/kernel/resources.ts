@@ -97,11 +97,11 @@ export interface ForwardPolicyState {
   /** The families in which this run of the agent has switched forwarding on. */
   readonly switchedOn: readonly (4 | 6)[]
   /** Undefined if the host forwards nothing for the cluster. */
-  readonly traffic: ClusterTraffic | undefined
+  readonly traffic: ForwardedClusterTraffic | undefined
 }
 
 /** The packets that this host forwards for the cluster. */
-export interface ClusterTraffic {
+export interface ForwardedClusterTraffic {
   readonly bridge: string
   /** The WireGuard device, if this host relays traffic for other nodes. */
   readonly relay: string | undefined

@@ -182,13 +182,13 @@ export interface NextHopAnswer {
 /** The id of the kernel's main routing table. */
 export const mainTable = 254
 
-export interface RouteUsageQuery {
+export interface EffectiveRouteQuery {
   readonly key: RouteKey
   readonly destination: Address
 }
 
-export interface RouteUsageResult {
-  readonly question: RouteUsageQuery
+export interface EffectiveRouteResult {
+  readonly question: EffectiveRouteQuery
   readonly use: /** The kernel uses our route. */
     | { readonly type: 'ours' }
     | { readonly type: 'dead' }

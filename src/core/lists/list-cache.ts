@@ -18,7 +18,7 @@ const pace = { charactersPerMs: 256, charactersMin: 8_192 }
 /** Delay between attempts, because nothing signals that the disk is writable again. */
 const retryMs = 5_000
 
-export class ListCache {
+export class PersistedListCache {
   readonly #context: Context
   readonly #read: (node: NodeId) => StoredLists['lists']
   readonly #timer: Timer

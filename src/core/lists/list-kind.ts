@@ -6,7 +6,7 @@ import {
   legacyListTextOf,
   type NodeRecord,
 } from '../records/record.ts'
-import { linesOf, linesWithinLimit } from './pages.ts'
+import { linesOf, truncateLinesToLimit } from './pages.ts'
 
 /**
  * Converts a list to and from its legacy form. Agents before 0.3.0 cannot fetch lists in pages. Instead, they read each
@@ -28,7 +28,7 @@ export interface LegacyListText {
 export const definePlainList = (field: LegacyListField): ListDefinition => ({
   ...field,
   toText(lines) {
-    const fitting = linesWithinLimit(lines, field.bytesMax)
+    const fitting = truncateLinesToLimit(lines, field.bytesMax)
     return { text: fitting.join('\n'), leftOut: lines.length - fitting.length }
   },
   fromText: linesOf,

@@ -15,21 +15,21 @@ import {
   type LegacyListField,
   type NodeId,
   type NodeRecord,
-  recordIn,
+  recordOfEntry,
 } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { ListMessage } from '../sync-message.ts'
-import { ListCache } from './list-cache.ts'
+import { PersistedListCache } from './list-cache.ts'
 import { type ListDefinition, publishesList } from './list-kind.ts'
 import type { PublishedList } from './own-list.ts'
 import { ListPublisher } from './own-lists.ts'
 import { ListPublishRateLimiter, longestPublishIntervalMs, rateLimitCostOf } from './pacing.ts'
 import { PageExchange } from './page-exchange.ts'
 import { emptyList, type PagedList, sizeOfChangedPages } from './pages.ts'
-import { ListReplicas, type MissingList } from './replicas.ts'
+import { type ListAwaitingFetch, ListReplicas } from './replicas.ts'
 
 export interface ListChange {
   readonly node: NodeId
@@ -37,7 +37,7 @@ export interface ListChange {
   readonly after: PagedList
 }
 
-export interface ListsDeps {
+export interface ListReplicationDeps {
   readonly records: RecordMap
   readonly peers: Peers
   /** True until the kernel has all routes. */
@@ -68,22 +68,22 @@ const reportedAfterMs = 30_000
 
 export class ListReplication {
   readonly #context: Context
-  readonly #deps: ListsDeps
+  readonly #deps: ListReplicationDeps
   readonly #kinds = new Map<string, ListDefinition>()
   readonly #pacing: ListPublishRateLimiter
   readonly #own: ListPublisher
   readonly #replicas: ListReplicas
   readonly #exchange: PageExchange
-  readonly #cache: ListCache
+  readonly #cache: PersistedListCache
   readonly #followers: Follower[] = []
   readonly #timer: Timer
   /** When this node began to fetch pages. */
   #startedAt: Millis | undefined
   /** Tracks the lists that were still missing when the initial exchange of records finished. */
-  #joining: { readonly at: Millis; progressAt: Millis; awaited: MissingList[] } | undefined
+  #joining: { readonly at: Millis; progressAt: Millis; awaited: ListAwaitingFetch[] } | undefined
   #isInSync = false
 
-  constructor(context: Context, restored: StoredState, deps: ListsDeps) {
+  constructor(context: Context, restored: StoredState, deps: ListReplicationDeps) {
     const { self } = context.config
     const { records, peers } = deps
     const { lists: stored = [] } = restored
@@ -101,7 +101,7 @@ export class ListReplication {
     const others = stored.filter(({ node }) => node !== self)
     // Ignore the stored pages if the previous run was an older agent. That agent did not update them, so they are
     // stale.
-    const former = recordIn(restored.own.entry)
+    const former = recordOfEntry(restored.own.entry)
     for (const { node, lists } of former && !former.lists ? [] : others)
       for (const [name, list] of lists) replicas.restore(node, name, list)
     isRestored = true
@@ -109,7 +109,7 @@ export class ListReplication {
     const whole = (node: NodeId, name: string) =>
       node === self ? new Map(this.#own.published).get(name) : replicas.whole(node, name)
     this.#exchange = new PageExchange(context, { records, peers, replicas, whole })
-    this.#cache = new ListCache(context, stored, (node) => this.#toStore(node))
+    this.#cache = new PersistedListCache(context, stored, (node) => this.#toStore(node))
   }
 
   // For features
@@ -154,7 +154,7 @@ export class ListReplication {
 
   /** True while some list is still being fetched or has not been passed to the features. */
   get isPending(): boolean {
-    const isAwaited = (missing: MissingList) =>
+    const isAwaited = (missing: ListAwaitingFetch) =>
       missing.since + awaitedMs > this.#context.now && !this.#replicas.isStandingIn(missing)
     return !this.#isInSync || this.#hasBacklog || [...this.#replicas.missing].some(isAwaited)
   }
@@ -182,11 +182,11 @@ export class ListReplication {
     if (node === config.self) return
     if (after && haveOnlyListsChanged(change))
       this.#pacing.received(node, rateLimitCostOf(after.envelope), now)
-    if (!recordIn(after)) this.#pacing.forget(node)
+    if (!recordOfEntry(after)) this.#pacing.forget(node)
     // Pages are normally fetched from the peer that sent the record. While joining, all records come from one peer, so
     // spread the requests over all peers instead.
     this.#replicas.review(node, this.#context.isInSync ? from : undefined)
-    const isNewSource = recordIn(after)?.lists && !recordIn(before)?.lists
+    const isNewSource = recordOfEntry(after)?.lists && !recordOfEntry(before)?.lists
     if (isNewSource && this.#deps.peers.has(node)) this.#exchange.retryAll()
     this.#context.wake('lists')
   }

@@ -7,18 +7,18 @@ import { type LegacyListText, type ListDefinition, withoutRecentChanges } from '
 import type { ListChangeUrgency } from './pacing.ts'
 import {
   allLines,
-  applyLineChange,
+  applyLineDiff,
   changedLines,
   changedPages,
-  type LineChange,
+  type LineDiff,
   lineKey,
   linesOf,
-  linesWithinLimit,
   listLimits,
   type PagedList,
   replaceLines,
   type StringHasher,
-  utf8LengthBound,
+  truncateLinesToLimit,
+  utf8LengthUpperBound,
 } from './pages.ts'
 
 /** How long a change is repeated in later records, so that a node that missed a record need not fetch pages. */
@@ -89,7 +89,7 @@ export class PublishedList {
    * Keys must be unique. Put the most important lines first, because the last lines are dropped at a size limit. The
    * comparison is fastest if unchanged lines keep their order.
    */
-  set(lines: readonly string[]): LineChange {
+  set(lines: readonly string[]): LineDiff {
     const before = this.#current
     const change = difference(this.#lines, lines)
     this.#lines = lines
@@ -98,7 +98,7 @@ export class PublishedList {
     const after =
       this.#overflow > 0
         ? replaceLines(before, lines, this.#hash)
-        : applyLineChange(before, change, this.#hash)
+        : applyLineDiff(before, change, this.#hash)
     const growth = countChange(before, after)
     this.#overflow += change.added.length - change.removed.length - growth
     this.#current = after
@@ -122,7 +122,7 @@ export class PublishedList {
       if (at + repeatedMs < now || newest.has(key)) this.#recent.delete(key)
     const earlier = [...this.#recent].reverse()
     const texts = earlier.map(([key, { line }]) => line ?? key)
-    const repeated = earlier.slice(0, linesWithinLimit(texts, repeatedBytesMax).length)
+    const repeated = earlier.slice(0, truncateLinesToLimit(texts, repeatedBytesMax).length)
     for (const [key] of earlier.slice(repeated.length)) this.#recent.delete(key)
     for (const [key, line] of newest) this.#recent.set(key, { line, at: now })
     const head = {
@@ -131,7 +131,10 @@ export class PublishedList {
       added: [...this.#recent.values()].flatMap(({ line }) => line ?? []).join('\n'),
       removed: [...this.#recent].flatMap(([key, { line }]) => (line ? [] : key)).join('\n'),
     }
-    if (utf8LengthBound(head.added) + utf8LengthBound(head.removed) <= listLimits.changeBytes)
+    if (
+      utf8LengthUpperBound(head.added) + utf8LengthUpperBound(head.removed) <=
+      listLimits.changeBytes
+    )
       return head
     this.#recent.clear()
     return withoutRecentChanges(head)

@@ -6,8 +6,8 @@ import {
   legacyListTextOf,
   type NodeId,
   type NodeRecord,
-  recordIn,
   recordLimits,
+  recordOfEntry,
 } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
@@ -15,7 +15,7 @@ import type { Timer } from '../step/timer.ts'
 import { type ListDefinition, withoutRecentChanges } from './list-kind.ts'
 import { PublishedList } from './own-list.ts'
 import { type ListChangeUrgency, type ListPublishRateLimiter, rateLimitCostOf } from './pacing.ts'
-import { applyLineChange, emptyList, linesOf, type PagedList, replaceLines } from './pages.ts'
+import { applyLineDiff, emptyList, linesOf, type PagedList, replaceLines } from './pages.ts'
 import { listHeadOf } from './replicas.ts'
 
 /** Changes are batched for this long, because one container often causes several in a row. */
@@ -44,7 +44,7 @@ export class ListPublisher {
     this.#deps = deps
     this.#timer = context.timer('own-lists', () => this.#requestRecord())
     const stored = lists.find(({ node }) => node === context.config.self)
-    this.#former = { record: recordIn(own.entry), lists: new Map(stored?.lists) }
+    this.#former = { record: recordOfEntry(own.entry), lists: new Map(stored?.lists) }
   }
 
   get published(): [name: string, list: PagedList][] {
@@ -68,7 +68,7 @@ export class ListPublisher {
    */
   recordChanged({ node, after }: RecordChange): void {
     if (node === this.#context.config.self) return
-    const record = recordIn(after)
+    const record = recordOfEntry(after)
     if (record && !record.lists) this.#older.add(node)
     else if (this.#older.delete(node) && this.#older.size === 0) this.#reportTexts([])
     const lacksTexts = this.#older.size > 0 && !this.#hasTexts
@@ -136,7 +136,7 @@ export class ListPublisher {
     const stored = lists.get(kind.name) ?? emptyList
     if (head?.root === stored.root) return stored
     const change = head && { added: linesOf(head.added), removed: linesOf(head.removed) }
-    const changed = change ? applyLineChange(stored, change, hash) : emptyList
+    const changed = change ? applyLineDiff(stored, change, hash) : emptyList
     const text = legacyListTextOf(record, kind)
     const isTextBetter = text !== undefined && changed.root !== head?.root
     return isTextBetter ? replaceLines(emptyList, kind.fromText(text), hash) : changed

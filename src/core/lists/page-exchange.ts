@@ -15,8 +15,8 @@ import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import { type ListMessage, syncLimits } from '../sync-message.ts'
-import { type ListPage, listLimits, type PagedList, utf8LengthBound } from './pages.ts'
-import type { ListReplicas, MissingList } from './replicas.ts'
+import { type ListPage, listLimits, type PagedList, utf8LengthUpperBound } from './pages.ts'
+import type { ListAwaitingFetch, ListReplicas } from './replicas.ts'
 
 type Request = Extract<ListMessage, { type: 'want-pages' }>
 type Answer = Extract<ListMessage, { type: 'pages' }>
@@ -42,7 +42,7 @@ interface Partner {
   /** The number of consecutive requests to this peer that timed out. */
   timeouts: number
   request?:
-    | { readonly id: number; readonly wants: MissingList[]; readonly until: Millis }
+    | { readonly id: number; readonly wants: ListAwaitingFetch[]; readonly until: Millis }
     | undefined
 }
 
@@ -100,7 +100,7 @@ export class PageExchange {
       if (restsUntil > now) this.#timer.dueBy(restsUntil)
       return !request && restsUntil <= now
     })
-    const batches = new Map<NodeId, MissingList[]>()
+    const batches = new Map<NodeId, ListAwaitingFetch[]>()
     const hasRoom = (peer: NodeId): boolean =>
       batches.has(peer)
         ? (batches.get(peer)?.length ?? 0) < listLimits.wants
@@ -141,7 +141,7 @@ export class PageExchange {
     return awaited
   }
 
-  #request(peer: NodeId, wants: MissingList[]): void {
+  #request(peer: NodeId, wants: ListAwaitingFetch[]): void {
     const until = this.#context.now + backoffMs(timeouts, this.#partnerOf(peer).timeouts + 1)
     this.#lastId += 1
     this.#partnerOf(peer).request = { id: this.#lastId, wants, until }
@@ -188,7 +188,7 @@ export class PageExchange {
   }
 
   /** Schedules a retry with backoff. Harmless if the list has arrived in the meantime. */
-  #failed(missing: MissingList): void {
+  #failed(missing: ListAwaitingFetch): void {
     const { now, rng } = this.#context
     missing.failures += 1
     missing.dueAt =
@@ -221,7 +221,7 @@ export function answerPageRequest(
     bytes += overheadBytes.list
     for (const [index, text] of list?.pages.entries() ?? []) {
       if (list?.hashes[index] === (hashes[index] ?? '')) continue
-      bytes += utf8LengthBound(text) + overheadBytes.page
+      bytes += utf8LengthUpperBound(text) + overheadBytes.page
       if (bytes > syncLimits.targetBytes) return { type: 'pages', id, lists, isCut: true }
       pages.push([index, text])
     }
@@ -233,7 +233,7 @@ const bytesIn = ({ lists }: Answer): number =>
   lists
     .flat()
     .reduce(
-      (sum, [, text]) => sum + utf8LengthBound(text) + overheadBytes.page,
+      (sum, [, text]) => sum + utf8LengthUpperBound(text) + overheadBytes.page,
       lists.length * overheadBytes.list,
     )
 
@@ -242,7 +242,7 @@ const bytesIn = ({ lists }: Answer): number =>
  * tried too.
  */
 function likelySource(
-  { node, source, failures }: MissingList,
+  { node, source, failures }: ListAwaitingFetch,
   sources: readonly NodeId[],
 ): NodeId | undefined {
   if (failures % 2 === 1) return undefined

@@ -34,7 +34,7 @@ export interface PagedList {
 
 export type ListPage = readonly [index: number, text: string]
 
-export interface LineChange {
+export interface LineDiff {
   /** Lines to add. Each replaces any existing line with the same key. */
   readonly added: readonly string[]
   /** Lines to remove, given in full or by key. */
@@ -77,11 +77,7 @@ export function replacePages(
 }
 
 /** Applies a change to a list. If a page overflows, its last lines are dropped. */
-export function applyLineChange(
-  list: PagedList,
-  change: LineChange,
-  hash: StringHasher,
-): PagedList {
+export function applyLineDiff(list: PagedList, change: LineDiff, hash: StringHasher): PagedList {
   const touched = new Map<number, Map<string, string>>()
   const pageFor = (key: string): Map<string, string> => {
     const index = pageOf(key)
@@ -127,7 +123,7 @@ export const sizeOfChangedPages = (before: PagedList, after: PagedList): number 
 /**
  * Returns the lines that differ. For a replaced line, the old version is in `removed` and the new version in `added`.
  */
-export function changedLines(before: PagedList, after: PagedList): LineChange {
+export function changedLines(before: PagedList, after: PagedList): LineDiff {
   const added: string[] = []
   const removed: string[] = []
   for (const index of changedPages(before, after)) {
@@ -140,17 +136,20 @@ export function changedLines(before: PagedList, after: PagedList): LineChange {
 }
 
 /** Returns as many of the first lines as fit into `bytesMax`, with a line feed between them. */
-export function linesWithinLimit(lines: readonly string[], bytesMax: number): readonly string[] {
+export function truncateLinesToLimit(
+  lines: readonly string[],
+  bytesMax: number,
+): readonly string[] {
   let bytes = -1
   const end = lines.findIndex((line) => {
-    bytes += utf8LengthBound(line) + 1
+    bytes += utf8LengthUpperBound(line) + 1
     return bytes > bytesMax
   })
   return end < 0 ? lines : lines.slice(0, end)
 }
 
 /** An upper bound on the length in UTF-8, where no UTF-16 code unit takes more than three bytes. */
-export const utf8LengthBound = (text: string): number =>
+export const utf8LengthUpperBound = (text: string): number =>
   text.length + 2 * text.replace(/\p{ASCII}+/gu, '').length
 
 const pageOf = (key: string): number => mixedHash(key) % listLimits.pages
@@ -160,5 +159,5 @@ const byKey = (lines: readonly string[]): Map<string, string> =>
 
 function pageText(lines: Iterable<string>): string {
   const sorted = [...lines].sort().slice(0, listLimits.pageLines)
-  return linesWithinLimit(sorted, listLimits.pageBytes).join('\n')
+  return truncateLinesToLimit(sorted, listLimits.pageBytes).join('\n')
 }

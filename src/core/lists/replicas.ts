@@ -13,7 +13,7 @@ import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import { type ListDefinition, withoutRecentChanges } from './list-kind.ts'
 import {
-  applyLineChange,
+  applyLineDiff,
   emptyList,
   type ListPage,
   linesOf,
@@ -45,7 +45,7 @@ export interface ListReplica {
   readonly text?: string
 }
 
-export interface MissingList {
+export interface ListAwaitingFetch {
   readonly node: NodeId
   readonly name: string
   readonly since: Millis
@@ -62,7 +62,7 @@ export interface MissingList {
 
 interface NodeLists {
   readonly replicas: Map<string, ListReplica>
-  readonly missing: Map<string, MissingList>
+  readonly missing: Map<string, ListAwaitingFetch>
   readonly fetched: TokenBucket
   readonly applied: TokenBucket
   /** The earliest time at which this node's pages may be requested again. */
@@ -78,12 +78,12 @@ export interface ListReplicasDeps {
 
 export class ListReplicas {
   /** Oldest first. */
-  readonly missing = new Set<MissingList>()
+  readonly missing = new Set<ListAwaitingFetch>()
   readonly #context: Context
   readonly #deps: ListReplicasDeps
   readonly #byNode = new Map<NodeId, NodeLists>()
   /** Least recently used first. */
-  readonly #drafts = new Map<MissingList, PagedList>()
+  readonly #drafts = new Map<ListAwaitingFetch, PagedList>()
   #size = 0
 
   constructor(context: Context, deps: ListReplicasDeps) {
@@ -113,7 +113,7 @@ export class ListReplicas {
   }
 
   /** True if the record's legacy string is being used until the pages arrive. */
-  isStandingIn({ node, name }: MissingList): boolean {
+  isStandingIn({ node, name }: ListAwaitingFetch): boolean {
     return this.of(node).get(name)?.text !== undefined && this.#textOf(node, name) !== undefined
   }
 
@@ -142,7 +142,7 @@ export class ListReplicas {
    * Returns the pages that we have so far. A request sends their hashes, so that the reply contains only differing
    * pages.
    */
-  draftOf(missing: MissingList): PagedList {
+  draftOf(missing: ListAwaitingFetch): PagedList {
     return this.#drafts.get(missing) ?? this.of(missing.node).get(missing.name)?.list ?? emptyList
   }
 
@@ -150,7 +150,7 @@ export class ListReplicas {
     return this.#byNode.get(node)?.restsUntil ?? 0
   }
 
-  addPages(missing: MissingList, pages: readonly ListPage[]): void {
+  addPages(missing: ListAwaitingFetch, pages: readonly ListPage[]): void {
     if (!this.missing.has(missing) || pages.length === 0) return
     const draft = replacePages(this.draftOf(missing), pages, this.#context.config.hash)
     this.#drafts.delete(missing)
@@ -162,7 +162,7 @@ export class ListReplicas {
   }
 
   /** Replaces the replica with the record's legacy string, which is newer but may be truncated. */
-  useLegacyText({ node, name }: Pick<MissingList, 'node' | 'name'>): void {
+  useLegacyText({ node, name }: Pick<ListAwaitingFetch, 'node' | 'name'>): void {
     const text = this.#textOf(node, name)
     const kind = this.#deps.kinds.get(name)
     const replica = this.of(node).get(name)
@@ -213,11 +213,11 @@ export class ListReplicas {
     if (head.root === emptyList.root) return emptyList
     if (list.root === head.root) return list
     const change = { added: linesOf(head.added), removed: linesOf(head.removed) }
-    const changed = applyLineChange(list, change, this.#context.config.hash)
+    const changed = applyLineDiff(list, change, this.#context.config.hash)
     return changed.root === head.root ? changed : undefined
   }
 
-  #completeDraft(missing: MissingList, head: ListHead): boolean {
+  #completeDraft(missing: ListAwaitingFetch, head: ListHead): boolean {
     const draft = this.#drafts.get(missing)
     const list = draft && this.#completed(draft, head)
     if (!list) return false
@@ -249,7 +249,7 @@ export class ListReplicas {
     return growth <= 0 || ofNode <= smallSize || isWithinLimit
   }
 
-  #miss(node: NodeId, name: string): MissingList {
+  #miss(node: NodeId, name: string): ListAwaitingFetch {
     const { now } = this.#context
     const missing = {
       node,

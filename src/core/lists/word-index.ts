@@ -10,7 +10,7 @@ import { changedPages, emptyList, listLimits, type PagedList } from './pages.ts'
 /** Identifies a page. Packs the node's slot and the page index into one integer, which V8 stores unboxed. */
 export type PageId = number
 
-export interface NodePage {
+export interface NodeListPage {
   readonly node: NodeId
   readonly text: string
 }
@@ -18,7 +18,7 @@ export interface NodePage {
 /** The index is sharded, because resizing a map blocks the agent for a time proportional to the map's size. */
 const shardCount = 64
 
-export class WordIndex {
+export class ListPageSearchIndex {
   readonly #wordsIn: (page: string) => readonly string[]
   readonly #slots = new Map<NodeId, number>()
   readonly #lists: ({ readonly node: NodeId; readonly list: PagedList } | undefined)[] = []
@@ -74,7 +74,7 @@ export class WordIndex {
     return this.listOf(node).pages.flatMap((text, index) => (text === '' ? [] : first + index))
   }
 
-  at(place: PageId): NodePage | undefined {
+  at(place: PageId): NodeListPage | undefined {
     const found = this.#lists[Math.floor(place / listLimits.pages)]
     return found && { node: found.node, text: found.list.pages[place % listLimits.pages] ?? '' }
   }

@@ -8,7 +8,7 @@
  */
 
 import type { TrustStore } from '../admission/trust.ts'
-import { fullMeshMax, type Peers } from '../records/peers.ts'
+import { fullMeshNodeLimit, type Peers } from '../records/peers.ts'
 import {
   compareVersions,
   type Entry,
@@ -41,7 +41,7 @@ const answerShare = 1 / 6
 /** Interval at which overdue evictions are reconsidered, for example while this node is in a minority. */
 const againMs = 10_000
 
-export interface EvictionsDeps {
+export interface EvictionTrackerDeps {
   readonly records: RecordMap
   readonly peers: Peers
   readonly trust: TrustStore
@@ -57,16 +57,16 @@ interface PendingEviction {
   readonly dueAt: Millis
 }
 
-export class Evictions {
+export class EvictionTracker {
   readonly #context: Context
-  readonly #deps: EvictionsDeps
+  readonly #deps: EvictionTrackerDeps
   readonly #reclaimTimer: Timer
   readonly #evictionTimer: Timer
   readonly #pending = new Map<NodeId, PendingEviction>()
   /** Nodes that will be evicted unless they refute the eviction. */
   readonly pending: ReadonlyMap<NodeId, unknown> = this.#pending
 
-  constructor(context: Context, deps: EvictionsDeps) {
+  constructor(context: Context, deps: EvictionTrackerDeps) {
     this.#context = context
     this.#deps = deps
     this.#reclaimTimer = context.timer('reclaim', () => this.#reclaim())
@@ -92,7 +92,7 @@ export class Evictions {
     const missedAt = isNodeDown(liveness.of(node)) ? liveness.missed.get(node)?.since : undefined
     // Without a full mesh, a connection may have been closed on purpose, so only failure reports show when contact was
     // lost.
-    const lostAt = records.size <= fullMeshMax ? peers.lostAt(node) : missedAt
+    const lostAt = records.size <= fullMeshNodeLimit ? peers.lostAt(node) : missedAt
     return Math.max(answerMs, (lostAt ?? now) + tenureMs - now)
   }
 

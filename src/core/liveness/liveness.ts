@@ -11,7 +11,7 @@ import { isLinkLocal } from '../ip/address.ts'
 import { addressesIn } from '../ip/address-list.ts'
 import { hostPrefix, type Prefix } from '../ip/prefix.ts'
 import type { OwnRecord } from '../records/own-record.ts'
-import { fullMeshMax, type Peers } from '../records/peers.ts'
+import { fullMeshNodeLimit, type Peers } from '../records/peers.ts'
 import {
   dialAddresses,
   type FailureReport,
@@ -20,7 +20,7 @@ import {
   type NodeId,
   type NodeRecord,
   portOf,
-  recordIn,
+  recordOfEntry,
 } from '../records/record.ts'
 import type { RecordCache } from '../records/record-cache.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
@@ -183,8 +183,8 @@ export class LivenessTracker {
   changed(change: RecordChange): void {
     const { node, before, after } = change
     const isMoved = hasUnderlayChanged(change) && this.sites.moved(node)
-    const { observed = [] } = recordIn(after) ?? {}
-    const { observed: publishedBefore = [] } = recordIn(before) ?? {}
+    const { observed = [] } = recordOfEntry(after) ?? {}
+    const { observed: publishedBefore = [] } = recordOfEntry(before) ?? {}
     const isRestarted = before?.body.version.incarnation !== after?.body.version.incarnation
     const isSilent = observed.length + publishedBefore.length === 0
     if (isSilent && !isRestarted && !isMoved && before?.body.kind === after?.body.kind) return
@@ -351,7 +351,7 @@ export class LivenessTracker {
     if (record) this.#report(record, is, was)
     else context.report(`missed/${node}`)
     if (isNodeDown(is) !== isNodeDown(was))
-      this.#deps.redrawIn(records.size <= fullMeshMax ? 0 : redrawMs)
+      this.#deps.redrawIn(records.size <= fullMeshNodeLimit ? 0 : redrawMs)
     if (record && isHostGone(is) !== isHostGone(was)) {
       this.#deps.cache.storeSoon(rememberMs)
       const kept = record.kept.flatMap((list) => [...addressesIn(list)]).map(hostPrefix)

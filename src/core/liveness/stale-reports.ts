@@ -3,7 +3,7 @@
  * that has already recovered. Such a host keeps its routes until this node has dialled it and failed.
  */
 
-import { type NodeId, recordIn } from '../records/record.ts'
+import { type NodeId, recordOfEntry } from '../records/record.ts'
 import type { RecordChange } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
@@ -47,8 +47,8 @@ export class StaleReportTracker {
   }
 
   changed({ before, after }: RecordChange): void {
-    const old = recordIn(before)
-    const record = recordIn(after)
+    const old = recordOfEntry(before)
+    const record = recordOfEntry(after)
     const next = old && { ...old.version, seqno: old.version.seqno + 1 }
     // The reports are certainly recent if the record came by gossip and directly follows the version that we had.
     if (!record || (this.#context.isByGossip && isEqual(record.version, next))) return

@@ -173,7 +173,7 @@ export function commonRelays(...hosts: readonly [UnderlayInfo, UnderlayInfo]): r
 }
 
 /** True if a single fault would break both candidates. */
-export const wouldFailTogether = (
+export const sharePointOfFailure = (
   a: PathCandidate | undefined,
   b: PathCandidate | undefined,
 ): boolean => a?.kind === b?.kind || (isEncrypted(a) && isEncrypted(b))

@@ -4,7 +4,7 @@ import { type Address, isLinkLocal } from '../ip/address.ts'
 import { hostPrefix, type Prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { NextHopAnswer, NextHopQuery } from '../kernel/route.ts'
-import { batchSize } from '../step/backlog.ts'
+import { kernelRequestBatchSize } from '../step/backlog.ts'
 
 /** `unknown`: the kernel has not answered yet. */
 export type NextHopReachability = { readonly ifindex: number } | 'off-link' | 'unknown'
@@ -130,7 +130,7 @@ export class NextHopCache {
     const questions = new Map<string, NextHopQuery>()
     const lost: Address[] = []
     for (const text of this.#due) {
-      if (questions.size >= batchSize) break
+      if (questions.size >= kernelRequestBatchSize) break
       this.#due.delete(text)
       const hop = this.#hops.get(text)
       if (!hop) continue

@@ -10,7 +10,12 @@ import type { LivenessTracker } from '../liveness/liveness.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
 import type { Peers } from '../records/peers.ts'
-import { hasUnderlayChanged, type NodeId, recordIn, type UnderlayInfo } from '../records/record.ts'
+import {
+  hasUnderlayChanged,
+  type NodeId,
+  recordOfEntry,
+  type UnderlayInfo,
+} from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { PathCandidate } from './candidates.ts'
@@ -113,7 +118,7 @@ export class PathFinder {
 
   /** Re-evaluates the routes through a relay when the relay's addresses change. */
   changed({ node, before, after }: RecordChange): void {
-    const isRelay = [before, after].some((entry) => recordIn(entry)?.wireguard?.isRelay)
+    const isRelay = [before, after].some((entry) => recordOfEntry(entry)?.wireguard?.isRelay)
     if (isRelay && node !== this.#context.config.self && hasUnderlayChanged({ before, after }))
       this.#reselect(this.paths.prefixesThrough(node))
   }

@@ -1,7 +1,7 @@
 /** Sends the probes, control messages and dials of path tests. */
 
 import type { Address } from '../ip/address.ts'
-import { fullMeshMax, type Peers } from '../records/peers.ts'
+import { fullMeshNodeLimit, type Peers } from '../records/peers.ts'
 import { dialAddresses, type NodeId } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { NatSites } from '../records/sites.ts'
@@ -9,7 +9,7 @@ import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import { commonRelays } from './candidates.ts'
 import type { Path } from './path.ts'
-import type { JointTestRequestOutcome, PathTest } from './path-test.ts'
+import type { PathTest, PathTestRequestOutcome } from './path-test.ts'
 import type { PathTable } from './paths.ts'
 import type { PathTestMessage } from './probe.ts'
 import type { PathTestReason } from './test-schedule.ts'
@@ -51,7 +51,7 @@ export class PathTestSender {
    * Asks the other agent to join a round of probes, and dials it if necessary. Declines if a routine test does not
    * justify the cost.
    */
-  ask(test: PathTest, occasion: PathTestReason | undefined): JointTestRequestOutcome {
+  ask(test: PathTest, occasion: PathTestReason | undefined): PathTestRequestOutcome {
     const { now } = this.#context
     const { records, sites, peers } = this.#deps
     const { path, candidate, purpose } = test.plan
@@ -70,7 +70,7 @@ export class PathTestSender {
     const mayDial = !isOfRelay && sites.mayDial(path.node) && isWorthIt
     if (!mayDial) return isAsked ? 'requested' : 'declined'
     if (isRoutine) this.#mayDialAt = now + dialMs
-    const isEarly = (isAsked || records.size <= fullMeshMax) && now < test.startedAt + waitMs
+    const isEarly = (isAsked || records.size <= fullMeshNodeLimit) && now < test.startedAt + waitMs
     if (!test.dial && !isEarly) {
       test.dial = 'pending'
       const addresses = sites.dialable(path.node, dialAddresses(path.record))

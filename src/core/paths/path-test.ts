@@ -27,14 +27,14 @@ export interface PathTestDeps {
   readiness(test: PathTest): ProbeReadiness
   probe(test: PathTest, sizes: readonly number[]): void
   /** Asks the other agent to join the next round. */
-  ask(test: PathTest): JointTestRequestOutcome
+  ask(test: PathTest): PathTestRequestOutcome
 }
 
 /**
  * The outcome of asking the other agent to join a test. `unconnected`: the request is waiting for a connection.
  * `declined`: the test does not justify opening a connection.
  */
-export type JointTestRequestOutcome = 'requested' | 'unconnected' | 'declined'
+export type PathTestRequestOutcome = 'requested' | 'unconnected' | 'declined'
 
 const roundMs = 100
 const askAgainMs = 2 * roundMs

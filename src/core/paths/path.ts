@@ -101,7 +101,7 @@ export class Path {
   }
 
   probeAddressIn(subnet: Prefix): Address {
-    return this.usesTrialAddresses ? trialAddressOf(subnet) : gatewayOf(subnet)
+    return this.usesTrialAddresses ? pathTestAddressOf(subnet) : gatewayOf(subnet)
   }
 
   /** The MTU for the routes that use this path. */
@@ -147,7 +147,7 @@ export class Path {
 }
 
 /** A relay that was chosen by probing. It is stored so that a restarted agent keeps the path on that relay. */
-export interface RelayDetour {
+export interface StoredRelayChoice {
   readonly node: NodeId
   readonly family: Family
   readonly relay: NodeId
@@ -157,4 +157,4 @@ export interface RelayDetour {
  * Returns the address used for probing alternative paths: the subnet's network address. No container has it, so
  * rerouting it affects no traffic.
  */
-export const trialAddressOf = ({ family, first }: Prefix): Address => address(family, first)
+export const pathTestAddressOf = ({ family, first }: Prefix): Address => address(family, first)

@@ -31,7 +31,7 @@ import {
   tunnelOverhead,
 } from './candidates.ts'
 import type { AnnouncedNextHop, NextHopCache } from './next-hops.ts'
-import { Path, type RelayDetour } from './path.ts'
+import { Path, type StoredRelayChoice } from './path.ts'
 import { updatePathCandidates } from './update-candidates.ts'
 
 export interface PathTableDeps {
@@ -79,16 +79,20 @@ export class PathTable {
   /** Routes to single addresses, which exist only during a test. */
   readonly #testRoutes = new Map<string, Path>()
 
-  readonly #detours: Map<string, RelayDetour>
+  readonly #detours: Map<string, StoredRelayChoice>
 
   /** `detours` are the relays that the previous run chose by probing. */
-  constructor(context: Context, surroundings: PathTableDeps, detours: readonly RelayDetour[]) {
+  constructor(
+    context: Context,
+    surroundings: PathTableDeps,
+    detours: readonly StoredRelayChoice[],
+  ) {
     this.#context = context
     this.#around = surroundings
     this.#detours = new Map(detours.map((detour) => [detour.node + detour.family, detour]))
   }
 
-  get detours(): RelayDetour[] {
+  get detours(): StoredRelayChoice[] {
     return [...this.#detours.values()].filter(({ node }) => this.#around.placeOf(node))
   }
 

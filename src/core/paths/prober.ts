@@ -8,7 +8,7 @@
  */
 
 import type { PeerProbeResult } from '../liveness/watch.ts'
-import { fullMeshMax } from '../records/peers.ts'
+import { fullMeshNodeLimit } from '../records/peers.ts'
 import type { NodeId } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
@@ -159,7 +159,7 @@ export class PathProber {
       if (path.crossesSites && current.kind === 'wireguard')
         this.tester.limit(path, 'split', delayMs())
       if (path.state !== 'untested') continue
-      if (records.size > fullMeshMax && !peers.has(node)) {
+      if (records.size > fullMeshNodeLimit && !peers.has(node)) {
         if (this.#schedule.isSuspect(path)) this.tester.limit(path, 'doubted', delayMs())
         continue
       }

@@ -12,7 +12,7 @@ import type { Prefix } from '../ip/prefix.ts'
 import { type Backoff, backoffMs } from '../step/backoff.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
-import { isEncrypted, type PathCandidate, wouldFailTogether } from './candidates.ts'
+import { isEncrypted, type PathCandidate, sharePointOfFailure } from './candidates.ts'
 import { pathChangedNote } from './diagnosis.ts'
 import type { Path } from './path.ts'
 import { PathTest, type PathTestDeps, type PathTestPlan, type PathTestResult } from './path-test.ts'
@@ -165,7 +165,7 @@ export class PathTester {
     this.#testSimilarPaths(
       path,
       'news',
-      (other) => !other.isSilent && wouldFailTogether(other.current, path.current),
+      (other) => !other.isSilent && sharePointOfFailure(other.current, path.current),
     )
   }
 

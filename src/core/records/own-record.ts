@@ -11,18 +11,18 @@ import type { Uplink } from '../kernel/uplink.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
 import {
+  type AdvertisedTunnel,
+  type AdvertisedWireguard,
   type ClusterKeyProofs,
   type Entry,
   type EntryBody,
   multiaddrOf,
   type NatLocation,
   type NodeRecord,
-  recordIn,
   recordLimits,
+  recordOfEntry,
   type StagedSetting,
-  type TunnelOffer,
   type UnderlayInfo,
-  type WireguardOffer,
 } from './record.ts'
 
 /**
@@ -66,7 +66,7 @@ export class OwnRecord {
   copies: readonly Address[] = []
   nat: NatLocation | undefined
   /** The published WireGuard settings that can change while the agent runs. */
-  wireguard: Pick<WireguardOffer, 'relays' | 'isUserspace' | 'isRequired'>
+  wireguard: Pick<AdvertisedWireguard, 'relays' | 'isUserspace' | 'isRequired'>
   keys: ClusterKeyProofs | undefined
   staged: readonly StagedSetting[] = []
   #uplink: Uplink = { ifindex: 0, name: '', nextHops: [] }
@@ -83,10 +83,10 @@ export class OwnRecord {
     this.#bootedAtMs = Math.round(now + config.wallOffsetMs)
     this.#entry = restored.entry
     const { entry, incarnation } = restored
-    this.formerly = recordIn(entry)?.formerly ?? []
-    this.moves = recordIn(entry)?.moves ?? 0
-    this.nat = config.publicAddresses?.length ? undefined : recordIn(entry)?.nat
-    const { relays = [], isUserspace = false } = recordIn(entry)?.wireguard ?? {}
+    this.formerly = recordOfEntry(entry)?.formerly ?? []
+    this.moves = recordOfEntry(entry)?.moves ?? 0
+    this.nat = config.publicAddresses?.length ? undefined : recordOfEntry(entry)?.nat
+    const { relays = [], isUserspace = false } = recordOfEntry(entry)?.wireguard ?? {}
     const isRequired = config.encryption?.offer.isRequired ?? false
     this.wireguard = { relays, isUserspace, isRequired }
     this.#raise(Math.max(incarnation, entry?.body.version.incarnation ?? 0) + 1)
@@ -247,7 +247,7 @@ export class OwnRecord {
   }
 }
 
-const offerOf = ({ bridge }: CoreConfig, { port, isAlways }: TunnelConfig): TunnelOffer => ({
+const offerOf = ({ bridge }: CoreConfig, { port, isAlways }: TunnelConfig): AdvertisedTunnel => ({
   port,
   isAlways,
   hasGateway: bridge !== '',

@@ -11,7 +11,7 @@ import type { Millis } from '../step/rng.ts'
 import { type NodeId, type NodeRecord, portOf } from './record.ts'
 
 /** Up to this many nodes, every node connects to every other. */
-export const fullMeshMax = 32
+export const fullMeshNodeLimit = 32
 
 interface Peer {
   readonly id: NodeId

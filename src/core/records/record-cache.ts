@@ -6,7 +6,7 @@ import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { EntryWithTtl } from '../sync-message.ts'
-import { haveOnlyListsChanged, recordIn } from './record.ts'
+import { haveOnlyListsChanged, recordOfEntry } from './record.ts'
 import type { RecordChange, RecordMap } from './record-map.ts'
 
 /**
@@ -55,7 +55,7 @@ export class RecordCache {
     // Store a record with a new list promptly, because a stored list is restored only if the stored record refers to
     // it.
     const hasNewList =
-      (recordIn(after)?.lists?.length ?? 0) > (recordIn(before)?.lists?.length ?? 0)
+      (recordOfEntry(after)?.lists?.length ?? 0) > (recordOfEntry(before)?.lists?.length ?? 0)
     if (haveOnlyListsChanged(change) && !hasNewList) this.#storeTimer.dueIn(listsStoreMs)
     else this.storeSoon(timing.rememberMs)
   }

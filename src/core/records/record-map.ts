@@ -16,7 +16,7 @@ import {
   isSameNatSite,
   type NodeId,
   type NodeRecord,
-  type PrefixFence,
+  type PrefixFencingToken,
   type Tombstone,
 } from './record.ts'
 
@@ -24,7 +24,7 @@ import {
  * A prefix's fence (reclaim counter) and the tombstone that raised it. The tombstone is kept as proof even after it
  * expires.
  */
-interface FenceProof extends PrefixFence {
+interface FenceProof extends PrefixFencingToken {
   readonly proof: Entry
 }
 
@@ -367,7 +367,8 @@ export function supersedes(a: Entry, b: Entry): boolean {
 export const affectsSubnetChoice = (record: NodeRecord | undefined): boolean =>
   record !== undefined && record.exclusions.length + record.kept.length > 0
 
-const fenceHash = ({ prefix, fence }: PrefixFence): string => textHash(`${prefix.text}#${fence}`)
+const fenceHash = ({ prefix, fence }: PrefixFencingToken): string =>
+  textHash(`${prefix.text}#${fence}`)
 
 const stampOf = ({ body, hash }: Entry): VersionStamp => ({
   id: body.origin,

@@ -60,13 +60,13 @@ export interface AddressAward extends AddressList {
   readonly node: NodeId
 }
 
-export interface PrefixFence {
+export interface PrefixFencingToken {
   readonly prefix: Prefix
   readonly fence: number
 }
 
 /** Advertises a VXLAN endpoint at the node's routable next hops. Another kind of tunnel would get its own field. */
-export interface TunnelOffer {
+export interface AdvertisedTunnel {
   readonly port: number
   /** Hosts on the same LAN use the tunnel too. */
   readonly isAlways: boolean
@@ -75,7 +75,7 @@ export interface TunnelOffer {
 }
 
 /** Lets other nodes find and test a path to the host. */
-export interface PathOffer {
+export interface AdvertisedPathInfo {
   /** The UDP port on which the host's gateways answer probes. 0 if it has no gateway. */
   readonly probePort: number
   /** The MTU of the host's uplink, or 0 if unknown. */
@@ -109,7 +109,7 @@ export interface PublicKeyWithProof {
   readonly proof: string
 }
 
-export interface WireguardOffer extends PublicKeyWithProof {
+export interface AdvertisedWireguard extends PublicKeyWithProof {
   readonly port: number
   /** The host exchanges no plaintext. */
   readonly isRequired: boolean
@@ -185,13 +185,13 @@ export interface NodeRecord {
   /** Addresses of other hosts that use this node's identity. Usually absent. */
   readonly copies?: readonly Address[]
   /** The tunnel endpoint through which hosts behind routers reach this host. Absent if there is none. */
-  readonly tunnel?: TunnelOffer
+  readonly tunnel?: AdvertisedTunnel
   /** Absent in records of agents that do not test paths. */
-  readonly paths?: PathOffer
+  readonly paths?: AdvertisedPathInfo
   /** Present only if the host is behind NAT. */
   readonly nat?: NatLocation
   /** Absent if the host does not encrypt. */
-  readonly wireguard?: WireguardOffer
+  readonly wireguard?: AdvertisedWireguard
   /** Absent without a cluster key, and in records of agents that cannot rotate it. */
   readonly keys?: ClusterKeyProofs
   /** The settings that are waiting for other nodes before they take full effect, if any. */
@@ -213,7 +213,7 @@ export interface Tombstone {
   readonly reason: 'left' | 'evicted'
   readonly author: NodeId
   /** The new fence (reclaim counter) of each subnet that the origin held. */
-  readonly fences: readonly PrefixFence[]
+  readonly fences: readonly PrefixFencingToken[]
   /**
    * The record that the tombstone replaces, as its origin signed it. `origin`, `version` and `fences` are derived from
    * it.
@@ -239,7 +239,7 @@ export type UnderlayInfo = Pick<
 
 export const isRecord = (entry: Entry): entry is Entry<NodeRecord> => entry.body.kind === 'record'
 
-export const recordIn = (entry: Entry | undefined): NodeRecord | undefined =>
+export const recordOfEntry = (entry: Entry | undefined): NodeRecord | undefined =>
   entry?.body.kind === 'record' ? entry.body : undefined
 
 /** True if two records of a node lead to the same paths. */
@@ -251,8 +251,8 @@ export function hasUnderlayChanged({
   before,
   after,
 }: Record<'before' | 'after', Entry | undefined>): boolean {
-  const was = recordIn(before)
-  const is = recordIn(after)
+  const was = recordOfEntry(before)
+  const is = recordOfEntry(after)
   return !was || !is || !hasSameUnderlay(was, is)
 }
 
@@ -280,8 +280,8 @@ export function haveOnlyListsChanged({
   before,
   after,
 }: Record<'before' | 'after', Entry | undefined>): boolean {
-  const was = recordIn(before)
-  const is = recordIn(after)
+  const was = recordOfEntry(before)
+  const is = recordOfEntry(after)
   if (!was || !is) return false
   if (isEqual(was.lists, is.lists) && isEqual(was.extensions, is.extensions)) return false
   const rest = (record: NodeRecord) => ({
@@ -294,7 +294,8 @@ export function haveOnlyListsChanged({
 }
 
 /** True for the versions that can neither report their health nor rotate the key. */
-export const isEarlyVersion = (software: string): boolean => /^0\.[12]\./.test(software)
+export const predatesHealthAndKeyRotation = (software: string): boolean =>
+  /^0\.[12]\./.test(software)
 
 /** True if two hosts are behind the same NAT. All hosts without NAT count as one site. */
 export const isSameNatSite = (
@@ -378,7 +379,8 @@ export const versionLimits = {
 } as const
 
 /** Increments a fence, the counter of how often a prefix was freed. The counter stops at its maximum. */
-export const nextFence = (fence: number): number => Math.min(fence + 1, versionLimits.fence)
+export const incrementFencingToken = (fence: number): number =>
+  Math.min(fence + 1, versionLimits.fence)
 
 export function compareVersions(a: RecordVersion, b: RecordVersion): number {
   return a.incarnation - b.incarnation || a.seqno - b.seqno
@@ -402,7 +404,7 @@ export function tombstoneOf(
     version,
     fences: claims
       .filter(({ state }) => state === 'confirmed')
-      .map(({ prefix, fence }) => ({ prefix, fence: nextFence(fence) })),
+      .map(({ prefix, fence }) => ({ prefix, fence: incrementFencingToken(fence) })),
     ended,
     ...by,
   }

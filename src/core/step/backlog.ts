@@ -3,7 +3,7 @@
 import type { Timer } from './timer.ts'
 
 /** The number of routes or lookups per batch. A batch takes a few milliseconds. */
-export const batchSize = 128
+export const kernelRequestBatchSize = 128
 
 export class Backlog<Item extends { readonly text: string }> {
   readonly #items = new Map<string, Item>()
@@ -29,7 +29,7 @@ export class Backlog<Item extends { readonly text: string }> {
     const batch: Item[] = []
     for (const [text, item] of this.#items) {
       this.#items.delete(text)
-      if (batch.push(item) === batchSize) break
+      if (batch.push(item) === kernelRequestBatchSize) break
     }
     if (this.#items.size > 0) this.#timer.dueIn(1)
     this.#work(batch)

@@ -45,7 +45,7 @@ export type AgentPrecondition =
 
 export type ProblemsByTopic = Map<string, readonly Problem[]>
 
-export const problemsIn = (byTopic: ProblemsByTopic): Problem[] =>
+export const flattenProblems = (byTopic: ProblemsByTopic): Problem[] =>
   [...byTopic].sort(([a], [b]) => (a < b ? -1 : 1)).flatMap(([, all]) => all)
 
 export class Context {

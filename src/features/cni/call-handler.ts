@@ -31,19 +31,19 @@ import {
 import { type CniCall, parseCall } from './wire/call.ts'
 import {
   areDifferentNamespaces,
-  type CallTime,
-  type HostTime,
+  type HostClockReadings,
   isLeaseNewerThanCall,
+  type UptimeTimestamp,
 } from './wire/call-time.ts'
 import { CniFailure, formatCniFailure, toCniFailure } from './wire/failure.ts'
 import { responseVersionOf } from './wire/netconf.ts'
 import {
   type AddRequest,
   type CheckRequest,
-  callTimeOf,
   type DelRequest,
   type GcRequest,
   parseRequest,
+  timestampOfCall,
 } from './wire/request.ts'
 import { checkPrefixLengths } from './wire/requested.ts'
 
@@ -64,7 +64,7 @@ export interface CniCallHandlerDeps {
   readonly dns?: Pick<DnsServer, 'settingsFor'> | undefined
   readonly startGate?: ContainerStartGate | undefined
   readonly clock: Clock
-  readonly now: () => HostTime
+  readonly now: () => HostClockReadings
   /** The directory in which the plugin stores DELs that no agent answered. */
   readonly queue: string
 }
@@ -115,7 +115,7 @@ export class CniCallHandler {
       case 'check':
         return caller.answer(this.#check(request, call))
       case 'gc':
-        await this.#gc(request, callTimeOf(call))
+        await this.#gc(request, timestampOfCall(call))
         return caller.answer(done)
       case 'status':
         return caller.answer(answerOf(this.#statusFailure(), call))
@@ -140,7 +140,7 @@ export class CniCallHandler {
   async #add(request: AddRequest, call: CniCall, caller: PluginConnection): Promise<unknown> {
     const key = attachmentKey(request.attachment)
     const mine: PendingAdd = {
-      uptimeMs: callTimeOf(call).uptimeMs,
+      uptimeMs: timestampOfCall(call).uptimeMs,
       isReady: false,
       isDeleted: false,
       deleted: Promise.withResolvers(),
@@ -166,7 +166,7 @@ export class CniCallHandler {
     call: CniCall,
     { caller, mine, key }: { caller: PluginConnection; mine: PendingAdd; key: string },
   ): Promise<void> {
-    if (this.#isGivenUp(caller, callTimeOf(call)) || mine.isDeleted) return
+    if (this.#isGivenUp(caller, timestampOfCall(call)) || mine.isDeleted) return
     this.#undone.delete(key)
     const former = this.#held(request.attachment)
     // Detect a new container that reuses the id of a container for which no DEL ever arrived.
@@ -223,7 +223,7 @@ export class CniCallHandler {
   async #del(request: DelRequest, call: CniCall, caller: PluginConnection): Promise<void> {
     const { attachment } = request
     const key = attachmentKey(attachment)
-    const moment = callTimeOf(call)
+    const moment = timestampOfCall(call)
     this.#cancelAddsUntil(key, moment.uptimeMs)
     const isReleased = await this.#turns.take(key, async () => {
       // Skip a stale DEL: the plugin has timed out, and the runtime has recreated the container since.
@@ -243,7 +243,7 @@ export class CniCallHandler {
       return undefined
     const { attachment } = request
     const key = attachmentKey(attachment)
-    const moment = callTimeOf(call)
+    const moment = timestampOfCall(call)
     // An ADD in the same millisecond counts as later than the queued DEL.
     this.#cancelAddsUntil(key, moment.uptimeMs - 1)
     const ready = [...(this.#adding.get(key) ?? [])].filter(({ isReady }) => isReady)
@@ -274,7 +274,7 @@ export class CniCallHandler {
     )
   }
 
-  async #gc(request: GcRequest, call: CallTime): Promise<void> {
+  async #gc(request: GcRequest, call: UptimeTimestamp): Promise<void> {
     const now = this.#deps.now()
     const leases = unusedLeases(request, this.#deps.operator.view().ipam.leases(), call, now)
     const answers = await this.#deps.containers.inspect(
@@ -302,7 +302,7 @@ export class CniCallHandler {
    * True if the plugin has stopped waiting for a reply. A call that is too old counts too, because after a suspension
    * the agent may not have noticed the closed connection yet.
    */
-  #isGivenUp(caller: PluginConnection, { uptimeMs }: CallTime): boolean {
+  #isGivenUp(caller: PluginConnection, { uptimeMs }: UptimeTimestamp): boolean {
     return caller.isGone || this.#deps.now().uptimeMs - uptimeMs > pluginMs
   }
 
@@ -310,7 +310,7 @@ export class CniCallHandler {
     return this.#deps.operator.view().ipam.of(attachment)
   }
 
-  #isNewer(attachment: Attachment, call: CallTime): boolean {
+  #isNewer(attachment: Attachment, call: UptimeTimestamp): boolean {
     const now = this.#deps.now()
     return this.#held(attachment).some((lease) => isLeaseNewerThanCall(lease, call, now))
   }

@@ -5,7 +5,7 @@ import { readdir, readFile, rename, stat, unlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import { ignoreMissingFile } from '../../ports/errors.ts'
-import { callBytesMax } from './wire/call.ts'
+import { cniCallBytesMax } from './wire/call.ts'
 
 export class CniDelQueue {
   readonly #directory: string
@@ -47,7 +47,7 @@ export class CniDelQueue {
     if (taken !== name) await rename(join(this.#directory, name), join(this.#directory, taken))
     const path = join(this.#directory, taken)
     const { size } = await stat(path)
-    const later = size > callBytesMax ? undefined : await this.#execute(await readFile(path))
+    const later = size > cniCallBytesMax ? undefined : await this.#execute(await readFile(path))
     if (later === undefined) await unlink(path)
     return later
   }

@@ -16,7 +16,7 @@ import {
 } from './installed-file.ts'
 import { addedPluginFiles, addMissingPlugins, isSymlinkOutOfContainer } from './standard-plugins.ts'
 import {
-  commonVersions,
+  cniVersionsSupportedByAll,
   conflistFileName,
   crashesOnCniCheck,
   formatConflist,
@@ -25,7 +25,7 @@ import {
   optionalPlugins,
   parseSupportedVersions,
   starlingNetworkNameIn,
-  whyUnreadable,
+  whyConflistIsUnreadable,
 } from './wire/conflist.ts'
 import type { CniVersion } from './wire/netconf.ts'
 
@@ -192,7 +192,7 @@ export async function inspectCniInstallation({
   const unread: Unread[] = []
   for (const path of files) {
     const file = await readFile(path)
-    const why = whyUnreadable(file)
+    const why = whyConflistIsUnreadable(file)
     if (why !== undefined) unread.push({ path, why })
     else if (starlingNetworkNameIn(decodeText(file)) !== undefined) ours.push(path)
   }
@@ -267,7 +267,7 @@ export async function findStandardPlugins(binDir: string | undefined): Promise<S
     failsAtCheck ||=
       name === 'bandwidth' && crashesOnCniCheck(await printed(plugin.path, '', 'stderr'))
   }
-  const versions = commonVersions(known)
+  const versions = cniVersionsSupportedByAll(known)
   if (versions.length === 0) {
     const message =
       'the CNI plugins of this host have no version in common: install plugins of one release'

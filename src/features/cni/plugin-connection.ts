@@ -4,7 +4,7 @@
 
 import type { Socket } from 'node:net'
 import type { Clock } from '../../ports/clock.ts'
-import { callBytesMax } from './wire/call.ts'
+import { cniCallBytesMax } from './wire/call.ts'
 
 export interface PluginResponse {
   readonly exitCode: 0 | 1
@@ -49,7 +49,7 @@ export class PluginConnection {
       const all = chunks.length === 1 ? chunk : Buffer.concat(chunks)
       chunks.splice(0, chunks.length, all)
       const end = headBytes + all.readUInt32BE()
-      if (end > headBytes + callBytesMax || length > end) body.resolve(undefined)
+      if (end > headBytes + cniCallBytesMax || length > end) body.resolve(undefined)
       else if (length === end) body.resolve(all.subarray(headBytes))
     }
     const whole = await Promise.race([body.promise, this.#gone.promise])

@@ -31,7 +31,7 @@ export const rootlessDockerMessage = {
 } as const
 
 /** Returns the socket of a user's own dockerd, or undefined if this process sees none. */
-export async function rootlessSocket(): Promise<string | undefined> {
+export async function findRootlessDockerSocket(): Promise<string | undefined> {
   const users = await readdir('/run/user').catch(() => [])
   const directories = [process.env.XDG_RUNTIME_DIR ?? [], users.map((id) => `/run/user/${id}`)]
   for (const directory of directories.flat().filter((each) => each !== '/run')) {

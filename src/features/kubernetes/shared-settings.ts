@@ -15,7 +15,7 @@ import { formatSettingsFile, readSettingsFile } from '../../config/file.ts'
 import type { SettingsSchema } from '../../config/schema.ts'
 import type { LoadedConfig } from '../../config/source.ts'
 import type { Pool } from '../../core/ip/pool.ts'
-import { recordIn } from '../../core/records/record.ts'
+import { recordOfEntry } from '../../core/records/record.ts'
 import { backoffMs, dialBackoff } from '../../core/step/backoff.ts'
 import type { AgentExit } from '../../daemon/hooks.ts'
 import { describeBaseNote } from '../../messages/catalogue.ts'
@@ -218,7 +218,7 @@ async function isAgentAmong(nodes: readonly KubernetesNode[], port: number): Pro
 /** Returns the pools in the node's stored record, so that a node that ran before `kubernetes` was set keeps them. */
 async function storedPools({ stateDir }: Config): Promise<Shared | undefined> {
   const keys = await readIdentity(stateDir)
-  const record = keys && recordIn((await readStoredState(stateDir, keys.id)).own.entry)
+  const record = keys && recordOfEntry((await readStoredState(stateDir, keys.id)).own.entry)
   return record && poolSettings(record.pools)
 }
 

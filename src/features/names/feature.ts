@@ -1,7 +1,7 @@
 /** Lets containers find each other by name, on all hosts. */
 
 import { booleanSetting, groupSettings, listSetting } from '../../config/field.ts'
-import { orNone, parseError, type SettingParser } from '../../config/parsers.ts'
+import { alsoAcceptingNone, parseError, type SettingParser } from '../../config/parsers.ts'
 import { type Address, isLoopback, isUnroutable, parseAddress } from '../../core/ip/address.ts'
 import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'
@@ -23,7 +23,7 @@ const settings = groupSettings('Host network', {
     bounds: 'true or false; not with kubernetes or bridge none',
     suggested: 'true',
   }),
-  dnsResolver: listSetting(orNone(serverAddress), 3, {
+  dnsResolver: listSetting(alsoAcceptingNone(serverAddress), 3, {
     value: 'address',
     defaultText: 'those of /etc/resolv.conf',
     about: 'Resolver for names outside the cluster. `none`: this host has no resolver.',

@@ -12,7 +12,7 @@ export class RowCache<T extends object, R extends object> {
   #context: object = {}
 
   /**
-   * Converts a list to at most `rowsMax` rows. `context` is any other data that rows depend on: if it changes, all rows
+   * Converts a list to at most `tableRowsMax` rows. `context` is any other data that rows depend on: if it changes, all rows
    * are rebuilt.
    */
   of(
@@ -24,7 +24,7 @@ export class RowCache<T extends object, R extends object> {
     const made = new Map<string, Made<T, R>>()
     const rows = new Map<string, R>()
     for (const each of list) {
-      if (rows.size >= rowsMax) break
+      if (rows.size >= tableRowsMax) break
       const name = key(each)
       const old = before?.get(name)
       const entry = old && isEqual(old.of, each) ? old : { of: each, row: row(each) }
@@ -37,4 +37,4 @@ export class RowCache<T extends object, R extends object> {
   }
 }
 
-export const rowsMax = 8_192
+export const tableRowsMax = 8_192

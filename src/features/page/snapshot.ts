@@ -28,7 +28,7 @@ import type {
   SnapshotEvent,
 } from './messages.ts'
 import { cellRangeOf, layOutPoolMap, type PoolMapLayout } from './pool-map.ts'
-import { RowCache, rowsMax } from './rows.ts'
+import { RowCache, tableRowsMax } from './rows.ts'
 
 interface HostSide {
   readonly links: LinkNames
@@ -123,7 +123,7 @@ export function createSnapshotBuilder(
             row: (claim) => ({ ...claimMessage(claim), ...cellRangeOf(pools, claim.claim.prefix) }),
           },
         ),
-        excluded: new Map(excluded.entries().take(rowsMax)),
+        excluded: new Map(excluded.entries().take(tableRowsMax)),
         routes: routes.of(
           differingFirst(view.routes),
           { phase, links: [...links] },
@@ -135,7 +135,7 @@ export function createSnapshotBuilder(
           },
         ),
         leases: new Map(
-          leaseMessages(leases.slice(0, rowsMax), view).map((lease) => [lease.address, lease]),
+          leaseMessages(leases.slice(0, tableRowsMax), view).map((lease) => [lease.address, lease]),
         ),
         names: named.rows,
         services: served.rows,
@@ -169,7 +169,7 @@ function servedIn(view: ServicesView | undefined) {
 
 /** If the list will be truncated, sorts the routes with problems first so that they are kept. */
 const differingFirst = (routes: readonly RouteView[]): readonly RouteView[] =>
-  routes.length <= rowsMax
+  routes.length <= tableRowsMax
     ? routes
     : routes.toSorted((a, b) => Number(a.state === 'installed') - Number(b.state === 'installed'))
 

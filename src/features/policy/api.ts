@@ -12,7 +12,7 @@ export const proto = {
 }
 
 declare module '../../ports/offers.ts' {
-  interface FeatureOffers {
+  interface SharedFeatureServices {
     policy?: ContainerPolicyLookup
   }
 }

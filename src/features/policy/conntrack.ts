@@ -6,7 +6,7 @@ import {
   checkConntrack,
   removeConnections,
 } from '../../adapters/netlink/conntrack.ts'
-import { protocolNetfilter } from '../../adapters/netlink/rtnetlink.ts'
+import { netlinkNetfilterProtocol } from '../../adapters/netlink/rtnetlink.ts'
 import { RequestSocket } from '../../adapters/netlink/socket.ts'
 import { type Address, address } from '../../core/ip/address.ts'
 import type { Pool } from '../../core/ip/pool.ts'
@@ -84,7 +84,7 @@ export class ConntrackCleaner {
 
   /** Throws while the kernel lacks the module nfnetlink. */
   get #socket(): RequestSocket {
-    this.#opened ??= new RequestSocket(65_536, { protocol: protocolNetfilter })
+    this.#opened ??= new RequestSocket(65_536, { protocol: netlinkNetfilterProtocol })
     return this.#opened
   }
 

@@ -14,11 +14,11 @@ import {
   type NetworkPolicy,
   type PackedKeyValues,
   type Pod,
-  type PodProfile,
   type PodSelection,
   type PolicyRule,
   packKeyValues,
   type Selector,
+  type SharedPodAttributes,
 } from './core/objects.ts'
 
 export const extractNamespaceLabels = ({ metadata }: core.Namespace): PackedKeyValues =>
@@ -27,7 +27,7 @@ export const extractNamespaceLabels = ({ metadata }: core.Namespace): PackedKeyV
 /** Returns a function that reduces a Pod to the fields that policy needs. `node` is this node's name. */
 export function createPodConverter(node: string): (pod: core.Pod) => Pod {
   // A small cache is enough to share profiles, because a workload's replicas are adjacent in a list.
-  const profiles = new QuickLRU<string, PodProfile>({ maxSize: 4_096 })
+  const profiles = new QuickLRU<string, SharedPodAttributes>({ maxSize: 4_096 })
   const nodes = new QuickLRU<string, string>({ maxSize: 4_096 })
   return ({ metadata = {}, spec, status }) => {
     const { namespace = '', creationTimestamp = '', annotations, uid = '' } = metadata

@@ -16,8 +16,8 @@ import { isEqual } from '../../core/step/equal.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
-import type { LinkFacts } from '../../ports/links.ts'
-import type { BridgeLinks, ObservedPort } from './core/ports.ts'
+import type { LinkDetails } from '../../ports/links.ts'
+import type { BridgeLinkSnapshot, ObservedBridgePort } from './core/ports.ts'
 
 const pauseMs = { min: 10, max: 10_000 }
 /** How long Docker usually takes to create a container's port. */
@@ -67,7 +67,7 @@ export function watchBridgeLinks(context: DaemonContext): { read(): void; close(
 }
 
 /** Caches the port objects, because the core detects changed ports by identity. */
-const lastSeen = new WeakMap<LinkFacts, ObservedPort>()
+const lastSeen = new WeakMap<LinkDetails, ObservedBridgePort>()
 
 interface LinkSources {
   readonly socket: RequestSocket
@@ -83,7 +83,7 @@ async function readLinks(
     subnets,
     dueMs,
   }: { leases: readonly Lease[]; subnets: readonly Prefix[]; dueMs: number },
-): Promise<{ links: BridgeLinks; unbound: Lease[] }> {
+): Promise<{ links: BridgeLinkSnapshot; unbound: Lease[] }> {
   const taken = new Set(leases.map(({ port }) => port?.name))
   // CNI creates the port before requesting the lease, and Docker afterwards.
   const isExpected = ({ port, mac, attachment, sinceMs }: Lease) =>
@@ -105,7 +105,7 @@ async function readLinks(
   const siblings = Map.groupBy(elsewhere, ({ peer }) => peer?.namespaceId)
   const others = attached.filter(({ kind }) => kind !== 'veth')
   const behind = await addressesBehind(socket, others, subnets)
-  const links: BridgeLinks = {
+  const links: BridgeLinkSnapshot = {
     bridge: bridge ? (bridge.isFiltered ? 'filtered' : 'unfiltered') : 'absent',
     hasNetfilter: existsSync('/proc/sys/net/bridge/bridge-nf-call-iptables'),
     hasIpvs: all.some((link) => link.name === 'kube-ipvs0'),
@@ -136,8 +136,8 @@ async function askNeighbours(
   socket: RequestSocket,
   ifindex: number,
   addresses: readonly Address[],
-): Promise<BridgeLinks['answers']> {
-  const answers: BridgeLinks['answers'][number][] = []
+): Promise<BridgeLinkSnapshot['answers']> {
+  const answers: BridgeLinkSnapshot['answers'][number][] = []
   for (const [family, queried] of Map.groupBy(addresses, (address) => address.family)) {
     await solicitNeighbours(queried, answerMs)
     const neighbours = await dumpNeighbours(socket, family)
@@ -158,7 +158,7 @@ async function askNeighbours(
  */
 async function addressesBehind(
   socket: RequestSocket,
-  ports: readonly LinkFacts[],
+  ports: readonly LinkDetails[],
   subnets: readonly Prefix[],
 ): Promise<Map<number, string[]>> {
   const found = new Map(ports.map(({ ifindex }) => [ifindex, [] as string[]]))

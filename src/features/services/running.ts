@@ -2,7 +2,7 @@
 
 import { setMaxListeners } from 'node:events'
 import { removeConnections } from '../../adapters/netlink/conntrack.ts'
-import { protocolNetfilter } from '../../adapters/netlink/rtnetlink.ts'
+import { netlinkNetfilterProtocol } from '../../adapters/netlink/rtnetlink.ts'
 import { RequestSocket } from '../../adapters/netlink/socket.ts'
 import { isEqual } from '../../core/step/equal.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
@@ -10,7 +10,7 @@ import { runRepeatedly, sleep } from '../../ports/clock.ts'
 import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
 import { ServiceBridgePorts } from './bridge.ts'
-import type { ConntrackSweep } from './core/effects.ts'
+import type { ConntrackCleanupRequest } from './core/effects.ts'
 import { servicesPartFactory } from './core/services.ts'
 import { startLanReplyChecks } from './lan/answers.ts'
 import { runElections } from './lan/elections.ts'
@@ -40,12 +40,12 @@ export async function startServiceAdapters(context: DaemonContext): Promise<Runn
   })
 
   let conntrack: RequestSocket | undefined
-  let requested: ConntrackSweep | undefined
-  let swept: ConntrackSweep | undefined
+  let requested: ConntrackCleanupRequest | undefined
+  let swept: ConntrackCleanupRequest | undefined
   const sweep = guarded('move connections away from a container', async () => {
     const request = requested
     if (!request || request === swept) return
-    conntrack ??= new RequestSocket(65_536, { protocol: protocolNetfilter })
+    conntrack ??= new RequestSocket(65_536, { protocol: netlinkNetfilterProtocol })
     // Normally only flows with NAT need scanning. When the rules cover new addresses, scan all flows, because earlier
     // flows to those addresses have no NAT.
     const isTranslated = request.coverage === swept?.coverage

@@ -12,7 +12,7 @@ const states: ReadonlyMap<string, State> = new Map([
   ['not-converged', { tone: 'bad', word: 'not converged' }],
 ])
 
-export const hostStateOf = (state: string): State =>
+export const hostStateDisplayOf = (state: string): State =>
   states.get(state) ?? { tone: 'bad', word: 'unknown' }
 
 export function clusterVerdictOf({ well, hosts }: ClusterHealthResponse): StatusSummary {
@@ -23,9 +23,9 @@ export function clusterVerdictOf({ well, hosts }: ClusterHealthResponse): Status
   }
   const counts = [...Map.groupBy(hosts, ({ state }) => state)].map(
     ([state, { length }]) =>
-      `${length} ${state === 'problems' ? 'with problems' : hostStateOf(state).word}`,
+      `${length} ${state === 'problems' ? 'with problems' : hostStateDisplayOf(state).word}`,
   )
-  const isBad = hosts.some(({ state }) => hostStateOf(state).tone === 'bad')
+  const isBad = hosts.some(({ state }) => hostStateDisplayOf(state).tone === 'bad')
   return {
     tone: isBad ? 'bad' : 'warn',
     word: 'Not all well',

@@ -3,7 +3,7 @@
 import { decodeLines, decodeText } from './text.ts'
 
 /** Accepts the output of `starling admin` with or without `--json`. */
-export function credentialLines(bytes: Uint8Array): readonly string[] {
+export function parseCredentialFileLines(bytes: Uint8Array): readonly string[] {
   const lines = decodeLines(bytes)
   if (!lines[0]?.startsWith('{')) return lines
   try {

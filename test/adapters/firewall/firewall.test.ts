@@ -15,9 +15,9 @@ import { createFirewall } from '../../../src/adapters/firewall/firewall.ts'
 import { findFirewallLeftovers } from '../../../src/adapters/firewall/leftovers.ts'
 import {
   ProgramError,
+  type RunFirewallCommand,
   runProgram,
   tryRunProgram,
-  type WriteRules,
 } from '../../../src/adapters/firewall/program.ts'
 import { ManagedTable } from '../../../src/adapters/firewall/table.ts'
 import { NftablesListener } from '../../../src/adapters/netlink/nftables-listener.ts'
@@ -92,7 +92,7 @@ let firewall: Firewall
 
 const firewalls: Firewall[] = []
 
-function started(write: WriteRules = runProgram): Firewall {
+function started(write: RunFirewallCommand = runProgram): Firewall {
   const listen: ListenToNftables = (handlers) => new NftablesListener(handlers)
   const port = createFirewall({ ownTables, name: 'starling', clock: realClock, listen, write })
   firewalls.push(port)

@@ -9,7 +9,7 @@ import { afterEach, describe, test } from 'node:test'
 import { until } from '../../../simulations/lab/poll.ts'
 import { childrenOf } from '../../../simulations/lab/processes.ts'
 import { createFirewall } from '../../../src/adapters/firewall/firewall.ts'
-import { runProgram, type WriteRules } from '../../../src/adapters/firewall/program.ts'
+import { type RunFirewallCommand, runProgram } from '../../../src/adapters/firewall/program.ts'
 import { nativeMonitorPath } from '../../../src/adapters/netlink/monitor.ts'
 import { NftablesListener } from '../../../src/adapters/netlink/nftables-listener.ts'
 import type { TableContents, TableDefinition } from '../../../src/core/kernel/tables/table.ts'
@@ -64,7 +64,7 @@ const firewalls: Firewall[] = []
 /** Its clock moves only by the waits, which end at once. */
 function keeper(
   program: string,
-  write: WriteRules = runProgram,
+  write: RunFirewallCommand = runProgram,
   buffer: { receiveBytes?: number } = {},
 ) {
   const seen = { scripts: [] as string[], waitsMs: [] as number[], reports: 0, now: 0 }
@@ -204,7 +204,7 @@ function listening(program: string): void {
 
   test('an overflow by its own write leads to no other write, and hides no foreign change', async () => {
     const during = { overflows: false, harm: '' }
-    const overflowing: WriteRules = async (words, input) => {
+    const overflowing: RunFirewallCommand = async (words, input) => {
       if (!during.overflows) return runProgram(words, input)
       const pid = monitorPid() ?? Number.NaN
       process.kill(pid, 'SIGSTOP')

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { beforeEach, describe, it } from 'node:test'
 import { BridgePortTracker } from '../../../src/adapters/netlink/bridge-ports.ts'
-import type { LinkFacts } from '../../../src/ports/links.ts'
+import type { LinkDetails } from '../../../src/ports/links.ts'
 
 describe('ports of a bridge', () => {
   let ports: BridgePortTracker
@@ -46,7 +46,7 @@ describe('ports of a bridge', () => {
   })
 })
 
-const link = (ifindex: number, name: string, master = 0): LinkFacts => ({
+const link = (ifindex: number, name: string, master = 0): LinkDetails => ({
   ifindex,
   name,
   up: true,

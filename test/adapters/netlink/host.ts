@@ -15,12 +15,16 @@ import { type Address, parseAddress } from '../../../src/core/ip/address.ts'
 import { type Prefix, parsePrefix } from '../../../src/core/ip/prefix.ts'
 import type { RouteChange, RouteKey, RouteResult } from '../../../src/core/kernel/route.ts'
 import type { Kernel, KernelRouteScope } from '../../../src/ports/kernel.ts'
-import type { ConformanceHost, ExternalChanges, ExternalRoute } from '../../conformance/kernel.ts'
+import type {
+  ConformanceHost,
+  ExternalKernelEditor,
+  ExternalRoute,
+} from '../../conformance/kernel.ts'
 
 const execute = promisify(execFile)
 
 export const uplinkName = 'uplink0'
-export const scope: KernelRouteScope = {
+export const testRouteScope: KernelRouteScope = {
   table: 254,
   protocol: 83,
   interest: [prefixOf('172.16.0.0/12'), prefixOf('fd00:10::/40')],
@@ -37,7 +41,7 @@ export class ExternalRouteWriter {
   readonly #writer: NetlinkRouteWriter
 
   constructor(protocol: number) {
-    this.#writer = new NetlinkRouteWriter(this.#socket, { table: scope.table, protocol })
+    this.#writer = new NetlinkRouteWriter(this.#socket, { table: testRouteScope.table, protocol })
   }
 
   async write(changes: readonly RouteChange[]): Promise<readonly RouteResult[]> {
@@ -118,7 +122,7 @@ export function makeKernel(uplink: Partial<UplinkOptions> = {}, reader?: string)
   return new NetlinkKernel({
     reader,
     node: 'test',
-    scope,
+    scope: testRouteScope,
     uplink: {
       nextHops: [],
       bridge: 'starling0',
@@ -135,11 +139,11 @@ async function removeHost(): Promise<void> {
   }
   // The table does not exist without routes, and a plain flush would then fail.
   for (const family of [4, 6] as const) {
-    await ipBatch([`route flush table main proto ${scope.protocol}`], family)
+    await ipBatch([`route flush table main proto ${testRouteScope.protocol}`], family)
   }
 }
 
-const hand: ExternalChanges = {
+const hand: ExternalKernelEditor = {
   addRoute: async (route) => void (await ip(`route add ${routeText(route)}`)),
   removeRoute: async (route) => void (await ip(`route del ${routeText(route)}`)),
   setLink: async (name, state) => void (await ip(`link set ${name} ${state}`)),
@@ -161,7 +165,7 @@ const hand: ExternalChanges = {
 }
 
 function routeText({ prefix, via, metric, protocol, table }: ExternalRoute): string {
-  const number = protocol === 'ours' ? scope.protocol : 'static'
+  const number = protocol === 'ours' ? testRouteScope.protocol : 'static'
   return `${prefix} via ${via} proto ${number}${metric === undefined ? '' : ` metric ${metric}`}${table === undefined ? '' : ` table ${table}`}`
 }
 

@@ -29,7 +29,7 @@ import {
   makeHost,
   monitorPid,
   prefixOf,
-  scope,
+  testRouteScope,
 } from './host.ts'
 import { rerunInNamespace } from './in-namespace.ts'
 import { RouteModel } from './model.ts'
@@ -82,7 +82,7 @@ function suite(reader: string): void {
     await apply(own.map(add))
     const pid = pidOfMonitor()
     process.kill(pid, 'SIGSTOP')
-    const ours = new ExternalRouteWriter(scope.protocol)
+    const ours = new ExternalRouteWriter(testRouteScope.protocol)
     const alien = new ExternalRouteWriter(4)
     context.after(() => Promise.all([ours.stop(), alien.stop()]))
     const keys = hostRouteKeys(12_500)
@@ -219,7 +219,7 @@ function readers(): void {
     const config: MonitorConfig = {
       ownPort: 1,
       readsRoutes: true,
-      scope: serializeKernelScope(scope),
+      scope: serializeKernelScope(testRouteScope),
       watched: ['192.168.7.0/24', 'fd00:99::/64'].map((text) => watchedPrefixKey(prefixOf(text))),
     }
     const output = [nativeMonitorPath(), ''].map((program) => ({ program, texts: [] as string[] }))

@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { writeLinkQuery } from '../../../src/adapters/netlink/link-message.ts'
 import { MessageWriter } from '../../../src/adapters/netlink/message.ts'
-import { type NetlinkExchange, RequestSocket } from '../../../src/adapters/netlink/socket.ts'
+import { type NetlinkRequestBatch, RequestSocket } from '../../../src/adapters/netlink/socket.ts'
 
-function dump(socket: RequestSocket, visit: NetlinkExchange['visit']): Promise<void> {
+function dump(socket: RequestSocket, visit: NetlinkRequestBatch['visit']): Promise<void> {
   const writer = new MessageWriter(64)
   const seq = socket.reserve(1)
   writer.seq = seq

@@ -11,7 +11,12 @@ import { until } from '../../../simulations/lab/poll.ts'
 import { loadOrCreateIdentity } from '../../../src/adapters/store/identity.ts'
 import { openStore } from '../../../src/adapters/store/store.ts'
 import { selfKeys } from '../../conformance/store.ts'
-import { outputOf, spawnWriter, spawnWriterOnTmpfs, withTempDirectory } from './scratch.ts'
+import {
+  collectProcessOutput,
+  spawnWriter,
+  spawnWriterOnTmpfs,
+  withTempDirectory,
+} from './scratch.ts'
 
 describe('store under kill -9', () => {
   it('has the last state that was written, or the one being written', () =>
@@ -53,7 +58,7 @@ describe('store under kill -9', () => {
 describe('store on a disk that fails', () => {
   it('says what to do if the filesystem is read-only', () =>
     withTempDirectory(async (directory) => {
-      const output = await outputOf(
+      const output = await collectProcessOutput(
         spawnWriterOnTmpfs({ options: 'size=1m,ro', mode: 'once' }, directory),
       )
       assert.match(output, /^identity: unwritable: .*identity cannot be written \(EROFS\): mount/m)
@@ -62,7 +67,7 @@ describe('store on a disk that fails', () => {
 
   it('says what to do if the disk is full, and continues with what fits', () =>
     withTempDirectory(async (directory) => {
-      const output = await outputOf(
+      const output = await collectProcessOutput(
         spawnWriterOnTmpfs({ options: 'size=64k', mode: 'once' }, directory),
       )
       assert.match(output, /^known: unwritable: .*known cannot be written \(ENOSPC\): free space/m)
@@ -74,7 +79,7 @@ describe('store on a disk that fails', () => {
 
   it('says what to do if it has no permission', () =>
     withTempDirectory(async (directory) => {
-      const output = await outputOf(spawnWriter('unprivileged', directory))
+      const output = await collectProcessOutput(spawnWriter('unprivileged', directory))
       assert.match(output, /^identity: unwritable: .*identity cannot be written \(EACCES\): give/m)
       assert.match(output, /^own: unwritable: /m)
     }))

@@ -46,7 +46,7 @@ export const spawnWriterOnTmpfs = (
   )
 
 /** Resolves with everything that the process has printed, once it ends. */
-export async function outputOf(child: ChildProcess): Promise<string> {
+export async function collectProcessOutput(child: ChildProcess): Promise<string> {
   const parts: Buffer[] = []
   child.stdout?.on('data', (part: Buffer) => parts.push(part))
   await once(child, 'close')

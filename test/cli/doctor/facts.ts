@@ -1,7 +1,7 @@
 /** Describes a healthy host, for tests that make one thing wrong. */
 
 import { knownFact } from '../../../src/adapters/doctor/fact.ts'
-import { mapModules } from '../../../src/adapters/doctor/modules.ts'
+import { buildModuleAvailabilityMap } from '../../../src/adapters/doctor/modules.ts'
 import type { HostRoute } from '../../../src/adapters/doctor/routes.ts'
 import { claimMessage, peerMessage, statusMessage } from '../../../src/api/views.ts'
 import type { AgentFacts, DoctorFacts, DoctorSettings } from '../../../src/cli/doctor/check.ts'
@@ -58,7 +58,7 @@ export function healthyFacts(): DoctorFacts {
     absence: undefined,
     ownSoftware: healthyView().own.software,
     netAdmin: knownFact(true),
-    kernel: { release: '6.8.0-1010-aws', modules: mapModules(() => 'there') },
+    kernel: { release: '6.8.0-1010-aws', modules: buildModuleAvailabilityMap(() => 'there') },
     featureNeeds: [],
     state: knownFact({ path: '/var/lib/starling', freeBytes: 2 ** 33, freeFiles: 1_000 }),
     write: { ms: 1 },

@@ -3,12 +3,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
-  type KernelFiles,
+  type KernelModuleFiles,
   type ModuleAvailability,
   moduleAvailabilityOf,
 } from '../../../src/adapters/doctor/modules.ts'
 
-const blind: KernelFiles = {
+const blind: KernelModuleFiles = {
   config: undefined,
   loaded: '',
   installed: undefined,
@@ -18,7 +18,7 @@ const blind: KernelFiles = {
 const built = (value: string) => ({ config: new Map([['NF_CONNTRACK', value]]) })
 const other = 'kernel/net/netfilter/nf_conntrack_netlink.ko.xz:'
 
-const cases: readonly (readonly [string, Partial<KernelFiles>, ModuleAvailability])[] = [
+const cases: readonly (readonly [string, Partial<KernelModuleFiles>, ModuleAvailability])[] = [
   ['a container that sees nothing', {}, 'unknown'],
   ['a container that sees the configuration', built('m'), 'unknown'],
   [

@@ -14,7 +14,7 @@ import type {
 import type { ReservedRange } from '../../../src/core/addresses/reserve.ts'
 import type { CommandResult, Effect } from '../../../src/core/effect.ts'
 import type { Address, Family } from '../../../src/core/ip/address.ts'
-import { Context, type ProblemsByTopic, problemsIn } from '../../../src/core/step/context.ts'
+import { Context, flattenProblems, type ProblemsByTopic } from '../../../src/core/step/context.ts'
 import { addressOf, configOf, prefixOf, testNode } from '../fixtures.ts'
 
 export interface AllocationOptions {
@@ -68,7 +68,7 @@ export class AllocatorFixture {
   }
 
   get problems(): string[] {
-    return problemsIn(this.#problems).map(({ code }) => code)
+    return flattenProblems(this.#problems).map(({ code }) => code)
   }
 
   /** Simulates a crash: changes that the store has not written are lost. */

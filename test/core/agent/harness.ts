@@ -6,8 +6,8 @@ import {
   stepAsLegacyAgent,
   toLegacyState,
 } from '../../../simulations/sim/earlier-version.ts'
-import type { PortCallWrapper, PortName } from '../../../simulations/sim/host-ports.ts'
-import { createFakeKernelPorts } from '../../../simulations/sim/host-ports.ts'
+import type { AdapterCallKind, AdapterCallWrapper } from '../../../simulations/sim/host-ports.ts'
+import { createFakeKernelAdapters } from '../../../simulations/sim/host-ports.ts'
 import { FakeKernel } from '../../../simulations/sim/kernel.ts'
 import { LeaseTable } from '../../../simulations/sim/lease-table.ts'
 import { FakeProbes } from '../../../simulations/sim/probes.ts'
@@ -118,7 +118,7 @@ export class TestHost {
   disk: 'well' | 'full' | 'hung' = 'well'
   /** Overrides the firewall's results, by resource name. */
   firewallAnswers: Record<string, ResourceOutcome> = {}
-  readonly failing = new Set<PortName>()
+  readonly failing = new Set<AdapterCallKind>()
   disorder: DeliveryFaults = {}
   probes: FakeProbes | undefined
   /** A filter that drops every event for which it returns true. */
@@ -321,7 +321,7 @@ export class TestHost {
     })
     const runner = new EffectRunner({
       clock,
-      ...createFakeKernelPorts(this.kernel, this.#call),
+      ...createFakeKernelAdapters(this.kernel, this.#call),
       probes: {
         send: (sent) => {
           if (this.failing.has('probes'))
@@ -406,7 +406,7 @@ export class TestHost {
     }
   }
 
-  readonly #call: PortCallWrapper = (port, act) =>
+  readonly #call: AdapterCallWrapper = (port, act) =>
     new VirtualPromise(
       (answer) => this.#kernelWork.push(answer),
       () => {

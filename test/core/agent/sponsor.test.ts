@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { fullMeshMax } from '../../../src/core/records/peers.ts'
+import { fullMeshNodeLimit } from '../../../src/core/records/peers.ts'
 import { prefixOf, testNode } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
@@ -164,6 +164,6 @@ describe('a sponsor', () => {
       .flatMap(({ message }) =>
         message.type === 'welcome' ? message.subnets.map(({ text }) => text) : [],
       )
-    assert.deepEqual(offers, Array(fullMeshMax).fill('172.16.4.0/22'))
+    assert.deepEqual(offers, Array(fullMeshNodeLimit).fill('172.16.4.0/22'))
   })
 })

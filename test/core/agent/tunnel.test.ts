@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { portNames } from '../../../simulations/sim/host-ports.ts'
+import { adapterCallKinds } from '../../../simulations/sim/host-ports.ts'
 import { gatewayOf } from '../../../src/core/ip/pool.ts'
 import { outermostPrefixes } from '../../../src/core/ip/prefix.ts'
 import { formatIpRoute } from '../../../src/core/kernel/route-text.ts'
@@ -148,7 +148,7 @@ describe('a host behind a router', () => {
       assert.equal(guard?.senders.length, 1)
   })
 
-  for (const port of portNames.filter((name) => name !== 'transport')) {
+  for (const port of adapterCallKinds.filter((name) => name !== 'transport')) {
     it(`keeps its route, device and guard while the port fails: ${port}`, () => {
       const { table, host } = apart()
       table.pass(5_000)

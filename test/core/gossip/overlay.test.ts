@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { selectOverlayNeighbours } from '../../../src/core/gossip/overlay.ts'
-import { fullMeshMax } from '../../../src/core/records/peers.ts'
+import { fullMeshNodeLimit } from '../../../src/core/records/peers.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import { nodesInOrder } from '../fixtures.ts'
 
@@ -29,8 +29,8 @@ function distances(graph: Graph): Map<NodeId, number> {
 const degrees = (graph: Graph): number[] => [...graph.values()].map(({ size }) => size)
 
 describe('the overlay', () => {
-  it(`connects everybody to everybody up to ${fullMeshMax} nodes`, () => {
-    for (const count of [1, 2, 3, fullMeshMax]) {
+  it(`connects everybody to everybody up to ${fullMeshNodeLimit} nodes`, () => {
+    for (const count of [1, 2, 3, fullMeshNodeLimit]) {
       const members = idsOf(count)
       for (const self of members) {
         assert.deepEqual(
@@ -41,7 +41,7 @@ describe('the overlay', () => {
     }
   })
 
-  for (const count of [fullMeshMax + 1, 100, 1_000]) {
+  for (const count of [fullMeshNodeLimit + 1, 100, 1_000]) {
     const members = idsOf(count)
     const graph = graphOf(members)
 

@@ -6,7 +6,7 @@ import type { Event } from '../../../src/core/event.ts'
 import type { Base, FeaturePartFactory } from '../../../src/core/feature-part.ts'
 import { definePlainList } from '../../../src/core/lists/list-kind.ts'
 import { allLines, type PagedList } from '../../../src/core/lists/pages.ts'
-import { type NodeId, recordIn } from '../../../src/core/records/record.ts'
+import { type NodeId, recordOfEntry } from '../../../src/core/records/record.ts'
 import { encodeMessage } from '../../../src/wire/codec.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from '../agent/harness.ts'
 import { type NodeFixture, nodesInOrder, recordOf, testNode } from '../fixtures.ts'
@@ -303,7 +303,7 @@ describe('a joining node', () => {
 
 describe('beside an agent that knows no pages', () => {
   const hasText = (host: TestHost) =>
-    recordIn(host.of('publish').at(-1)?.entry)?.extensions !== undefined
+    recordOfEntry(host.of('publish').at(-1)?.entry)?.extensions !== undefined
 
   it('lists reach it and come from it, and records lose their texts after its upgrade', () => {
     const [cluster, a, b] = chain({}, { isEarlier: true })

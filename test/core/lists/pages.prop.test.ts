@@ -6,7 +6,7 @@ import { definePlainList } from '../../../src/core/lists/list-kind.ts'
 import { PublishedList } from '../../../src/core/lists/own-list.ts'
 import {
   allLines,
-  applyLineChange,
+  applyLineDiff,
   changedLines,
   emptyList,
   lineKey,
@@ -14,7 +14,7 @@ import {
   listLimits,
   replaceLines,
 } from '../../../src/core/lists/pages.ts'
-import { WordIndex } from '../../../src/core/lists/word-index.ts'
+import { ListPageSearchIndex } from '../../../src/core/lists/word-index.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import { hashText } from '../../../src/wire/lists.ts'
 import { fc } from '../../seed.ts'
@@ -37,7 +37,7 @@ it('a list has the same root however it came about, and other lines give another
       const before = listOf(first)
       const after = listOf(second.toReversed())
       assert.deepEqual(allLines(after).sort(), second.toSorted())
-      assert.deepEqual(applyLineChange(before, changedLines(before, after), hashText), after)
+      assert.deepEqual(applyLineDiff(before, changedLines(before, after), hashText), after)
       assert.equal(before.root === after.root, `${first.toSorted()}` === `${second.toSorted()}`)
     }),
   )
@@ -53,7 +53,7 @@ it('the change in a record turns the previous list into the present one', () => 
         now += pauseMs
         own.set(all)
         const { root, added, removed } = own.takeHead(now)
-        replica = applyLineChange(
+        replica = applyLineDiff(
           replica,
           { added: linesOf(added), removed: linesOf(removed) },
           hashText,
@@ -78,7 +78,7 @@ it('after any updates, the places of a word are exactly the pages that have it',
   const wordsIn = (page: string) => page.split(/[ \n]/)
   fc.assert(
     fc.property(fc.array(fc.tuple(fc.nat(3), fc.oneof(lines, fc.constant([])))), (updates) => {
-      const index = new WordIndex(wordsIn)
+      const index = new ListPageSearchIndex(wordsIn)
       for (const [node, all] of updates) index.update(`n${node}` as NodeId, listOf(all))
       for (const word of words) {
         const expected = [...new Map(updates)].flatMap(([node, all]) =>

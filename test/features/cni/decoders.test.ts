@@ -2,7 +2,7 @@
 
 import { parseCall } from '../../../src/features/cni/wire/call.ts'
 import { parseRequest } from '../../../src/features/cni/wire/request.ts'
-import { fuzz, jsonOf } from '../../fuzz/fuzz.ts'
+import { fuzz, stringifyIgnoringBigints } from '../../fuzz/fuzz.ts'
 import { mutateBytes, mutateValue } from '../../fuzz/mutate.ts'
 import { encodeCallBody } from './wire/calls.ts'
 
@@ -19,7 +19,7 @@ const netconf = {
 fuzz({
   'cni call'(chance) {
     const command = chance.of(['ADD', 'DEL', 'CHECK', 'GC', 'STATUS'])
-    const config = jsonOf(mutateValue(netconf, chance))
+    const config = stringifyIgnoringBigints(mutateValue(netconf, chance))
     const body =
       chance.next() < 0.5
         ? encodeCallBody(command, config)

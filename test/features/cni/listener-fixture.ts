@@ -15,7 +15,7 @@ import { Ipam } from '../../../src/core/addresses/ipam.ts'
 import type { Lease, LeaseChange } from '../../../src/core/addresses/lease.ts'
 import type { CommandResult } from '../../../src/core/effect.ts'
 import type { Command } from '../../../src/core/event.ts'
-import { Context, type ProblemsByTopic, problemsIn } from '../../../src/core/step/context.ts'
+import { Context, flattenProblems, type ProblemsByTopic } from '../../../src/core/step/context.ts'
 import { listenForCni } from '../../../src/features/cni/listener.ts'
 import type { AgentControl } from '../../../src/ports/agent-control.ts'
 import type { ClosableListener } from '../../../src/ports/listener.ts'
@@ -55,7 +55,7 @@ export class CniListenerFixture {
     view: () => ({
       ...healthyView(),
       ipam: this.#ipam.view(),
-      problems: problemsIn(this.#problems),
+      problems: flattenProblems(this.#problems),
     }),
     command: (command) => {
       this.commands.push(command)

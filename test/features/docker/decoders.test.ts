@@ -1,7 +1,7 @@
 /** Fuzzes the decoder of Docker's requests. */
 
 import { DriverError, parseBody } from '../../../src/features/docker/driver.ts'
-import { fuzz, ignoringErrors, jsonOf } from '../../fuzz/fuzz.ts'
+import { fuzz, ignoringErrors, stringifyIgnoringBigints } from '../../fuzz/fuzz.ts'
 import { mutateBytes, mutateValue } from '../../fuzz/mutate.ts'
 
 fuzz({
@@ -9,7 +9,7 @@ fuzz({
     const text = JSON.stringify({ PoolID: 'p', Options: { a: 'b' }, Address: '172.16.4.2' })
     const changed =
       chance.next() < 0.5
-        ? jsonOf(mutateValue(JSON.parse(text), chance))
+        ? stringifyIgnoringBigints(mutateValue(JSON.parse(text), chance))
         : Buffer.from(mutateBytes(Buffer.from(text), chance)).toString()
     ignoringErrors([DriverError], () => parseBody(changed))
   },

@@ -7,7 +7,7 @@ import { encodeMessage } from '../../../src/wire/codec.ts'
 import { requestOf } from '../../core/addresses/allocator-fixture.ts'
 import { TestCluster, type TestHost } from '../../core/agent/harness.ts'
 import { addressOf, nodesInOrder, poolOf } from '../../core/fixtures.ts'
-import { describeServiceBackend, featureParts, featureTables } from './parts.ts'
+import { featureParts, featureTables, serviceBackendFixture } from './parts.ts'
 
 const options = {
   parts: featureParts,
@@ -19,7 +19,7 @@ const full = 4_093
 function start(host: TestHost, number: number): void {
   const request = {
     ...requestOf(`c${number}`, {}),
-    ...describeServiceBackend(`customer-site-${number}`),
+    ...serviceBackendFixture(`customer-site-${number}`),
   }
   host.command({ type: 'allocate', request })
 }

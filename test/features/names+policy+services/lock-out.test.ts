@@ -14,7 +14,7 @@ import { placeBehindOneRouter } from '../../../simulations/sim/sites.ts'
 import { SimulatedWorld } from '../../../simulations/sim/world.ts'
 import type { Command } from '../../../src/core/event.ts'
 import { seed as firstSeed } from '../../seed.ts'
-import { describeServiceBackend, featureParts } from './parts.ts'
+import { featureParts, serviceBackendFixture } from './parts.ts'
 
 interface Layout {
   readonly name: string
@@ -36,7 +36,7 @@ const layouts: readonly Layout[] = [
 
 const startContainer = (job: string): Command => ({
   type: 'allocate',
-  request: { ...leaseRequest(job), ...describeServiceBackend(job) },
+  request: { ...leaseRequest(job), ...serviceBackendFixture(job) },
 })
 
 /** Each makes other hosts update some tables, whose next update then has to wait. */

@@ -32,7 +32,7 @@ export const featureParts = [
 export const featureTables = features.flatMap((feature) => feature.tables ?? [])
 
 /** Describes a container in the `backend` group of a Nomad job, with a service address. */
-export function describeServiceBackend(
+export function serviceBackendFixture(
   job: string,
   more: Workload = {},
 ): Pick<LeaseDetails, 'naming'> & { workload: Workload } {

@@ -18,7 +18,7 @@ import { SimulatedWorld } from '../../../simulations/sim/world.ts'
 import type { Lease } from '../../../src/core/addresses/lease.ts'
 import type { AgentView } from '../../../src/core/view.ts'
 import { seed as first } from '../../seed.ts'
-import { describeServiceBackend, featureParts } from './parts.ts'
+import { featureParts, serviceBackendFixture } from './parts.ts'
 
 const jobs = ['shop', 'blog', 'wiki']
 /** Containers change for this long after each fault. */
@@ -75,7 +75,7 @@ class ListSwarm extends SimulatedCluster {
 
   #start(host: SimulatedHost, job = jobs[this.#random.below(jobs.length)] ?? ''): void {
     this.#containers += 1
-    const request = { ...leaseRequest(`job${this.#containers}`), ...describeServiceBackend(job) }
+    const request = { ...leaseRequest(`job${this.#containers}`), ...serviceBackendFixture(job) }
     host.command({ type: 'allocate', request })
   }
 
@@ -83,7 +83,7 @@ class ListSwarm extends SimulatedCluster {
     for (const { attachment, address, workload } of host.agent?.view().ipam.leases() ?? []) {
       if (!workload?.project) continue
       const state = this.#random.chance(0.3) ? ({ state: 'unhealthy' } as const) : {}
-      const details = describeServiceBackend(workload.project, state)
+      const details = serviceBackendFixture(workload.project, state)
       host.command({ type: 'describe', attachment, address, details })
     }
   }

@@ -12,7 +12,7 @@ import { requestOf } from '../../core/addresses/allocator-fixture.ts'
 import { TestCluster } from '../../core/agent/harness.ts'
 import { testNode } from '../../core/fixtures.ts'
 import { linksReadEvent } from '../policy/links.ts'
-import { describeServiceBackend, featureParts, featureTables } from './parts.ts'
+import { featureParts, featureTables, serviceBackendFixture } from './parts.ts'
 
 /** Returns the commands of a script, one for each element, in any order. */
 const commandsIn = (script: string): string[] =>
@@ -53,7 +53,7 @@ test('while containers come and go, the changed parts give all changes, and most
       running.set(id, mac)
       host.command({
         type: 'allocate',
-        request: { ...request, mac, ...describeServiceBackend(`job${random.below(60)}`) },
+        request: { ...request, mac, ...serviceBackendFixture(`job${random.below(60)}`) },
       })
     }
     cluster.pass(50)

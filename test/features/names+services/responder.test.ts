@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { addressOf } from '../../core/fixtures.ts'
-import { createResponderFixture, noContainers } from '../names/serve.ts'
+import { createResponderFixture, emptyDockerContainers } from '../names/serve.ts'
 import {
   createPart,
   problemsOf,
@@ -19,7 +19,7 @@ test("a service's name gives its address, in its project even before the asker's
     leased: undefined,
     resolve: (name: string) => (name === 'api' ? [addressOf('192.0.2.3')] : []),
   }
-  const docker = { ...noContainers, at: () => onOwnNetwork }
+  const docker = { ...emptyDockerContainers, at: () => onOwnNetwork }
   const { ask, containerOf, table, host } = createResponderFixture(
     '172.20.0.2 api api.shop',
     docker,
@@ -43,9 +43,11 @@ test("a service's name gives its address, in its project even before the asker's
 })
 
 test('running containers win over an empty service', async () => {
-  const { ask, hear, containerOf, table, host } = createResponderFixture('', noContainers, [
-    createPart,
-  ])
+  const { ask, hear, containerOf, table, host } = createResponderFixture(
+    '',
+    emptyDockerContainers,
+    [createPart],
+  )
   const shop = { from: containerOf('shop') }
   runContainer(table, host, 'api.shop').stop()
   assert.deepEqual(await ask('api', 'A', shop), [serviceAddressOn(host, 'api.shop')])
@@ -55,9 +57,11 @@ test('running containers win over an empty service', async () => {
 })
 
 test("a container that is called like a project's service does not get that name, which is reported", async () => {
-  const { ask, hear, containerOf, table, host } = createResponderFixture('', noContainers, [
-    createPart,
-  ])
+  const { ask, hear, containerOf, table, host } = createResponderFixture(
+    '',
+    emptyDockerContainers,
+    [createPart],
+  )
   const shop = { from: containerOf('shop') }
   runWorkload(table, host, { name: 'db.shop', labels: [['starling.address', 'auto']] })
   assert.deepEqual(
@@ -76,7 +80,7 @@ test("a container that is called like a project's service does not get that name
 test('tasks.NAME gives all containers of a service, unless a container has that very name', async () => {
   const { ask, hear, containerOf, table, host } = createResponderFixture(
     '172.20.0.2 shop-api-1 api.shop',
-    noContainers,
+    emptyDockerContainers,
     [createPart],
   )
   const shop = { from: containerOf('shop') }

@@ -21,7 +21,7 @@ export const sampleNameList =
 
 const tables = features.flatMap((feature) => feature.tables ?? [])
 
-export const noContainers: DockerContainers = {
+export const emptyDockerContainers: DockerContainers = {
   revision: 0,
   at: () => undefined,
   otherAddresses: () => [],
@@ -30,7 +30,7 @@ export const noContainers: DockerContainers = {
 
 export function createResponderFixture(
   list: string,
-  docker = noContainers,
+  docker = emptyDockerContainers,
   more: readonly FeaturePartFactory[] = [],
 ) {
   const cluster = new TestCluster()

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { beforeEach, test } from 'node:test'
-import { RowCache, rowsMax } from '../../../src/features/page/rows.ts'
+import { RowCache, tableRowsMax } from '../../../src/features/page/rows.ts'
 
 interface Fact {
   readonly name: string
@@ -43,6 +43,9 @@ test('all rows are new if something that they share has changed', () => {
 test('deleted rows disappear, and the number of rows is limited', () => {
   of([calm])
   assert.equal(of([]).size, 0)
-  const many = Array.from({ length: rowsMax + 5 }, (_, index) => ({ ...calm, name: `${index}` }))
-  assert.equal(of(many).size, rowsMax)
+  const many = Array.from({ length: tableRowsMax + 5 }, (_, index) => ({
+    ...calm,
+    name: `${index}`,
+  }))
+  assert.equal(of(many).size, tableRowsMax)
 })

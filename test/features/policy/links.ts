@@ -1,9 +1,9 @@
 /** Builds the event by which the core learns of a host's links. */
 
 import type { FeatureEvent } from '../../../src/core/event.ts'
-import type { BridgeLinks } from '../../../src/features/policy/core/ports.ts'
+import type { BridgeLinkSnapshot } from '../../../src/features/policy/core/ports.ts'
 
-export const fakeBridgeLinks = (changed: Partial<BridgeLinks> = {}): BridgeLinks => ({
+export const fakeBridgeLinks = (changed: Partial<BridgeLinkSnapshot> = {}): BridgeLinkSnapshot => ({
   bridge: 'filtered',
   hasNetfilter: true,
   hasIpvs: false,
@@ -12,7 +12,7 @@ export const fakeBridgeLinks = (changed: Partial<BridgeLinks> = {}): BridgeLinks
   ...changed,
 })
 
-export const linksReadEvent = (changed: Partial<BridgeLinks> = {}): FeatureEvent => ({
+export const linksReadEvent = (changed: Partial<BridgeLinkSnapshot> = {}): FeatureEvent => ({
   type: 'links-read',
   links: fakeBridgeLinks(changed),
 })

@@ -7,7 +7,7 @@ import type { NetworkPolicy } from 'kubernetes-types/networking/v1.d.ts'
 import { fc } from '../../seed.ts'
 import type { ConnectionProbe, KubernetesClusterState, TestPod } from './scene.ts'
 
-export const podsMax = 6
+export const randomPodsMax = 6
 export const podAddressesForSlot = (slot: number): string[] => [
   `192.168.1.${slot + 1}`,
   `fd00:1::${slot + 1}`,
@@ -77,7 +77,10 @@ const pod = fc.record({
 const scene: fc.Arbitrary<KubernetesClusterState> = fc
   .record({
     namespaces: fc.record({ x: labels, y: labels }),
-    pods: fc.array(fc.option(pod, { freq: 8 }), { minLength: podsMax, maxLength: podsMax }),
+    pods: fc.array(fc.option(pod, { freq: 8 }), {
+      minLength: randomPodsMax,
+      maxLength: randomPodsMax,
+    }),
     policies: fc.array(fc.record({ namespace, spec }), { minLength: 1, maxLength: 4 }),
   })
   .map(({ namespaces, pods, policies }) => ({

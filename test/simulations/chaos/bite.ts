@@ -41,8 +41,8 @@ const breaks: Readonly<Record<string, Break>> = {
     changes: [
       {
         file: 'src/daemon/wiring.ts',
-        from: 'export const wallOffsetMs = Date.now() - systemClock.now()',
-        to: 'setTimeout(() => process.exit(1), 20_000)\nexport const wallOffsetMs = Date.now() - systemClock.now()',
+        from: 'export const wallClockOffsetMs = Date.now() - systemClock.now()',
+        to: 'setTimeout(() => process.exit(1), 20_000)\nexport const wallClockOffsetMs = Date.now() - systemClock.now()',
       },
     ],
   },

@@ -6,7 +6,12 @@ import {
   parseIptablesTable,
   readIptablesVariants,
 } from '../iptables-variants.ts'
-import { ignoreMissingProgram, ProgramError, runProgram, type WriteRules } from '../program.ts'
+import {
+  ignoreMissingProgram,
+  ProgramError,
+  type RunFirewallCommand,
+  runProgram,
+} from '../program.ts'
 import { hasDockerChains } from './pass-chain.ts'
 
 export interface FilterTable extends IptablesTable {
@@ -18,7 +23,7 @@ export interface FilterTable extends IptablesTable {
 export async function applyFilterChanges(
   { program }: FilterTable,
   lines: readonly string[],
-  write: WriteRules,
+  write: RunFirewallCommand,
 ): Promise<void> {
   if (lines.length === 0) return
   const input = ['*filter', ...lines, 'COMMIT', ''].join('\n')

@@ -5,16 +5,16 @@
 
 import type { Family } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
-import type { ClusterTraffic } from '../../../core/kernel/resources.ts'
+import type { ForwardedClusterTraffic } from '../../../core/kernel/resources.ts'
 import { isOwnBridge } from '../../../core/text/device-names.ts'
 import type { IptablesTable } from '../iptables-variants.ts'
 
-export const passChainName = (name: string): string => `${name.toUpperCase()}-PASS`
+export const passThroughChainName = (name: string): string => `${name.toUpperCase()}-PASS`
 
-export const isPassChain = (chain: string): boolean => /^STARLING(-\d+)?-PASS$/.test(chain)
+export const isPassThroughChain = (chain: string): boolean => /^STARLING(-\d+)?-PASS$/.test(chain)
 
-export const hasPassChain = (filter: IptablesTable): boolean =>
-  filter.chains.keys().some(isPassChain)
+export const hasPassThroughChain = (filter: IptablesTable): boolean =>
+  filter.chains.keys().some(isPassThroughChain)
 
 export const hasDockerChains = (filter: IptablesTable): boolean => filter.chains.has('DOCKER')
 
@@ -31,7 +31,7 @@ interface PassChainContext {
 }
 
 /** Rules as `iptables-save` prints them. */
-export interface PassChainRules {
+export interface PassThroughChainRules {
   readonly pass: readonly string[]
   /**
    * The rules of two helper chains, which check that a packet's source (`from`) or destination (`to`) is in the
@@ -41,12 +41,12 @@ export interface PassChainRules {
   readonly to: readonly string[]
 }
 
-export const emptyPassChainRules: PassChainRules = { pass: [], from: [], to: [] }
+export const emptyPassThroughChainRules: PassThroughChainRules = { pass: [], from: [], to: [] }
 
 export function acceptClusterTrafficRules(
-  traffic: ClusterTraffic,
+  traffic: ForwardedClusterTraffic,
   surroundings: PassChainContext,
-): PassChainRules {
+): PassThroughChainRules {
   const { bridge, relay } = traffic
   const { chain, family, dockerBridges } = surroundings
   const inFamily = (prefixes: readonly Prefix[]) =>
@@ -89,10 +89,10 @@ export function acceptBridgeTrafficRules(bridge: string, pools?: readonly Prefix
 }
 
 /** Returns the lines for `iptables-restore --noflush` that give the chains these rules. A chain without rules is removed. */
-export function passChainChanges(
+export function passThroughChainChanges(
   filter: IptablesTable,
   chain: string,
-  wanted: PassChainRules,
+  wanted: PassThroughChainRules,
 ): string[] {
   const chains = [
     { name: chain, rules: wanted.pass },

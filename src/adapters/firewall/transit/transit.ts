@@ -9,7 +9,7 @@
 
 import type { Family } from '../../../core/ip/address.ts'
 import type { ForwardPolicyState } from '../../../core/kernel/resources.ts'
-import { runProgram, type WriteRules } from '../program.ts'
+import { type RunFirewallCommand, runProgram } from '../program.ts'
 import { applyFilterChanges, type FilterTable, readFilterTables } from './docker-filter.ts'
 import {
   isBridgeNetfilterLoaded,
@@ -30,12 +30,12 @@ import {
   acceptBridgeTrafficRules,
   acceptClusterTrafficRules,
   dockerBridgesIn,
-  emptyPassChainRules,
+  emptyPassThroughChainRules,
   hasDockerChains,
-  hasPassChain,
-  isPassChain,
-  passChainChanges,
-  passChainName,
+  hasPassThroughChain,
+  isPassThroughChain,
+  passThroughChainChanges,
+  passThroughChainName,
 } from './pass-chain.ts'
 
 const families = [4, 6] as const
@@ -47,7 +47,7 @@ export interface ForwardPolicyOptions {
   /** True if the caller does not know the agent's settings or state. An existing chain is then left unchanged. */
   readonly isGuess?: boolean
   /** A dry run passes a function that only records the changes. */
-  readonly write?: WriteRules | undefined
+  readonly write?: RunFirewallCommand | undefined
 }
 
 export class ForwardPolicyRules {
@@ -88,7 +88,7 @@ export class ForwardPolicyRules {
   async #update(transit: ForwardPolicyState, owed: readonly Family[]): Promise<void> {
     const { name, expectsDocker, isGuess, write = runProgram } = this.#options
     const { pools, traffic } = transit
-    const chain = passChainName(name)
+    const chain = passThroughChainName(name)
     const usesIpv6 =
       readForwardingChangeMarker(6) !== 'none' || pools.some(({ family }) => family === 6)
     const filters = await readFilterTables(usesIpv6 ? families : [4])
@@ -104,16 +104,18 @@ export class ForwardPolicyRules {
         readForwardingChangeMarker(family) === 'limited' || (isDue && shouldLimit(filter))
       // Distinguish a firewall reload, which resets the policy and removes our chain, from an operator who only changed
       // the policy.
-      const wasReset = isLimited && !isDue && isOpen(filter) && !hasPassChain(filter)
+      const wasReset = isLimited && !isDue && isOpen(filter) && !hasPassThroughChain(filter)
       // Wait until Docker has restored its rules, or DROP would cut its containers off from each other.
       if (wasReset && family === 4 && !hasDockerChains(filter)) continue
       const passes = traffic && (isLimited || (hasDocker && opensAnnounced(transit)))
       const own = passes
         ? acceptClusterTrafficRules(traffic, { chain, family, pools, dockerBridges })
-        : emptyPassChainRules
+        : emptyPassThroughChainRules
       const pass = [...(isLimited ? bystanderRules(filter, dockerBridges) : []), ...own.pass]
       const changes =
-        isGuess && filter.chains.has(chain) ? [] : passChainChanges(filter, chain, { ...own, pass })
+        isGuess && filter.chains.has(chain)
+          ? []
+          : passThroughChainChanges(filter, chain, { ...own, pass })
       const drops = (isDue && isLimited) || (wasReset && pass.length > 0)
       await applyFilterChanges(filter, drops ? [...changes, '-P FORWARD DROP'] : changes, write)
       if (isDue) this.#mark(family, isLimited ? 'limited' : 'left-alone')
@@ -166,17 +168,19 @@ export const hasSetIpv6DropPolicy = (): boolean => readForwardingChangeMarker(6)
  * Docker alone. Rejects with a ProgramError.
  */
 export async function removeForwardPolicyRules(name: string): Promise<void> {
-  const chain = passChainName(name)
+  const chain = passThroughChainName(name)
   const filters = await readFilterTables(existingFamilies()).catch((thrown) => {
     // If starling never set a policy, an unreadable table must not make `starling down` fail.
     if (isAnyLimited()) throw thrown
     return []
   })
   for (const filter of filters) {
-    const hasOtherAgent = filter.chains.keys().some((each) => each !== chain && isPassChain(each))
+    const hasOtherAgent = filter.chains
+      .keys()
+      .some((each) => each !== chain && isPassThroughChain(each))
     await applyFilterChanges(
       filter,
-      passChainChanges(filter, chain, emptyPassChainRules),
+      passThroughChainChanges(filter, chain, emptyPassThroughChainRules),
       runProgram,
     )
     if (filter.family === 6 && hasSetIpv6DropPolicy() && !hasOtherAgent)
@@ -232,7 +236,7 @@ const opensAnnounced = ({ traffic }: ForwardPolicyState): boolean =>
 const shouldLimit = (filter: FilterTable): boolean =>
   isOpen(filter)
     ? wouldDockerSetDropPolicy() && !isConfiguredAsRouter(filter.family)
-    : hasPassChain(filter)
+    : hasPassThroughChain(filter)
 
 const isOpen = ({ chains }: FilterTable): boolean =>
   (chains.get('FORWARD') ?? 'ACCEPT') === 'ACCEPT'

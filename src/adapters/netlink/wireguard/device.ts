@@ -2,11 +2,11 @@
 
 import type { ResourceOutcome, WireguardState } from '../../../core/kernel/resources.ts'
 import {
-  keepalivePeerCounters,
+  countersOfKeepalivePeers,
   WireguardPeerPlanner,
 } from '../../../core/paths/encryption/wireguard-peers.ts'
 import { wireguardDeviceNameFor } from '../../../core/text/device-names.ts'
-import type { LinkFacts } from '../../../ports/links.ts'
+import type { LinkDetails } from '../../../ports/links.ts'
 import { ensureSysctl, kernelSysctls } from '../forwarding.ts'
 import { type LinkEditor, MissingModuleError } from '../link-editor.ts'
 import { bringUpTunnelDevice } from '../tunnel.ts'
@@ -59,7 +59,7 @@ export class WireguardDevice {
     await bringUpTunnelDevice(this.#editor, link, wanted)
     return {
       isUserspace: link.kind === 'tun',
-      counters: keepalivePeerCounters(wanted.peers, found.peers),
+      counters: countersOfKeepalivePeers(wanted.peers, found.peers),
     }
   }
 
@@ -67,7 +67,7 @@ export class WireguardDevice {
     await this.#kernel?.close()
   }
 
-  #controlOf({ kind }: LinkFacts): WireguardControl {
+  #controlOf({ kind }: LinkDetails): WireguardControl {
     if (kind === 'tun') return this.#userspace
     this.#kernel ??= new KernelWireguardControl(this.#name)
     return this.#kernel
@@ -92,7 +92,7 @@ export class WireguardDevice {
     return undefined
   }
 
-  async #find(): Promise<LinkFacts | undefined> {
+  async #find(): Promise<LinkDetails | undefined> {
     return (await this.#editor.links()).find(({ name }) => name === this.#name)
   }
 }

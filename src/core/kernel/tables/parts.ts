@@ -44,7 +44,7 @@ export function flattenChangedParts(
  * per block. A block is recomputed only if its items or the `inputs` have changed. Items are compared by identity, so
  * they must be immutable.
  */
-export function memoizeInBlocks<Item extends object, Inputs, Result>(
+export function memoizePerHashBucket<Item extends object, Inputs, Result>(
   keyOf: (item: Item) => string,
   derive: (items: readonly Item[], inputs: Inputs, block: number) => Result,
 ): (items: readonly Item[], inputs: Inputs) => Result[] {

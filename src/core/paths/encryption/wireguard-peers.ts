@@ -77,7 +77,7 @@ export class WireguardPeerPlanner {
   }
 }
 
-export function keepalivePeerCounters(
+export function countersOfKeepalivePeers(
   desired: readonly WireguardPeer[],
   found: readonly WireguardDevicePeer[],
 ): WireguardPeerCounter[] {

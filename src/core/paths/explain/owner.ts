@@ -6,7 +6,7 @@ import type { NodeId, NodeRecord } from '../../records/record.ts'
 import type { AgentView, RouteView } from '../../view.ts'
 
 export function findAddressOwner(view: AgentView, address: Address): NodeRecord | undefined {
-  const records = recordsIn(view)
+  const records = allNodeRecords(view)
   const of = (origin: NodeId | undefined) => records.find((record) => record.origin === origin)
   const host = records.find(({ nextHops }) => nextHops.some(({ text }) => text === address.text))
   if (host) return host
@@ -31,7 +31,7 @@ export const routeTo = (routes: readonly RouteView[], address: Address): RouteVi
     .sort((a, b) => b.prefix.length - a.prefix.length)[0]
 
 /** Returns all records, starting with the latest state of this node's own record. */
-export const recordsIn = ({ own, nodes, self }: AgentView): readonly NodeRecord[] => [
+export const allNodeRecords = ({ own, nodes, self }: AgentView): readonly NodeRecord[] => [
   own,
   ...nodes.map(({ record }) => record).filter(({ origin }) => origin !== self),
 ]

@@ -3,7 +3,7 @@
  */
 
 import { type Address, includesAddress } from '../../ip/address.ts'
-import { type NodeId, recordIn } from '../../records/record.ts'
+import { type NodeId, recordOfEntry } from '../../records/record.ts'
 import type { RecordChange } from '../../records/record-map.ts'
 import { inferExternalAddress } from '../../records/sites.ts'
 import type { Context } from '../../step/context.ts'
@@ -13,7 +13,7 @@ import type { Timer } from '../../step/timer.ts'
 import type { SyncMessage } from '../../sync-message.ts'
 import { endpointsOf } from '../candidates.ts'
 import { DialBackProber } from './dial-backs.ts'
-import { type ExternalAddress, type NatDeps, NatSiteNumberChooser } from './site-number.ts'
+import { type ExternalAddress, type NatDetectionDeps, NatSiteNumberChooser } from './site-number.ts'
 
 /**
  * How long this host must appear reachable before it concludes that it is not behind NAT. The wait gives peers that
@@ -31,14 +31,14 @@ export class NatDetection {
   readonly dialBacks: DialBackProber
   readonly site: NatSiteNumberChooser
   readonly #context: Context
-  readonly #deps: NatDeps
+  readonly #deps: NatDetectionDeps
   readonly #timer: Timer
   /** The external address at which each peer sees this host, or undefined if that peer can dial this host. */
   readonly #sightings = new Map<NodeId, Address | undefined>()
   #openSince: Millis | undefined
   #presumesAt = Number.POSITIVE_INFINITY
 
-  constructor(context: Context, deps: NatDeps) {
+  constructor(context: Context, deps: NatDetectionDeps) {
     this.dialBacks = new DialBackProber(context, deps)
     this.site = new NatSiteNumberChooser(context, deps)
     this.#context = context
@@ -66,7 +66,7 @@ export class NatDetection {
    */
   changed({ node, before, after }: RecordChange): void {
     const [was, is] = [before, after]
-      .map(recordIn)
+      .map(recordOfEntry)
       .map((one) => `${one?.version.incarnation} ${one?.addresses}`)
     if (was !== is) this.dialBacks.forget(node)
     this.met(node)

@@ -20,7 +20,7 @@ import type { Timer } from '../../step/timer.ts'
 import { endpointsOf } from '../candidates.ts'
 import type { DialBackDeps } from './dial-backs.ts'
 
-export interface NatDeps extends DialBackDeps {
+export interface NatDetectionDeps extends DialBackDeps {
   readonly liveness: LivenessTracker
   isOwnAddress(address: Address): boolean
   /** Called when `own.nat` has changed. */
@@ -37,7 +37,7 @@ const numbers = { min: 2 ** 30, max: 2 ** 52, count: 2 ** 31, step: 2 ** 16 }
 
 export class NatSiteNumberChooser {
   readonly #context: Context
-  readonly #deps: NatDeps
+  readonly #deps: NatDetectionDeps
   readonly #timer: Timer
   /** Site numbers that this host has given up since the timer last ran. */
   #left: number[] = []
@@ -47,7 +47,7 @@ export class NatSiteNumberChooser {
    */
   readonly #splits = new TokenBucket({ burst: 3, perMinute: 1 })
 
-  constructor(context: Context, deps: NatDeps) {
+  constructor(context: Context, deps: NatDetectionDeps) {
     this.#context = context
     this.#deps = deps
     this.#timer = context.timer('former sites', () => this.#keepFormer())

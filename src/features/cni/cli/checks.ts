@@ -5,7 +5,7 @@ import {
   type CheckFinding,
   type DoctorCheck,
   type DoctorFacts,
-  evaluateFact,
+  evaluateFactIfKnown,
   failureFinding,
   okFinding,
   warningFinding,
@@ -39,7 +39,7 @@ export const checks: readonly DoctorCheck<CniFacts>[] = [
       'Another network comes first, and most runtimes use only the first; a file is not JSON; or the network that the agent should write is missing.',
     fix: 'Rename the file of the other network; correct the file; or `starling cni install`.',
     evaluate: (facts) =>
-      evaluateFact(facts.cni, 'CNI networks', ({ files, ours, unread }) => [
+      evaluateFactIfKnown(facts.cni, 'CNI networks', ({ files, ours, unread }) => [
         ...unread.map(({ path, why }) =>
           warningFinding(
             `CNI runtimes cannot read ${path}: ${why}`,
@@ -56,7 +56,7 @@ export const checks: readonly DoctorCheck<CniFacts>[] = [
       'There is a network of starling, but its plugins are missing, have no CNI version in common, or belong to another version of starling.',
     fix: 'Install containernetworking-plugins, then `starling cni install`.',
     evaluate: ({ cni, cniConfDir }) =>
-      evaluateFact(cni, 'CNI plugins', ({ ours, versions, lack, plugin }) => {
+      evaluateFactIfKnown(cni, 'CNI plugins', ({ ours, versions, lack, plugin }) => {
         if (ours.length === 0 && cniConfDir === '') return []
         if (lack !== undefined)
           return failureFinding(lack, 'apt-get install containernetworking-plugins')

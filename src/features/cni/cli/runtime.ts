@@ -56,7 +56,8 @@ async function refresh(
   if (config.cniConfDir) return false
   const found = await inspectCniInstallation({ confDir: '/etc/cni/net.d' }).catch(errorMessageOf)
   if (typeof found === 'string' || !found.directory) return false
-  if (!ownsPlugins({ config, isUsual: false }, await pluginSockets(found.directory))) return false
+  if (!agentOwnsInstalledPlugins({ config, isUsual: false }, await pluginSockets(found.directory)))
+    return false
   const [network] = found.ours
   const hasDns = 'dns' in config && config.dns === true
   if (network && hasDns && !(await readFile(network, 'utf8')).includes('addsDns')) {
@@ -83,7 +84,7 @@ async function findLeftovers(agent: InstalledAgent<CniSettings>): Promise<Runtim
     async remove(steps) {
       const files = (await installedFiles({ confDir, binDir })).join(' and ')
       if (files === '') return
-      if (ownsPlugins(agent, await pluginSockets(binDir)))
+      if (agentOwnsInstalledPlugins(agent, await pluginSockets(binDir)))
         await steps.perform('CNI', ['remove', files], () => uninstall({ confDir, binDir }))
       else steps.print('CNI', `kept ${files}${uninstallAdvice('cni')}`)
     },
@@ -97,7 +98,7 @@ export const uninstallAdvice = (command: string): string =>
  * True if the installed CNI files belong to this agent, which is the case if the plugins use its socket. If no plugin
  * is installed, the files are attributed to the host's main agent.
  */
-export const ownsPlugins = (
+export const agentOwnsInstalledPlugins = (
   { config, isUsual }: Pick<InstalledAgent, 'config' | 'isUsual'>,
   sockets: readonly (string | undefined)[],
 ): boolean =>

@@ -6,7 +6,7 @@ import { gatewayOf } from '../../../core/ip/pool.ts'
 import { containsAddress, parseInterfaceAddress } from '../../../core/ip/prefix.ts'
 import type { AgentView } from '../../../core/view.ts'
 import { asObject, type JsonObject, quoteValue } from '../../../wire/files/foreign-json.ts'
-import { type CallTime, type HostTime, isLeaseNewerThanCall } from './call-time.ts'
+import { type HostClockReadings, isLeaseNewerThanCall, type UptimeTimestamp } from './call-time.ts'
 import { CniFailure } from './failure.ts'
 import { type CniDns, isVersionAtLeast, type Netconf, type RouteSpec } from './netconf.ts'
 
@@ -159,8 +159,8 @@ export function parseValidAttachments(json: JsonObject): ValidAttachments | CniF
 export function unusedLeases(
   { network, valid }: { readonly network: string; readonly valid: ValidAttachments },
   leases: readonly Lease[],
-  call: CallTime,
-  now: HostTime,
+  call: UptimeTimestamp,
+  now: HostClockReadings,
 ): readonly Lease[] {
   if (!valid) return []
   return leases.filter(

@@ -3,13 +3,13 @@
 import type { Lease, NamespaceIdentity } from '../../../core/addresses/lease.ts'
 
 /** When the plugin made a call, on the host's uptime clock, which never jumps. */
-export interface CallTime {
+export interface UptimeTimestamp {
   readonly bootId: string
   readonly uptimeMs: number
 }
 
-/** The current time on the clocks of `CallTime`, plus the wall clock. */
-export interface HostTime extends CallTime {
+/** The current time on the clocks of `UptimeTimestamp`, plus the wall clock. */
+export interface HostClockReadings extends UptimeTimestamp {
   /** Wall clock, which leases use. */
   readonly wallMs: number
 }
@@ -18,7 +18,11 @@ export interface HostTime extends CallTime {
  * True if the call cannot refer to this lease, because the lease was granted later or the call dates from an earlier
  * boot. The comparison allows for 20 ms of clock granularity.
  */
-export function isLeaseNewerThanCall(lease: Lease, call: CallTime, now: HostTime): boolean {
+export function isLeaseNewerThanCall(
+  lease: Lease,
+  call: UptimeTimestamp,
+  now: HostClockReadings,
+): boolean {
   if (call.bootId !== now.bootId) return true
   const calledAtMs = now.wallMs - (now.uptimeMs - call.uptimeMs)
   return lease.sinceMs > calledAtMs + clockStepMs

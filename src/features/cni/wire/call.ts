@@ -8,7 +8,7 @@ export interface CniCall {
 }
 
 /** The plugin's own limit: 1 MiB of input and 256 KiB of variables. */
-export const callBytesMax = 1_310_720
+export const cniCallBytesMax = 1_310_720
 
 /** Expects `KEY=VALUE\0` for each variable, an empty entry, and the input. Returns undefined if the format is wrong. */
 export function parseCall(body: Uint8Array): CniCall | undefined {

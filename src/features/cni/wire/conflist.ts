@@ -29,7 +29,9 @@ export interface CniNetwork {
 /** Returns a network's file name. The prefix makes it sort early, because most runtimes use only the first file. */
 export const conflistFileName = (name: string): string => `10-${name}.conflist`
 
-export function commonVersions(known: readonly (readonly string[])[]): readonly CniVersion[] {
+export function cniVersionsSupportedByAll(
+  known: readonly (readonly string[])[],
+): readonly CniVersion[] {
   return cniVersions.filter((version) => known.every((each) => each.includes(version)))
 }
 
@@ -61,7 +63,7 @@ export function formatConflist(network: CniNetwork): string {
 /**
  * Returns why runtimes cannot read a file, or undefined if they can. They need JSON in UTF-8 without a byte-order mark.
  */
-export function whyUnreadable(file: Uint8Array): string | undefined {
+export function whyConflistIsUnreadable(file: Uint8Array): string | undefined {
   const parsed = parseJson(decodeText(file))
   if ('faultAt' in parsed) return `it is not JSON: ${parsed.faultAt}`
   const strict = parseJson(new TextDecoder('utf-8', { ignoreBOM: true }).decode(file))

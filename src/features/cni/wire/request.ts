@@ -10,7 +10,7 @@ import {
   type ValidAttachments,
 } from './answers.ts'
 import type { CniCall } from './call.ts'
-import type { CallTime } from './call-time.ts'
+import type { UptimeTimestamp } from './call-time.ts'
 import { type ContainerDescription, parseContainerDescription } from './description.ts'
 import { CniFailure, rewordNotFoundErrors } from './failure.ts'
 import { cniNameRule, isCniName, isVersionAtLeast, type Netconf, parseNetconf } from './netconf.ts'
@@ -76,7 +76,7 @@ export function parseRequest(call: CniCall): CniRequest | CniFailure {
   return command === 'DEL' && parsed instanceof CniFailure ? rewordNotFoundErrors(parsed) : parsed
 }
 
-export function callTimeOf({ entries }: CniCall): CallTime {
+export function timestampOfCall({ entries }: CniCall): UptimeTimestamp {
   const uptimeMs = Number(entries.get('STARLING_UPTIME_MS'))
   return {
     bootId: entries.get('STARLING_BOOT_ID') ?? '',

@@ -5,7 +5,7 @@ import {
   type CheckFindings,
   type DoctorCheck,
   type DoctorFacts,
-  evaluateFact,
+  evaluateFactIfKnown,
   failureFinding,
   okFinding,
   warningFinding,
@@ -13,7 +13,11 @@ import {
 import { asFirewallChecks } from '../../../cli/doctor/firewall-checks.ts'
 import { contains, type Prefix, parsePrefix } from '../../../core/ip/prefix.ts'
 import { formatCountedNoun, formatShortList } from '../../../core/text/listed.ts'
-import { readDockerdInstanceId, rootlessDockerMessage, rootlessSocket } from '../dockerd.ts'
+import {
+  findRootlessDockerSocket,
+  readDockerdInstanceId,
+  rootlessDockerMessage,
+} from '../dockerd.ts'
 
 export interface DockerCheckFacts extends DoctorFacts {
   /** The socket of a rootless dockerd, if the host runs no other. */
@@ -21,7 +25,8 @@ export interface DockerCheckFacts extends DoctorFacts {
 }
 
 export const gather = async (): Promise<Omit<DockerCheckFacts, keyof DoctorFacts>> => ({
-  rootlessDocker: (await readDockerdInstanceId()) === '' ? await rootlessSocket() : undefined,
+  rootlessDocker:
+    (await readDockerdInstanceId()) === '' ? await findRootlessDockerSocket() : undefined,
 })
 
 const firewallChecks = asFirewallChecks([
@@ -79,7 +84,7 @@ export const checks: readonly DoctorCheck<DockerCheckFacts>[] = [
  * follow.
  */
 function checkNftChains({ forwarding, setup: { bridge } }: DoctorFacts): CheckFindings {
-  return evaluateFact(forwarding, "Docker's tables of nftables", (bases) => {
+  return evaluateFactIfKnown(forwarding, "Docker's tables of nftables", (bases) => {
     const dropping = bases
       .filter(({ table }) => table === 'docker-bridges')
       .flatMap(({ family, others }) => {
@@ -116,7 +121,7 @@ function checkDropRules(
   table: string,
   concerns: (found: Record<'chain' | 'rule', string>) => boolean,
 ): CheckFindings {
-  return evaluateFact(iptables, "Docker's rules", (all) => {
+  return evaluateFactIfKnown(iptables, "Docker's rules", (all) => {
     const found = all
       .flatMap(({ saved }) => [...parseIptablesTable(saved, table).rules])
       .flatMap(([chain, rules]) => rules.map((rule) => ({ chain, rule: rule.trim() })))

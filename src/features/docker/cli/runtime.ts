@@ -17,9 +17,9 @@ import { dnsAddressesIn } from '../../offers.ts'
 import {
   daemonJsonPath,
   findDaemonWideDnsSettings,
+  findRootlessDockerSocket,
   networkNameFile,
   rootlessDockerMessage,
-  rootlessSocket,
 } from '../dockerd.ts'
 import { createDockerClient, type DockerEngine, DockerEngineError } from '../engine.ts'
 import type { DockerSettings } from '../feature.ts'
@@ -39,7 +39,7 @@ async function find({ dockerPlugin }: Config): Promise<RuntimeSetup | false> {
   const host = process.env.DOCKER_HOST || 'unix:///var/run/docker.sock'
   const refusal = { skipped: `${rootlessDockerMessage.cause}; ${rootlessDockerMessage.fix}` }
   // Search for a rootless Docker's socket, because sudo drops the DOCKER_HOST that points to it.
-  const ofUser = (await rootlessSocket()) !== undefined && refusal
+  const ofUser = (await findRootlessDockerSocket()) !== undefined && refusal
   // podman can answer at Docker's socket, but has no IPAM drivers.
   if (isInstalled('podman') && !isInstalled('dockerd')) return ofUser
   try {

@@ -2,14 +2,14 @@
 
 import type { NameSearchRequest, NameSearchResult } from '../../../cli/feature.ts'
 import { formatTable, type TableColumn } from '../../../cli/layout.ts'
-import { formatTableOrEmpty } from '../../../cli/lists.ts'
+import { formatTableOrPlaceholder } from '../../../cli/lists.ts'
 import { actionTimeoutMs, type CommonOptions, callAndPrint } from '../../../cli/session.ts'
 import { formatShortList } from '../../../core/text/listed.ts'
 import type { NameMessage } from '../proto/starling.ts'
 
 export const listNames = (shared: CommonOptions): Promise<number> =>
   callAndPrint(shared, 'Names', {}, ({ names: all }) =>
-    formatTableOrEmpty(formatTable(all, nameColumns), 'no container has a name'),
+    formatTableOrPlaceholder(formatTable(all, nameColumns), 'no container has a name'),
   )
 
 const nameColumns: readonly TableColumn<NameMessage>[] = [

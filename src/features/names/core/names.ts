@@ -8,7 +8,7 @@ import { type Pool, subnetAt, subnetIndex } from '../../../core/ip/pool.ts'
 import { containsAddress } from '../../../core/ip/prefix.ts'
 import type { PublishedList } from '../../../core/lists/own-list.ts'
 import { allLines } from '../../../core/lists/pages.ts'
-import { WordIndex } from '../../../core/lists/word-index.ts'
+import { ListPageSearchIndex } from '../../../core/lists/word-index.ts'
 import { isHostGone } from '../../../core/liveness/failure-reports.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 import type { Context } from '../../../core/step/context.ts'
@@ -40,7 +40,7 @@ class Names implements FeaturePart, NamesView {
   readonly #base: Base
   readonly #redirect: DnsRedirector
   readonly #list: PublishedList
-  readonly #index = new WordIndex(indexKeysOf)
+  readonly #index = new ListPageSearchIndex(indexKeysOf)
   /** Caches the node that holds each subnet, by the subnet's index in the pool. */
   readonly #holders = { 4: new Map<bigint, NodeId>(), 6: new Map<bigint, NodeId>() }
   #revision = 0

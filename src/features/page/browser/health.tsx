@@ -1,7 +1,7 @@
 /** The health of all hosts, as `starling status --cluster` shows it. */
 
 import { signal } from '@preact/signals'
-import { clusterVerdictOf, hostStateOf } from '../../../messages/status/cluster.ts'
+import { clusterVerdictOf, hostStateDisplayOf } from '../../../messages/status/cluster.ts'
 import type { ClusterHealthResponse, HostHealthMessage } from '../../../wire/proto/starling.ts'
 import { ExplainLink } from './lists.tsx'
 import { type PageColumn, Table } from './table.tsx'
@@ -56,7 +56,7 @@ const columns: readonly PageColumn<HostHealthMessage>[] = [
   {
     title: 'State',
     cell: ({ state }) => {
-      const { tone, word } = hostStateOf(state)
+      const { tone, word } = hostStateDisplayOf(state)
       return <span class={`state ${tone === 'good' ? 'quiet' : tone}`}>{word}</span>
     },
   },

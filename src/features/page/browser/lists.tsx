@@ -31,7 +31,7 @@ import {
   formatLocalTime,
   groupDigits,
 } from './format.ts'
-import { tintOf } from './paint.ts'
+import { tintIndexForNode } from './paint.ts'
 import { type PageColumn, Table } from './table.tsx'
 
 /** A link that opens the explanation of an address, prefix or node. */
@@ -130,7 +130,7 @@ const nodeColumns: readonly PageColumn<PeerMessage>[] = [
     class: 'name',
     cell: ({ name, node }) => (
       <>
-        <i class="swatch" style={{ background: `var(--tint-${tintOf(node)})` }} />{' '}
+        <i class="swatch" style={{ background: `var(--tint-${tintIndexForNode(node)})` }} />{' '}
         <ExplainLink of={node}>{name}</ExplainLink>
       </>
     ),

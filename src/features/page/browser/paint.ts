@@ -19,7 +19,7 @@ export function paletteOf(element: Element): Palette {
 
 export const tintCount = 6
 
-export function tintOf(node: string): number {
+export function tintIndexForNode(node: string): number {
   let sum = 0
   for (let at = 0; at < node.length; at += 1) sum = (sum * 31 + node.charCodeAt(at)) >>> 0
   return sum % tintCount

@@ -16,7 +16,7 @@ import { showExplanation } from './explained.ts'
 import { claims, excludedPrefixes, formerSubnetHolders, nodes, pools } from './follow.ts'
 import { groupDigits } from './format.ts'
 import { gridSizeFor, indexAt, type Point, pointAt } from './hilbert.ts'
-import { paintCell, paletteOf, tintOf } from './paint.ts'
+import { paintCell, paletteOf, tintIndexForNode } from './paint.ts'
 
 export function PoolMap({ index, pool }: { readonly index: number; readonly pool: PoolMapLayout }) {
   const cells = useComputed(() =>
@@ -191,7 +191,7 @@ function paintAll(
   for (const [at, { state, claims }] of cells.entries()) {
     const { x, y } = pointAt(at, bits)
     const square = { x: x * side, y: y * side, size: side - gap }
-    paintCell(context, square, { state, tint: tintOf(claims[0]?.node ?? ''), palette })
+    paintCell(context, square, { state, tint: tintIndexForNode(claims[0]?.node ?? ''), palette })
   }
 }
 

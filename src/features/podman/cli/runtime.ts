@@ -10,7 +10,7 @@ import {
   type RuntimeLeftovers,
   type RuntimeSetup,
 } from '../../../cli/runtime.ts'
-import { ownsPlugins, uninstallAdvice } from '../../cni/cli/runtime.ts'
+import { agentOwnsInstalledPlugins, uninstallAdvice } from '../../cni/cli/runtime.ts'
 import { compareWithBundledPlugin, pluginSockets, removePlugin } from '../../cni/installation.ts'
 import { containersOn, ownNetworks, podmanDriver, removeNetwork } from '../networks.ts'
 import { podmanPluginDir } from './commands.ts'
@@ -23,7 +23,7 @@ export const runtime: ContainerRuntime = {
 }
 
 async function refresh(config: InstalledAgent['config']): Promise<RuntimeSetup | false> {
-  const isOwn = ownsPlugins(
+  const isOwn = agentOwnsInstalledPlugins(
     { config, isUsual: false },
     await pluginSockets(podmanPluginDir, podmanDriver),
   )
@@ -33,7 +33,7 @@ async function refresh(config: InstalledAgent['config']): Promise<RuntimeSetup |
 }
 
 async function findLeftovers(agent: InstalledAgent): Promise<RuntimeLeftovers> {
-  const isOwn = ownsPlugins(agent, await pluginSockets(podmanPluginDir, podmanDriver))
+  const isOwn = agentOwnsInstalledPlugins(agent, await pluginSockets(podmanPluginDir, podmanDriver))
   const networks = isOwn ? await ownNetworks() : []
   return {
     users: (await Promise.all(networks.map(containersOn))).flat(),

@@ -7,7 +7,7 @@
 
 import type { Family } from '../../../core/ip/address.ts'
 import { contains, outermostPrefixes } from '../../../core/ip/prefix.ts'
-import { memoizeInBlocks } from '../../../core/kernel/tables/parts.ts'
+import { memoizePerHashBucket } from '../../../core/kernel/tables/parts.ts'
 import {
   families,
   isInterfaceNameUsableInRules,
@@ -24,17 +24,17 @@ import {
   hostSetName,
   serverAddressExpr,
 } from './admitting-rules.ts'
-import { buildBridgeRules, leasedAddressSets, portRulesOf } from './frame-rules.ts'
+import { bridgePortRulesOf, buildBridgeRules, leasedAddressSets } from './frame-rules.ts'
 import type { NodeGateway } from './gateways.ts'
 import type { AddressGroup } from './groups.ts'
 import {
   addressStringsOfFamily,
+  mapSecondaryAddressesToPrimary,
   ndpAndMldMatch,
   neighbourDiscoveryMatch,
-  otherNetworkAddressMappings,
   type PolicyContainer,
   type PolicyRuleInputs,
-  sourceCheckedMark,
+  sourceVerifiedPacketMark,
 } from './layout.ts'
 import { SharedNftObjects } from './shared-objects.ts'
 
@@ -57,7 +57,7 @@ export function buildPolicyTable(given: PolicyRuleInputs): TableContents {
     ({ otherNetworks, routes, isHeld }) =>
       otherNetworks.addresses.length > 0 || routes?.length || isHeld,
   )
-  const otherAddresses = otherNetworkAddressMappings({ ...given, containers: unusual })
+  const otherAddresses = mapSecondaryAddressesToPrimary({ ...given, containers: unusual })
   const layout = {
     ...given,
     containers: unusual,
@@ -103,7 +103,7 @@ const servedIn = ({ pools }: PolicyRuleInputs): Family[] =>
   families.filter((v) => pools.some(({ family }) => family === v))
 
 /** Partitions the containers by port, because containers that share a port also share set elements. */
-const blocksOfContainers = memoizeInBlocks(
+const blocksOfContainers = memoizePerHashBucket(
   ({ port, addresses }: PolicyContainer) => port?.name ?? addresses[0]?.text ?? '',
   containerParts,
 )
@@ -122,7 +122,7 @@ function containerParts(
       sets: [...leasedAddressSets(layout), ...[shared, ...all].flatMap(({ sets }) => sets)],
       chains: [shared, ...all].flatMap(({ chains }) => chains),
     },
-    frames: portRulesOf(layout, suffix),
+    frames: bridgePortRulesOf(layout, suffix),
   }
 }
 
@@ -154,14 +154,14 @@ function groupPart(
 
 function sourceCheck(layout: PolicyRuleInputs): TableChain[] {
   const { bridge, uplink, pools } = layout
-  const otherAddresses = otherNetworkAddressMappings(layout).map(({ gateway }) => gateway)
+  const otherAddresses = mapSecondaryAddressesToPrimary(layout).map(({ gateway }) => gateway)
   const notUplink =
     uplink !== '' && isInterfaceNameUsableInRules(uplink) ? ` iifname != "${uplink}"` : ''
   return [
     {
       name: 'from_bridge',
       rules: [
-        `meta mark & ${sourceCheckedMark} != 0 meta mark set meta mark & ${~sourceCheckedMark >>> 0} accept`,
+        `meta mark & ${sourceVerifiedPacketMark} != 0 meta mark set meta mark & ${~sourceVerifiedPacketMark >>> 0} accept`,
         `${ndpAndMldMatch} accept`,
         // The host receives its own multicast as if it came from the bridge.
         'meta pkttype != host fib saddr type local accept',
@@ -220,7 +220,10 @@ function isolationOf(
     const gateways = direction === 'ingress' ? layout.gateways : []
     const [pool = ''] = addressStringsOfFamily(v, layout.pools)
     const scope = { v, peer: peer(v), gateways, shared, pool }
-    const otherAddresses = Map.groupBy(otherNetworkAddressMappings(layout), ({ node }) => node.text)
+    const otherAddresses = Map.groupBy(
+      mapSecondaryAddressesToPrimary(layout),
+      ({ node }) => node.text,
+    )
     const selvesOf = (text: string) => [
       text,
       ...(otherAddresses.get(text) ?? []).map(({ gateway }) => gateway.text),

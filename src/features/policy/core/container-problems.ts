@@ -4,8 +4,8 @@ import type { Context } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import type { LocalContainer } from './layout.ts'
-import type { ContainerPortMatcher } from './placement.ts'
-import type { ObservedPort } from './ports.ts'
+import type { ContainerBridgePortMatcher } from './placement.ts'
+import type { ObservedBridgePort } from './ports.ts'
 
 /** How long a container may remain undescribed before it is reported. Docker describes it only once it has started. */
 const describedMs = 10_000
@@ -17,13 +17,13 @@ const leasedMs = 15_000
 
 export class ContainerProblemReporter {
   readonly #context: Context
-  readonly #placement: ContainerPortMatcher
+  readonly #placement: ContainerBridgePortMatcher
   readonly #recheck: Timer
   /** When each port or address that has no lease was first seen without one. */
   #unleasedSince = new Map<string, Millis>()
 
   /** `recheck` is a timer that causes `report` to be called again. */
-  constructor(context: Context, placement: ContainerPortMatcher, recheck: Timer) {
+  constructor(context: Context, placement: ContainerBridgePortMatcher, recheck: Timer) {
     this.#context = context
     this.#placement = placement
     this.#recheck = recheck
@@ -72,7 +72,7 @@ export class ContainerProblemReporter {
     })
   }
 
-  #unleased(ports: readonly ObservedPort[]): string[] {
+  #unleased(ports: readonly ObservedBridgePort[]): string[] {
     const isGranted = (text: string) => this.#placement.containerAt(text) !== undefined
     const names = ports.flatMap(({ name, isVeth, addresses = [] }) =>
       isVeth

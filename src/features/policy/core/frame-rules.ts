@@ -18,10 +18,10 @@ import {
   addressStringsOfFamily,
   ndpAndMldMatch,
   type PolicyRuleInputs,
-  sourceCheckedMark,
+  sourceVerifiedPacketMark,
 } from './layout.ts'
 
-const pass = `meta mark set meta mark | ${sourceCheckedMark} accept`
+const pass = `meta mark set meta mark | ${sourceVerifiedPacketMark} accept`
 
 /**
  * Matches a new container by its MAC address until the agent has found its port, because Docker starts a container as
@@ -32,12 +32,12 @@ const isExpected = (end: 'saddr' | 'daddr'): string[] =>
 
 /**
  * Returns the common part of the bridge table. `layout` needs only the containers with routes or addresses on other
- * networks. Per-container objects come from `portRulesOf`.
+ * networks. Per-container objects come from `bridgePortRulesOf`.
  */
 export function buildBridgeRules(layout: PolicyRuleInputs): TableObjects {
   const { trusted, remote, reserved, subnets } = layout
   const others = trusted.map((name) => `"${name}"`)
-  const { sets } = portRulesOf({ ...layout, containers: [] }, '')
+  const { sets } = bridgePortRulesOf({ ...layout, containers: [] }, '')
   return {
     sets: [
       ...sets.map((each) => (each.name === 'known' ? { ...each, elements: others } : each)),
@@ -54,7 +54,7 @@ export function buildBridgeRules(layout: PolicyRuleInputs): TableObjects {
 }
 
 /** Returns the table objects for a subset of the containers. `suffix` makes the subset's chain name unique. */
-export function portRulesOf(layout: PolicyRuleInputs, suffix: string): TableObjects {
+export function bridgePortRulesOf(layout: PolicyRuleInputs, suffix: string): TableObjects {
   const advertised = [
     ...layout.containers.flatMap(({ port, addresses }) =>
       port ? addresses.map((address) => ({ port: port.name, prefix: hostPrefix(address) })) : [],
@@ -253,7 +253,7 @@ function delivering(layout: PolicyRuleInputs): TableChain[] {
       rules: [
         // The `inet` table clears the mark, so a frame that still has it has escaped the connection rules. That happens
         // to VLAN-tagged frames, and to all frames without br_netfilter.
-        `meta mark & ${sourceCheckedMark} != 0 jump unjudged`,
+        `meta mark & ${sourceVerifiedPacketMark} != 0 jump unjudged`,
         'iifname != @known oifname @known jump new_source',
         ...toOwner,
         'oifname @pinned goto other_target',

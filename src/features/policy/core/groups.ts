@@ -2,7 +2,7 @@
 
 import type { Family } from '../../../core/ip/address.ts'
 import { fnv1a } from '../../../core/text/fnv1a.ts'
-import { allocateName } from './object-names.ts'
+import { allocateUniqueName } from './object-names.ts'
 
 export class AddressGroups {
   /** Increases when a group gains or loses an element. */
@@ -65,7 +65,7 @@ export class AddressGroups {
 
   #create(text: string, { hasPorts }: Pick<AddressGroup, 'hasPorts'>): AddressGroup {
     return new AddressGroup(
-      { text, hasPorts, name: allocateName('group', fnv1a(text), this.#names) },
+      { text, hasPorts, name: allocateUniqueName('group', fnv1a(text), this.#names) },
       this,
     )
   }

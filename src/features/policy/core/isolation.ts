@@ -81,7 +81,7 @@ export const unrestrictedPolicy = (reason: string): DirectionPolicy => ({
   reason,
 })
 
-export const namedPortElement = (server: string, port: number | string): string =>
+export const formatAddressPortSetElement = (server: string, port: number | string): string =>
   `${server} . ${port}`
 
 /** Returns the rules that let a connection between two addresses pass. */
@@ -118,7 +118,7 @@ function isPort(allowed: PolicyPort, { server, port }: PolicyConnection): boolea
   if (port && port.protocol !== allowed.protocol) return false
   if (allowed.kind === 'range')
     return !port || (allowed.first <= port.number && port.number <= allowed.last)
-  const element = namedPortElement(server.text, port?.number ?? '')
+  const element = formatAddressPortSetElement(server.text, port?.number ?? '')
   return port
     ? allowed.group.has(element)
     : allowed.group.elements(server.family).some((each) => each.startsWith(element))

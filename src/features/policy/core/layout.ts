@@ -57,7 +57,7 @@ export interface PolicyContainer extends ContainerIsolation {
  * A container may use such an address when it connects to a service. The result reuses the `NodeGateway` type:
  * `gateway` is the other address, and `node` the starling address.
  */
-export const otherNetworkAddressMappings = ({
+export const mapSecondaryAddressesToPrimary = ({
   containers,
   reserved,
 }: PolicyRuleInputs): NodeGateway[] =>
@@ -99,7 +99,7 @@ export function localContainer(
 }
 
 /** The packet mark bit with which the bridge table tells the `inet` table that it has verified the source. */
-export const sourceCheckedMark = 0x1000
+export const sourceVerifiedPacketMark = 0x1000
 
 export const neighbourDiscoveryMatch = 'icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert }'
 

@@ -14,7 +14,7 @@
 import { type Address, address, compareAddresses, parseAddress } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { ListDefinition } from '../../../core/lists/list-kind.ts'
-import { linesWithinLimit } from '../../../core/lists/pages.ts'
+import { truncateLinesToLimit } from '../../../core/lists/pages.ts'
 import { legacyMemberListField } from './fields.ts'
 import { dnsNamesOnlyMarker } from './member-list.ts'
 
@@ -31,7 +31,7 @@ export const memberListDefinition = (
   ...legacyMemberListField,
   toText(lines) {
     const all = textLines(lines, subnetOf)
-    const fitting = linesWithinLimit(all, legacyMemberListField.bytesMax)
+    const fitting = truncateLinesToLimit(all, legacyMemberListField.bytesMax)
     return { text: fitting.join('\n'), leftOut: all.length - fitting.length }
   },
   fromText(text) {

@@ -10,7 +10,7 @@ import type { Base } from '../../../core/feature-part.ts'
 import { parseAddressFast } from '../../../core/ip/fast-parser.ts'
 import { containsAddress, type Prefix } from '../../../core/ip/prefix.ts'
 import { linesOf, type PagedList } from '../../../core/lists/pages.ts'
-import { type PageId, WordIndex } from '../../../core/lists/word-index.ts'
+import { ListPageSearchIndex, type PageId } from '../../../core/lists/word-index.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 import { nodeOwningAddress } from './address-owner.ts'
 import { type AddressGroup, AddressGroups } from './groups.ts'
@@ -40,7 +40,7 @@ export interface AddressGroupReference {
 
 export class ProjectAddressGroups {
   readonly groups = new AddressGroups()
-  readonly index = new WordIndex(memberIndexKeysIn)
+  readonly index = new ListPageSearchIndex(memberIndexKeysIn)
   readonly #base: Base
   /** The addresses that each page has put into each group. */
   readonly #added = new Map<PageId, ReadonlyMap<AddressGroup, ReadonlySet<string>>>()

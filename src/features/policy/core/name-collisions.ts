@@ -3,8 +3,8 @@
  * not admit the caller.
  */
 
-import { type LineChange, linesOf } from '../../../core/lists/pages.ts'
-import type { PageId, WordIndex } from '../../../core/lists/word-index.ts'
+import { type LineDiff, linesOf } from '../../../core/lists/pages.ts'
+import type { ListPageSearchIndex, PageId } from '../../../core/lists/word-index.ts'
 import { isProjectToken, parseMemberLine } from './member-list.ts'
 import { formatProject } from './member-tokens.ts'
 
@@ -17,14 +17,14 @@ export interface NameCollision {
 type Holding = readonly [word: string, project: string]
 
 export class NameCollisionDetector {
-  readonly #index: WordIndex
+  readonly #index: ListPageSearchIndex
   readonly #stale = new Set<PageId>()
   /** For each DNS name, the local projects that use it and their container counts. */
   readonly #own = new Map<string, Map<string, number>>()
   /** For each page, the other projects on it that use one of our DNS names. */
   readonly #rivals = new Map<PageId, readonly Holding[]>()
 
-  constructor(index: WordIndex) {
+  constructor(index: ListPageSearchIndex) {
     this.#index = index
   }
 
@@ -32,7 +32,7 @@ export class NameCollisionDetector {
     for (const place of places) this.#stale.add(place)
   }
 
-  ownLinesChanged({ added, removed }: LineChange): void {
+  ownLinesChanged({ added, removed }: LineDiff): void {
     for (const holding of added.flatMap(holdingsOn)) this.#count(holding, 1)
     for (const holding of removed.flatMap(holdingsOn)) this.#count(holding, -1)
   }

@@ -1,7 +1,7 @@
 /** Names sets and chains by a hash of their meaning, so that the names are stable across restarts. */
 
 /** Returns an unused name based on `hash`, and adds it to `taken`. */
-export function allocateName(kind: string, hash: number, taken: Set<string>): string {
+export function allocateUniqueName(kind: string, hash: number, taken: Set<string>): string {
   for (let number = hash; ; number += 1) {
     const name = `${kind}_${number.toString(16)}`
     if (taken.has(name)) continue

@@ -9,7 +9,7 @@ import type { PolicyPeer, PortRange, Protocol } from './isolation.ts'
 export type PackedKeyValues = string
 
 /** The attributes of a Pod that policies match on. All replicas of a workload share one object. */
-export interface PodProfile {
+export interface SharedPodAttributes {
   readonly namespace: string
   readonly labels: PackedKeyValues
   /** The named ports, each as `NAME/PROTOCOL=NUMBER`. */
@@ -17,7 +17,7 @@ export interface PodProfile {
 }
 
 export interface Pod {
-  readonly profile: PodProfile
+  readonly profile: SharedPodAttributes
   /** The Pod's addresses, comma-separated. Empty until kubelet has reported them. */
   readonly addresses: string
   readonly createdSeconds: number

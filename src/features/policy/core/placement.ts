@@ -15,30 +15,30 @@ import { memoized } from '../../../core/step/memoized.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import type { AllowRule, AttachedLeases, ContainerIsolation } from './isolation.ts'
 import { type LocalContainer, localContainer } from './layout.ts'
-import type { ObservedPort } from './ports.ts'
+import type { ObservedBridgePort } from './ports.ts'
 import type { AddressReuseGuard } from './reuse.ts'
 
 type Holds = Pick<AddressReuseGuard, 'update' | 'waitsUntil'>
 
-export class ContainerPortMatcher {
+export class ContainerBridgePortMatcher {
   /** All local containers. The array keeps its identity until a container changes. */
   containers: readonly LocalContainer[] = []
   /** The containers that are not settled, in the order of `containers`. */
   unsettled: ReadonlySet<LocalContainer> = new Set()
   /** The ports that are not the veth of a container with a lease. */
-  otherPorts: readonly ObservedPort[] = []
+  otherPorts: readonly ObservedBridgePort[] = []
   readonly #reuse: Holds
   readonly #recheck: Pick<Timer, 'dueBy'>
   readonly #placed = new WeakMap<ContainerIsolation, LocalContainer>()
   readonly #byAddress = new Map<string, LocalContainer>()
-  readonly #portsByName = new Map<string, ObservedPort>()
+  readonly #portsByName = new Map<string, ObservedBridgePort>()
   /** The number of leases on each port, by port name. */
   readonly #leasesOnPort = new Map<string, number>()
   /** The containers that admit callers by their addresses. */
   readonly #withBlocks = new Set<LocalContainer>()
   #attached: readonly AttachedLeases[] = []
   #isolations: readonly ContainerIsolation[] = []
-  #ports: readonly ObservedPort[] = []
+  #ports: readonly ObservedBridgePort[] = []
   /** True if the port of some container has changed since the last update. */
   #isOutdated = false
 
@@ -61,7 +61,7 @@ export class ContainerPortMatcher {
     return port !== undefined && (this.#portsByName.get(port.name)?.mac ?? port.mac) !== port.mac
   }
 
-  portsRead(ports: readonly ObservedPort[]): void {
+  portsRead(ports: readonly ObservedBridgePort[]): void {
     const { added, removed } = difference(this.#ports, ports)
     this.#ports = ports
     for (const { name } of removed) this.#portsByName.delete(name)

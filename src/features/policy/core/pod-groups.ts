@@ -3,15 +3,15 @@
  */
 
 import { type AddressGroup, AddressGroups } from './groups.ts'
-import { namedPortElement } from './isolation.ts'
+import { formatAddressPortSetElement } from './isolation.ts'
 import {
   describeSelection,
   matchesSelector,
   type PackedKeyValues,
   type Pod,
-  type PodProfile,
   type PodSelection,
   type PortName,
+  type SharedPodAttributes,
   valuesForKey,
 } from './objects.ts'
 import { PodIndex } from './pod-index.ts'
@@ -24,7 +24,7 @@ export class PodGroups {
   readonly #meanings = new WeakMap<AddressGroup, Meaning>()
   readonly #namespaces = new Map<string, PackedKeyValues>()
   /** How many addresses the Pods of each profile have, by namespace. */
-  readonly #addresses = new Map<string, Map<PodProfile, number>>()
+  readonly #addresses = new Map<string, Map<SharedPodAttributes, number>>()
 
   use(meaning: Meaning): AddressGroup {
     const group = this.groups.use(textOf(meaning), { hasPorts: meaning.kind === 'name' })
@@ -99,8 +99,9 @@ export class PodGroups {
     }
   }
 
-  #count(profile: PodProfile, more: number): void {
-    const profiles = this.#addresses.get(profile.namespace) ?? new Map<PodProfile, number>()
+  #count(profile: SharedPodAttributes, more: number): void {
+    const profiles =
+      this.#addresses.get(profile.namespace) ?? new Map<SharedPodAttributes, number>()
     const count = (profiles.get(profile) ?? 0) + more
     if (count > 0) profiles.set(profile, count)
     else profiles.delete(profile)
@@ -109,9 +110,11 @@ export class PodGroups {
   }
 
   /** Returns a function that finds a profile's groups. It evaluates each namespace and each profile only once. */
-  #matcher(groups: readonly AddressGroup[]): (profile: PodProfile) => readonly AddressGroup[] {
+  #matcher(
+    groups: readonly AddressGroup[],
+  ): (profile: SharedPodAttributes) => readonly AddressGroup[] {
     const byNamespace = new Map<string, readonly AddressGroup[]>()
-    const byProfile = new Map<PodProfile, readonly AddressGroup[]>()
+    const byProfile = new Map<SharedPodAttributes, readonly AddressGroup[]>()
     return (profile) => {
       const { namespace } = profile
       const covering =
@@ -137,13 +140,13 @@ export class PodGroups {
     return labels !== undefined && matchesSelector(meaning.namespaces, labels)
   }
 
-  #elements(group: AddressGroup, address: string, { ports }: PodProfile): string[] {
+  #elements(group: AddressGroup, address: string, { ports }: SharedPodAttributes): string[] {
     if (!group.hasPorts) return [address]
-    return valuesForKey(ports, group.text).map((port) => namedPortElement(address, port))
+    return valuesForKey(ports, group.text).map((port) => formatAddressPortSetElement(address, port))
   }
 }
 
-const selects = (meaning: Meaning | undefined, { labels }: PodProfile): boolean =>
+const selects = (meaning: Meaning | undefined, { labels }: SharedPodAttributes): boolean =>
   meaning?.kind !== 'pods' || matchesSelector(meaning.pods, labels)
 
 const textOf = (meaning: Meaning): string =>

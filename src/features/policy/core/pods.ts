@@ -22,8 +22,8 @@ import {
   type NetworkPolicy,
   type PackedKeyValues,
   type Pod,
-  type PodProfile,
   type PolicyRule,
+  type SharedPodAttributes,
   valuesForKey,
 } from './objects.ts'
 import { PodGroups, portKey } from './pod-groups.ts'
@@ -31,7 +31,7 @@ import { type PodIndex, podAddressesOf } from './pod-index.ts'
 import { PodAddressPublisher } from './pod-list.ts'
 import { PolicyEnforcer, type PolicySource } from './policy.ts'
 import { findOversizedPolicies, policyLimits } from './policy-limits.ts'
-import { unknownIdentity } from './reuse.ts'
+import { unknownContainerIdentity } from './reuse.ts'
 
 declare module '../../../core/event.ts' {
   interface FeatureEvents {
@@ -148,7 +148,7 @@ export class PodPolicySource implements PolicySource {
 
   /** A lease does not store its Pod's labels, so a Pod's identity cannot be derived from it. */
   identityOf(lease: Lease): string | undefined {
-    return podKeyOf(lease) && unknownIdentity
+    return podKeyOf(lease) && unknownContainerIdentity
   }
 
   admittedAt(address: string): Millis {
@@ -203,13 +203,17 @@ export class PodPolicySource implements PolicySource {
     return showing.sort(([, a], [, b]) => b.createdSeconds - a.createdSeconds)[0]?.[0]
   }
 
-  #selecting({ namespace, labels }: PodProfile): Selecting {
+  #selecting({ namespace, labels }: SharedPodAttributes): Selecting {
     return [...(this.#policies.get(namespace) ?? [])].filter(([, { pods }]) =>
       matchesSelector(pods, labels),
     )
   }
 
-  #isolationOf(name: string, profile: PodProfile, selecting: Selecting): ContainerIsolation {
+  #isolationOf(
+    name: string,
+    profile: SharedPodAttributes,
+    selecting: Selecting,
+  ): ContainerIsolation {
     const directionOf = (direction: 'ingress' | 'egress'): DirectionPolicy => {
       const covering = selecting.filter(([, policy]) => policy[direction])
       if (covering.length === 0)
@@ -227,7 +231,11 @@ export class PodPolicySource implements PolicySource {
     return { name, identity, ingress: directionOf('ingress'), egress: directionOf('egress') }
   }
 
-  #sharedRule(written: PolicyRule, key: string, server: PodProfile | undefined): AllowRule {
+  #sharedRule(
+    written: PolicyRule,
+    key: string,
+    server: SharedPodAttributes | undefined,
+  ): AllowRule {
     const variants = this.#rules.get(written) ?? new Map<string, AllowRule>()
     const rule =
       variants.get(server?.ports ?? '') ?? this.#ruleOf(written, `NetworkPolicy ${key}`, server)
@@ -239,7 +247,11 @@ export class PodPolicySource implements PolicySource {
    * Compiles a policy rule. `server` is the Pod against which named ports are resolved. It is undefined for egress,
    * where they depend on the destination.
    */
-  #ruleOf({ peers, ports }: PolicyRule, by: string, server: PodProfile | undefined): AllowRule {
+  #ruleOf(
+    { peers, ports }: PolicyRule,
+    by: string,
+    server: SharedPodAttributes | undefined,
+  ): AllowRule {
     const peerOf = (peer: PolicyRule['peers'][number]): PolicyPeer =>
       peer.kind === 'pods' ? { kind: 'group', group: this.#groups.use(peer) } : peer
     if (ports === 'all') return { peers: peers.map(peerOf), ports, by }

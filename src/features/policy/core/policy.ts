@@ -1,7 +1,7 @@
 /**
  * Keeps the kernel's policy rules in sync with this host's containers.
  *
- * A `PolicySource` decides what each container admits, `ContainerPortMatcher` adds its bridge port, and the nftables table is generated
+ * A `PolicySource` decides what each container admits, `ContainerBridgePortMatcher` adds its bridge port, and the nftables table is generated
  * from the result. Until the source and the links are known, the previous run's rules remain in force.
  */
 
@@ -18,7 +18,7 @@ import {
 } from '../../../core/ip/prefix.ts'
 import type { ResourceOutcome } from '../../../core/kernel/resources.ts'
 import type { Problem } from '../../../core/note.ts'
-import { hasUnderlayChanged, recordIn } from '../../../core/records/record.ts'
+import { hasUnderlayChanged, recordOfEntry } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { isEqual } from '../../../core/step/equal.ts'
@@ -32,15 +32,15 @@ import type { AddressGroups } from './groups.ts'
 import { type AttachedLeases, admittedPorts, type ContainerIsolation } from './isolation.ts'
 import type { LocalContainer } from './layout.ts'
 import type { EnforcementObstacle } from './obstacles.ts'
-import { ContainerPortMatcher } from './placement.ts'
-import { type BridgeLinks, matchNewPorts } from './ports.ts'
+import { ContainerBridgePortMatcher } from './placement.ts'
+import { type BridgeLinkSnapshot, matchNewBridgePorts } from './ports.ts'
 import { AddressReuseGuard } from './reuse.ts'
 import { type PolicyState, policyTable } from './table.ts'
 
 declare module '../../../core/event.ts' {
   interface FeatureEvents {
     policy:
-      | { readonly type: 'links-read'; readonly links: BridgeLinks }
+      | { readonly type: 'links-read'; readonly links: BridgeLinkSnapshot }
       | { readonly type: 'links-unreadable'; readonly error: string }
       /** `lack` names the missing kernel module, or is undefined if conntrack works. */
       | { readonly type: 'conntrack-checked'; readonly lack: string | undefined }
@@ -113,11 +113,11 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
   written: readonly LocalContainer[] | undefined
   readonly #context: Context
   readonly #base: Base
-  readonly #placement: ContainerPortMatcher
+  readonly #placement: ContainerBridgePortMatcher
   readonly #problems: ContainerProblemReporter
   readonly #reuse: AddressReuseGuard
   readonly #containersOf = new WeakMap<PolicyState, readonly LocalContainer[]>()
-  #links: BridgeLinks | undefined
+  #links: BridgeLinkSnapshot | undefined
   #gateways = { all: [] as readonly NodeGateway[], isStale: true }
   #coveredOtherAddresses = new Set<string>()
   #readError: string | undefined
@@ -150,7 +150,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
     this.source = source
     const recheck = context.timer('policy', () => this.#reclassify())
     this.#reuse = new AddressReuseGuard(context, base, (lease) => source.identityOf(lease))
-    this.#placement = new ContainerPortMatcher(this.#reuse, recheck)
+    this.#placement = new ContainerBridgePortMatcher(this.#reuse, recheck)
     this.#problems = new ContainerProblemReporter(context, this.#placement, recheck)
     const resource = tableResource(context, policyTable, () => this.#desired())
     base.kernel.keepTable({
@@ -238,7 +238,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
     const { ipam } = this.#base
     const placement = this.#placement
     if (this.#links && placement.mayLackPorts(ipam.containers))
-      for (const [{ attachment, address }, port] of matchNewPorts(
+      for (const [{ attachment, address }, port] of matchNewBridgePorts(
         ipam.view().leases(),
         this.#links,
       ))
@@ -256,7 +256,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
     this.#context.wake('leases')
   }
 
-  #linksRead(links: BridgeLinks): void {
+  #linksRead(links: BridgeLinkSnapshot): void {
     this.#readError = undefined
     this.#needsFlags ||= links.bridge === 'unfiltered' && links.hasNetfilter
     if (isEqual(links, this.#links)) return
@@ -283,7 +283,8 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
     const coversOtherNetworks = hasSideAddresses(containers)
     const reachable = coversOtherNetworks && this.#base.kernel.reachableRevision
     // Take the subnets from our record, which has each claim before addresses are leased from it, even after a restart.
-    const subnets = recordIn(this.#base.own.state.entry)?.claims.map(({ prefix }) => prefix) ?? []
+    const subnets =
+      recordOfEntry(this.#base.own.state.entry)?.claims.map(({ prefix }) => prefix) ?? []
     const claimed = subnets.map(({ text }) => text).join()
     const gateways = this.#placement.hasBlocks ? this.gateways : undefined
     const { reserved, interfaces } = this.#base.kernel

@@ -3,16 +3,16 @@
 import { type BridgePort, containerKey, type Lease } from '../../../core/addresses/lease.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 
-export interface BridgeLinks {
+export interface BridgeLinkSnapshot {
   readonly bridge: 'absent' | 'unfiltered' | 'filtered'
   readonly hasNetfilter: boolean
   readonly hasIpvs: boolean
-  readonly ports: readonly ObservedPort[]
+  readonly ports: readonly ObservedBridgePort[]
   /** The MAC addresses resolved for leases that were granted without a MAC address. */
   readonly answers: readonly { readonly address: string; readonly mac: string }[]
 }
 
-export interface ObservedPort {
+export interface ObservedBridgePort {
   readonly name: string
   /** False for other link types, such as a virtual machine's tap, which only the operator attaches. */
   readonly isVeth: boolean
@@ -24,9 +24,9 @@ export interface ObservedPort {
   readonly siblings: readonly string[]
 }
 
-export function matchNewPorts(
+export function matchNewBridgePorts(
   leases: readonly Lease[],
-  { ports, answers }: BridgeLinks,
+  { ports, answers }: BridgeLinkSnapshot,
 ): (readonly [Lease, BridgePort])[] {
   const present = namesOf(ports)
   const isBound = ({ port }: Lease): boolean => port !== undefined && present.has(port.name)
@@ -62,7 +62,9 @@ export function matchNewPorts(
   })
 }
 
-const namesOf = memoized((ports: readonly ObservedPort[]) => new Set(ports.map(({ name }) => name)))
+const namesOf = memoized(
+  (ports: readonly ObservedBridgePort[]) => new Set(ports.map(({ name }) => name)),
+)
 
 /**
  * Whether two leases may share a port. Manual and gRPC leases always may, because they do not say which container they

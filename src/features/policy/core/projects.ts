@@ -6,7 +6,7 @@ import { publishesList } from '../../../core/lists/list-kind.ts'
 import type { PublishedList } from '../../../core/lists/own-list.ts'
 import { allLines, type PagedList } from '../../../core/lists/pages.ts'
 import type { Problem } from '../../../core/note.ts'
-import { type NodeId, recordIn } from '../../../core/records/record.ts'
+import { type NodeId, recordOfEntry } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { difference } from '../../../core/step/difference.ts'
@@ -91,7 +91,7 @@ class Projects implements PolicySource {
   changed({ node, after }: RecordChange): boolean {
     this.#context.wake('leases')
     if (node === this.#context.config.self) return false
-    const record = recordIn(after)
+    const record = recordOfEntry(after)
     if (record && !publishesList(record, legacyMemberListField))
       this.#differing.set(node, record.name)
     else this.#differing.delete(node)

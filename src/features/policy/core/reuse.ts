@@ -11,7 +11,7 @@ import type {
 } from '../../../core/addresses/lease.ts'
 import type { Base } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
-import { fullMeshMax } from '../../../core/records/peers.ts'
+import { fullMeshNodeLimit } from '../../../core/records/peers.ts'
 import type { Context } from '../../../core/step/context.ts'
 import type { Difference } from '../../../core/step/difference.ts'
 import type { Millis } from '../../../core/step/rng.ts'
@@ -27,7 +27,7 @@ interface Holder {
 const spreadMs = { fullMesh: 2_000, large: 10_000 }
 const recheckMs = 250
 /** An identity that never equals any container's. */
-export const unknownIdentity = '?'
+export const unknownContainerIdentity = '?'
 
 export class AddressReuseGuard {
   readonly #context: Context
@@ -121,7 +121,7 @@ export class AddressReuseGuard {
     if (this.#hasSpread(releasedAtMs)) return undefined
     if (!lease) {
       const isReserved = this.#base.ipam.isReserved(address)
-      return isReserved ? { identity: unknownIdentity, releasedAtMs } : undefined
+      return isReserved ? { identity: unknownContainerIdentity, releasedAtMs } : undefined
     }
     if (!known && releasedAtMs + this.#spreadMs < this.#lastRunUntil()) return undefined
     // If the address changed hands twice in quick succession, other hosts may still associate it with the earlier of
@@ -130,7 +130,9 @@ export class AddressReuseGuard {
       lease.former && !this.#hasSpread(lease.former.releasedAtMs) && lease.former.identity
     const identities = new Set([known ? known.identity : this.#identityOf(lease), earlier])
     const [identity, another] = [...identities].flatMap((each) => each || [])
-    return identity ? { identity: another ? unknownIdentity : identity, releasedAtMs } : undefined
+    return identity
+      ? { identity: another ? unknownContainerIdentity : identity, releasedAtMs }
+      : undefined
   }
 
   #hasSpread(releasedAtMs: number): boolean {
@@ -164,7 +166,7 @@ export class AddressReuseGuard {
 
   get #spreadMs(): Millis {
     const { cluster, lists } = this.#base
-    if (cluster.records.size <= fullMeshMax) return spreadMs.fullMesh
+    if (cluster.records.size <= fullMeshNodeLimit) return spreadMs.fullMesh
     return Math.max(spreadMs.large, lists.stopDelayMsMax + spreadMs.fullMesh)
   }
 }

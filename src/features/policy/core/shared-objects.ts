@@ -2,7 +2,7 @@
 
 import type { TableChain, TableObjects } from '../../../core/kernel/tables/table.ts'
 import { fnv1a } from '../../../core/text/fnv1a.ts'
-import { allocateName } from './object-names.ts'
+import { allocateUniqueName } from './object-names.ts'
 
 /** A set's contents with their hash. Callers should cache large instances, because hashing is slow. */
 export interface HashedNftSet {
@@ -50,7 +50,7 @@ export class SharedNftObjects implements TableObjects {
   }
 
   #add(kind: string, text: string, hash: number): string {
-    const name = allocateName(kind + this.#suffix, hash, this.#names)
+    const name = allocateUniqueName(kind + this.#suffix, hash, this.#names)
     this.#byText.set(text, name)
     return name
   }

@@ -20,8 +20,9 @@ export const statusRows: Required<FeatureCommands>['statusRows'] = ({ services }
   ['services', services ? `${services} in the cluster` : ''],
 ]
 
-export const findTranslated: Required<FeatureCommands>['findTranslated'] = async (search) =>
-  search.status.services ? (await import('./list.ts')).findService(search) : undefined
+export const findServiceAddress: Required<FeatureCommands>['findServiceAddress'] = async (
+  search,
+) => (search.status.services ? (await import('./list.ts')).findService(search) : undefined)
 
 export const examples = `
 services

@@ -6,7 +6,7 @@
  */
 
 import type { Address, Family } from '../../../core/ip/address.ts'
-import { memoizeInBlocks } from '../../../core/kernel/tables/parts.ts'
+import { memoizePerHashBucket } from '../../../core/kernel/tables/parts.ts'
 import {
   nftFamilyKeyword,
   type TableChain,
@@ -64,7 +64,7 @@ export function buildBackendNftObjects(
   }
 }
 
-const blocksOfBackendSets = memoizeInBlocks(
+const blocksOfBackendSets = memoizePerHashBucket(
   ({ address }: BackendSet) => address.text,
   (backendSets, v: Family) => {
     const counts = [...new Set(backendSets.map(({ elements }) => elements.length).filter(Boolean))]

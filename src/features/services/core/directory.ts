@@ -1,7 +1,7 @@
 /** Holds the listings of all nodes, and derives each service's addresses from them. Every node comes to the same result. */
 
 import { type Address, compareAddresses } from '../../../core/ip/address.ts'
-import { type LineChange, lineKey } from '../../../core/lists/pages.ts'
+import { type LineDiff, lineKey } from '../../../core/lists/pages.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 import { compareStrings } from '../../../core/text/order.ts'
 import { serviceIdFromLineKey } from './list.ts'
@@ -100,7 +100,7 @@ export class ServiceDirectory {
     return this.#contestFor(address).owner
   }
 
-  update(node: NodeId, { added, removed }: LineChange): void {
+  update(node: NodeId, { added, removed }: LineDiff): void {
     this.#contests.clear()
     const byService = this.#byNode.get(node) ?? new Map<string, Lines>()
     const changed = new Map<string, Lines>()

@@ -8,7 +8,7 @@ import type { FeatureEvent } from '../../../core/event.ts'
 import type { Base, FeaturePart, FeaturePartFactory } from '../../../core/feature-part.ts'
 import { tableResource } from '../../../core/host/firewall.ts'
 import { listHeadOf } from '../../../core/lists/replicas.ts'
-import { legacyListTextOf, recordIn } from '../../../core/records/record.ts'
+import { legacyListTextOf, recordOfEntry } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { difference } from '../../../core/step/difference.ts'
@@ -86,7 +86,7 @@ class Dormant implements FeaturePart {
   }
 
   changed(change: RecordChange): void {
-    const record = recordIn(change.after)
+    const record = recordOfEntry(change.after)
     if (
       listHeadOf(record, servicesListDefinition.name)?.root ||
       legacyListTextOf(record, servicesListDefinition)

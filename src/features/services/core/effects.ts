@@ -23,9 +23,9 @@ type ServiceEffect =
   | { readonly type: 'run-elections'; readonly contests: readonly LanElectionInput[] }
   /** Answered by `lan-answers-checked`. */
   | { readonly type: 'check-lan-answers'; readonly checks: readonly LanReplyCheck[] }
-  | ({ readonly type: 'remove-stale-flows' } & ConntrackSweep)
+  | ({ readonly type: 'remove-stale-flows' } & ConntrackCleanupRequest)
 
-export interface ConntrackSweep {
+export interface ConntrackCleanupRequest {
   /**
    * A counter that increases when the rules start to cover new addresses. Existing flows to those addresses bypass NAT,
    * and must be removed.

@@ -8,7 +8,7 @@
  */
 
 import type { LegacyListText, ListDefinition } from '../../../core/lists/list-kind.ts'
-import { lineKey, linesOf, linesWithinLimit } from '../../../core/lists/pages.ts'
+import { lineKey, linesOf, truncateLinesToLimit } from '../../../core/lists/pages.ts'
 
 const bytesMax = 12_288
 
@@ -50,7 +50,7 @@ function toText(lines: readonly string[]): LegacyListText {
   const idle = all.filter(({ containers }) => containers.length === 0)
   const ordered = [...serving, ...idle.reverse()]
   const count = containersMaxOf(serving)
-  const fitting = linesWithinLimit(
+  const fitting = truncateLinesToLimit(
     ordered.map((service) => textLine(service, count)),
     bytesMax,
   )

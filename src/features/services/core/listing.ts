@@ -47,7 +47,7 @@ export interface Backend {
 export interface LanAddressOffer {
   readonly address: Address
   /** Present while the node holds the address. */
-  readonly tenure?: LanAddressHold | undefined
+  readonly tenure?: LanAddressOwnership | undefined
 }
 
 /**
@@ -72,7 +72,7 @@ export interface LanAddressRequest {
   readonly stranger: string
 }
 
-export interface LanAddressHold {
+export interface LanAddressOwnership {
   /** When the node's hold on the address was confirmed, or 0 while it is unconfirmed. */
   readonly since: number
   /** The holder's own address on that LAN. */
@@ -87,7 +87,7 @@ export interface LanAddressHold {
  * A host whose switch port is blocked sees no holder, and may take the address by mistake. An unconfirmed holder
  * therefore answers no ARP or NDP requests, and yields to any other holder.
  */
-export const isHoldConfirmed = ({ since }: LanAddressHold): boolean => since > 0
+export const isOwnershipConfirmed = ({ since }: LanAddressOwnership): boolean => since > 0
 
 export const serviceIdLengthMax = 400
 

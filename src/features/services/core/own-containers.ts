@@ -48,12 +48,12 @@ export interface ContainerCheckResults {
 }
 
 /** A pair of a container's address on another network and its address on the starling network. */
-export type OtherNetworkAddressPair = readonly [otherAddress: Address, own: Address]
+export type SecondaryAddressMapping = readonly [otherAddress: Address, own: Address]
 
 interface Evaluated {
   container?: LocalServiceContainer
   readonly problem?: Problem
-  readonly otherAddresses: readonly OtherNetworkAddressPair[]
+  readonly otherAddresses: readonly SecondaryAddressMapping[]
   /** The observations from which the container's readiness was computed. */
   findings?: ContainerCheckResults
 }
@@ -62,7 +62,7 @@ export interface ContainerEvaluation {
   /** Oldest first. A container stays the same object for as long as nothing about it changes. */
   readonly containers: readonly LocalServiceContainer[]
   readonly problems: readonly Problem[]
-  readonly otherAddresses: readonly OtherNetworkAddressPair[]
+  readonly otherAddresses: readonly SecondaryAddressMapping[]
 }
 
 export class LocalServiceContainers {
@@ -85,7 +85,7 @@ export class LocalServiceContainers {
     if (this.#last?.all === all && this.#last.findings === findings) return this.#last.result
     const containers: LocalServiceContainer[] = []
     const problems: Problem[] = []
-    const otherAddresses: OtherNetworkAddressPair[] = []
+    const otherAddresses: SecondaryAddressMapping[] = []
     for (const leases of containersOldestFirst(all)) {
       const known = this.#evaluated(leases)
       if (known.container && known.findings !== findings) {
@@ -161,14 +161,14 @@ export const portCheckOf = ({ address, sinceMs }: Lease, port: number): PortChec
 const otherAddressesOf = (
   leases: readonly Lease[],
   { isolates }: ContainerSettings,
-): OtherNetworkAddressPair[] =>
+): SecondaryAddressMapping[] =>
   leases.flatMap(({ address, workload, former, port }) =>
     // With network policy on, ignore the container's other addresses until its anti-spoofing rules are in place. That
     // needs a known bridge port, and an address that is out of quarantine.
     (isolates && (former || !port) ? [] : (workload?.sideAddresses ?? []))
       .flatMap((text) => parseAddress(text) ?? [])
       .filter(({ family }) => family === address.family)
-      .map((otherAddress): OtherNetworkAddressPair => [otherAddress, address]),
+      .map((otherAddress): SecondaryAddressMapping => [otherAddress, address]),
   )
 
 function whyUnready(

@@ -3,7 +3,7 @@
 import { formatPortRange, type PortRange } from '../../../core/addresses/label-text.ts'
 import type { Address, Family } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
-import { memoizeInBlocks } from '../../../core/kernel/tables/parts.ts'
+import { memoizePerHashBucket } from '../../../core/kernel/tables/parts.ts'
 import {
   nftFamilyKeyword,
   type TableChain,
@@ -177,7 +177,7 @@ const hairpinSet = (v: Family, elements: readonly string[]) => ({
   elements,
 })
 
-const blocksOfHairpins = memoizeInBlocks(
+const blocksOfHairpins = memoizePerHashBucket(
   ({ text }: Address) => text,
   (backends, v: Family): TableObjects => ({
     sets: [
@@ -200,7 +200,7 @@ const hostCallMap = (v: Family, calls: readonly LocalBackendRule[]) => ({
  * Connections from the host to a single local backend are the common case. They use a map element instead of a rule
  * each, so that the lookup takes constant time.
  */
-const blocksOfCalls = memoizeInBlocks(
+const blocksOfCalls = memoizePerHashBucket(
   ({ address }: LocalBackendRule) => address.text,
   (calls, v: Family) => {
     const isUsual = ({ caller, except, targets }: LocalBackendRule) =>

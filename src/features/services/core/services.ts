@@ -11,7 +11,7 @@ import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { ListChange } from '../../../core/lists/lists.ts'
 import type { PublishedList } from '../../../core/lists/own-list.ts'
 import { allLines, changedLines } from '../../../core/lists/pages.ts'
-import { recordIn } from '../../../core/records/record.ts'
+import { recordOfEntry } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
@@ -32,7 +32,7 @@ import {
   backendsOf,
   type LocalServiceContainer,
   LocalServiceContainers,
-  type OtherNetworkAddressPair,
+  type SecondaryAddressMapping,
 } from './own-containers.ts'
 import { LocalServicePublisher } from './own-listings.ts'
 import { isInRanges, ServiceAddressRanges } from './ranges.ts'
@@ -97,7 +97,7 @@ class Services implements FeaturePart {
   readonly #support: ServiceSupportTracker
   readonly #observations: ContainerObservations
   #containers: readonly LocalServiceContainer[] = []
-  #otherAddresses: readonly OtherNetworkAddressPair[] = []
+  #otherAddresses: readonly SecondaryAddressMapping[] = []
   #reviewed = {
     at: Number.NEGATIVE_INFINITY,
     leases: [] as readonly ContainerLeases[],
@@ -186,7 +186,7 @@ class Services implements FeaturePart {
   }
 
   changed({ node, after }: RecordChange): void {
-    this.#support.update(node, recordIn(after))
+    this.#support.update(node, recordOfEntry(after))
     this.#reviewSoon()
   }
 

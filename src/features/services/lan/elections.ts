@@ -7,7 +7,7 @@ import type { DaemonContext } from '../../../daemon/hooks.ts'
 import { runRepeatedly } from '../../../ports/clock.ts'
 import { type LanAddressCandidacy, LanElection } from '../core/lan/election.ts'
 import type { LanElectionInput } from '../core/lan/lan.ts'
-import { isHoldConfirmed } from '../core/listing.ts'
+import { isOwnershipConfirmed } from '../core/listing.ts'
 import type { LanAddressKernelAdapter } from './kernel.ts'
 
 interface ElectionDeps {
@@ -61,7 +61,7 @@ export function runElections(
     const now = clock.now()
     if (now < election.dueAt && isEqual(candidacy, one.candidacy)) return
     const { tenure } = election.outcome(now)
-    const isMuted = tenure !== undefined && !isHoldConfirmed(tenure)
+    const isMuted = tenure !== undefined && !isOwnershipConfirmed(tenure)
     const observation = candidacy && (await kernel.observe(address, { since: observedAt, isMuted }))
     one.candidacy = candidacy
     one.observedAt = now

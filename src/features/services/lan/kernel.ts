@@ -7,7 +7,7 @@ import type { MessageWriter } from '../../../adapters/netlink/message.ts'
 import { writeNeighbourRequest } from '../../../adapters/netlink/neighbour-message.ts'
 import { formatMac } from '../../../adapters/netlink/port-reader.ts'
 import { dumpLinks } from '../../../adapters/netlink/reader.ts'
-import { gatewayOffsets, readRoute } from '../../../adapters/netlink/route-message.ts'
+import { multipathGatewayByteOffsets, readRoute } from '../../../adapters/netlink/route-message.ts'
 import * as rt from '../../../adapters/netlink/rtnetlink.ts'
 import { dumpSetElements } from '../../../adapters/netlink/set-elements.ts'
 import { kernelErrorOf, NetlinkError, RequestSocket } from '../../../adapters/netlink/socket.ts'
@@ -23,7 +23,7 @@ import {
 } from '../core/lan/election.ts'
 import type { LanFacts } from '../core/lan/lan.ts'
 import {
-  type MacSetKind,
+  type MacAddressSetKind,
   macSetName,
   macSetTimeoutMs,
   placeholderAddressOf,
@@ -64,7 +64,7 @@ export class LanAddressKernelAdapter {
       await dumpObjects(socket, dumpRequest(rt.messageType.getRoute, family, 0, 0), (message) => {
         const route = readRoute(message)
         if (route?.family !== family) return
-        const places = [route.gatewayAt, ...gatewayOffsets(route)].filter(Boolean)
+        const places = [route.gatewayAt, ...multipathGatewayByteOffsets(route)].filter(Boolean)
         const values = places.map((at) => readAddressValue(message.data, family, at))
         for (const each of wanted) if (values.includes(each.value)) gateways.add(each)
       })
@@ -81,8 +81,8 @@ export class LanAddressKernelAdapter {
   ): Promise<LanObservation | undefined> {
     const { clock, protocol } = this.#deps
     const table = firewallTableName(protocol) + lanTable.suffix
-    const macsIn = async (family: 'arp' | 'inet', kind: MacSetKind): Promise<string[]> => {
-      this.#netfilter ??= new RequestSocket(32_768, { protocol: rt.protocolNetfilter })
+    const macsIn = async (family: 'arp' | 'inet', kind: MacAddressSetKind): Promise<string[]> => {
+      this.#netfilter ??= new RequestSocket(32_768, { protocol: rt.netlinkNetfilterProtocol })
       const all = await dumpSetElements(this.#netfilter, {
         family,
         table,

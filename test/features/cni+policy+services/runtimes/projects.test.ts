@@ -6,7 +6,7 @@ import { until, unusedSlash24In } from '../../../e2e/lab.ts'
 import { startDockerd } from '../../../runtimes/dockerd.ts'
 import { guideCodeBlock } from '../../../runtimes/guide.ts'
 import { webImage } from '../../../runtimes/images.ts'
-import { eventually, type Machine } from '../../../runtimes/machine.ts'
+import { eventually, type IsolatedMachine } from '../../../runtimes/machine.ts'
 import {
   containerIpv4Address,
   observedSourceAddress,
@@ -24,16 +24,20 @@ const serving =
 const calling = (target: string): string =>
   `wget -qO- http://${target}/cgi-bin/who > /tmp/first 2>&1; echo ended >> /tmp/first; ${serving}`
 
-const firstCall = (machine: Machine, exec: string): Promise<string> =>
+const firstCall = (machine: IsolatedMachine, exec: string): Promise<string> =>
   eventually(machine, `${exec} cat /tmp/first`, /ended/)
 
 /** A dropped packet gets no answer, so the caller is still waiting after a second. */
-async function assertDropped(machine: Machine, exec: string, target: string): Promise<void> {
+async function assertDropped(
+  machine: IsolatedMachine,
+  exec: string,
+  target: string,
+): Promise<void> {
   const script = `${exec} sh -c 'timeout 1 wget -qO- http://${target}/cgi-bin/who; echo status $?'`
   assert.equal(await machine.sh(script), 'status 143')
 }
 
-async function problemsOf(machine: Machine): Promise<string> {
+async function problemsOf(machine: IsolatedMachine): Promise<string> {
   const { problems } = JSON.parse((await machine.attempt('starling status --json')).stdout)
   return problems
     .map(({ code, message }: Record<string, string>) => `${code} ${message}`)
@@ -59,14 +63,19 @@ test('projects', (t) =>
       `${second.replace('INVITATION', invitation)} --dns=false`,
     )
     await runOnBothMachines(pair, (each) => each.sh('starling up; starling cni install'))
-    const addressOf = async (machine: Machine, name: string): Promise<string> =>
+    const addressOf = async (machine: IsolatedMachine, name: string): Promise<string> =>
       /\d+\.\d+\.\d+\.\d+/.exec(await eventually(machine, `starling explain ${name}`))?.[0] ?? ''
     const { claims } = JSON.parse(await h2.sh('starling status --json'))
     const block = unusedSlash24In(claims[0].prefix, '')
     const db = `${block}.200`
     const podmanDb = `${block}.201`
 
-    const compose = async (machine: Machine, project: string, service: string, more: string) => {
+    const compose = async (
+      machine: IsolatedMachine,
+      project: string,
+      service: string,
+      more: string,
+    ) => {
       const file = `networks:\n  starling: { external: true }\nservices:\n  ${service}:\n    image: ${webImage}\n    cap_add: [NET_RAW]\n${more.replace(/^/gm, '    ')}\n`
       await machine.write(`/srv/${project}-${service}.yml`, file)
       await machine.sh(`docker compose -p ${project} -f ${project}-${service}.yml up -d`)
@@ -229,7 +238,7 @@ test('projects', (t) =>
       })
       await eventually(h1, 'nomad node status', /ready.*ready/s)
       const network = guide('Admit others', 1)
-      const group = (name: string, machine: Machine, script: string) => `group "${name}" {
+      const group = (name: string, machine: IsolatedMachine, script: string) => `group "${name}" {
         constraint {\nattribute = "\${node.unique.name}"\nvalue = "${machine.host.name}"\n}
         ${network}
         task "${name}" {\ndriver = "docker"\nconfig {\nimage = "${webImage}"\nargs = ${JSON.stringify(['sh', '-c', script])}\n}\n}\n}`

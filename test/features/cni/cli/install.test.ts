@@ -20,12 +20,12 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { after, afterEach, before, beforeEach, describe, it } from 'node:test'
 import {
-  commonVersions,
+  cniVersionsSupportedByAll,
   crashesOnCniCheck,
   formatConflist,
   parseSupportedVersions,
   starlingNetworkNameIn,
-  whyUnreadable,
+  whyConflistIsUnreadable,
 } from '../../../../src/features/cni/wire/conflist.ts'
 import { cniVersions } from '../../../../src/features/cni/wire/netconf.ts'
 import { type FakeAgent, healthyView, startFakeAgent } from '../../../cli/fake-agent.ts'
@@ -247,8 +247,11 @@ describe('starling cni uninstall', () => {
 
 describe('the format of a network', () => {
   it('uses a version that all plugins support', () => {
-    assert.deepEqual(commonVersions([cniVersions, ['1.0.0', '0.4.0', '9.0.0']]), ['0.4.0', '1.0.0'])
-    assert.deepEqual(commonVersions([cniVersions, []]), [])
+    assert.deepEqual(cniVersionsSupportedByAll([cniVersions, ['1.0.0', '0.4.0', '9.0.0']]), [
+      '0.4.0',
+      '1.0.0',
+    ])
+    assert.deepEqual(cniVersionsSupportedByAll([cniVersions, []]), [])
     for (const answer of ['', '{', '[]', 'null', '{"supportedVersions":{}}']) {
       assert.deepEqual(parseSupportedVersions(answer), [], answer)
     }
@@ -262,10 +265,10 @@ describe('the format of a network', () => {
   })
 
   it('is explained if runtimes cannot read it', () => {
-    assert.equal(whyUnreadable(Buffer.from('{"name": "ü"}\r\n')), undefined)
-    assert.equal(whyUnreadable(Buffer.from('{"a"}')), 'it is not JSON: line 1, column 5')
+    assert.equal(whyConflistIsUnreadable(Buffer.from('{"name": "ü"}\r\n')), undefined)
+    assert.equal(whyConflistIsUnreadable(Buffer.from('{"a"}')), 'it is not JSON: line 1, column 5')
     for (const file of [Buffer.from('\uFEFF{}'), Buffer.from('{}', 'utf16le')])
-      assert.match(whyUnreadable(file) ?? '', /not plain UTF-8: line 1, column \d$/)
+      assert.match(whyConflistIsUnreadable(file) ?? '', /not plain UTF-8: line 1, column \d$/)
   })
 
   it("leaves out an unknown MTU, and is still recognised as starling's", () => {

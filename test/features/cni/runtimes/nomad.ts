@@ -8,10 +8,10 @@ import { removeControlGroups } from '../../../../simulations/lab/leftovers.ts'
 import { until } from '../../../../simulations/lab/poll.ts'
 import { guideCodeBlock } from '../../../runtimes/guide.ts'
 import { pauseImage } from '../../../runtimes/images.ts'
-import type { Machine } from '../../../runtimes/machine.ts'
+import type { IsolatedMachine } from '../../../runtimes/machine.ts'
 
 /** Configures the machine as a Nomad client, following the guide. If its address is `server`, it is the server too. */
-export async function configureNomad(machine: Machine, server: string): Promise<void> {
+export async function configureNomad(machine: IsolatedMachine, server: string): Promise<void> {
   const { address } = machine.host
   const lab = `data_dir = "/var/lib/nomad"
 disable_update_check = true
@@ -52,7 +52,7 @@ client {
   )
 }
 
-export const startNomad = (machine: Machine): Promise<void> =>
+export const startNomad = (machine: IsolatedMachine): Promise<void> =>
   machine.start('nomad', 'nomad agent -config /etc/nomad.d')
 
 /**

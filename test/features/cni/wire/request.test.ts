@@ -5,7 +5,7 @@ import { describe, it } from 'node:test'
 import { parseCall } from '../../../../src/features/cni/wire/call.ts'
 import { formatCniFailure } from '../../../../src/features/cni/wire/failure.ts'
 import { cniVersions, responseVersionOf } from '../../../../src/features/cni/wire/netconf.ts'
-import { callTimeOf } from '../../../../src/features/cni/wire/request.ts'
+import { timestampOfCall } from '../../../../src/features/cni/wire/request.ts'
 import { textEncodings } from '../../../wire/files/text-encodings.ts'
 import {
   bootId,
@@ -55,7 +55,7 @@ describe('an ADD', () => {
     assert.deepEqual(seen, sampleNamespace)
     assert.equal(name, '')
     assert.deepEqual(requested, [])
-    assert.deepEqual(callTimeOf(makeCniCall('ADD')), { bootId, uptimeMs: 1_000 })
+    assert.deepEqual(timestampOfCall(makeCniCall('ADD')), { bootId, uptimeMs: 1_000 })
   })
 
   it('is accepted in every version, and without a version counts as the first', () => {

@@ -5,7 +5,7 @@
 import type { Node, Pod } from 'kubernetes-types/core/v1.js'
 import { Lab } from '../../../../simulations/lab/topology.ts'
 import { pauseImage, saveImages } from '../../../runtimes/images.ts'
-import { eventually, Machine } from '../../../runtimes/machine.ts'
+import { eventually, IsolatedMachine } from '../../../runtimes/machine.ts'
 
 export interface KubernetesClusterOptions {
   readonly proxyMode: 'iptables' | 'nftables'
@@ -16,7 +16,7 @@ export interface KubernetesClusterOptions {
 export interface KubernetesWorker {
   readonly name: string
   readonly address: string
-  readonly machine: Machine
+  readonly machine: IsolatedMachine
 }
 
 const pki = '/etc/kubernetes/pki'
@@ -30,7 +30,7 @@ export class KubernetesCluster {
   /** The nodes that are switched on. */
   readonly workers: KubernetesWorker[] = []
   /** The machine that runs the control plane and kubectl. It is not a node, so it also serves as an external client. */
-  control!: Machine
+  control!: IsolatedMachine
   readonly #options: KubernetesClusterOptions
   #images = ''
 
@@ -46,7 +46,7 @@ export class KubernetesCluster {
     for (const lan of [1, 2]) await lab.addLan(lan)
     const host = await lab.addHost('control')
     const address = await lab.move(host, 1)
-    this.control = await Machine.on(host)
+    this.control = await IsolatedMachine.on(host)
     this.#images = await saveImages(lab, builds)
     await this.#startControlPlane(address)
   }
@@ -61,7 +61,7 @@ export class KubernetesCluster {
   async addWorker(name: string, lan: 1 | 2, prepare = ''): Promise<KubernetesWorker> {
     const host = await this.lab.addHost(name.slice(0, 2))
     const address = await this.lab.move(host, lan)
-    const machine = await Machine.on(host)
+    const machine = await IsolatedMachine.on(host)
     const worker = { name, address, machine }
     this.workers.push(worker)
     const cri = `sandbox_image = "${pauseImage}"\nrestrict_oom_score_adj = true\ncni.bin_dir = "/opt/cni/bin"`

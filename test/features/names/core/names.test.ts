@@ -7,8 +7,8 @@ import type { ResourceOutcome } from '../../../../src/core/kernel/resources.ts'
 import {
   legacyListTextOf,
   type NodeRecord,
-  recordIn,
   recordLimits,
+  recordOfEntry,
 } from '../../../../src/core/records/record.ts'
 import { indexKeysOf, nameListDefinition } from '../../../../src/features/names/core/name-list.ts'
 import { createPart } from '../../../../src/features/names/core/names.ts'
@@ -51,7 +51,7 @@ const resolved = (host: TestHost, name: string, project = '', turn = 0) =>
     .names?.resolve({ name, project }, turn)
     .map(({ text }) => text)
 
-const published = (host: TestHost) => recordIn(host.of('publish').at(-1)?.entry)
+const published = (host: TestHost) => recordOfEntry(host.of('publish').at(-1)?.entry)
 
 const subnets = new Map([
   [b, '172.20.0.0/22'],

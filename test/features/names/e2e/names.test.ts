@@ -16,7 +16,7 @@ import {
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { addNamespace } from '../../../../simulations/lab/iproute.ts'
 import { LineBasedProcess } from '../../../../simulations/lab/line-program.ts'
-import { execute } from '../../../../simulations/lab/programs.ts'
+import { runAllowingFailure } from '../../../../simulations/lab/programs.ts'
 import {
   fetchProblems,
   isHealthy,
@@ -202,7 +202,15 @@ test('names', (t) =>
         send(); stream()`
       const flood = Promise.all([
         dnsperf(near.container, near.at(4, 1), { file, seconds: 6, open: 20_000 }),
-        execute(['ip', 'netns', 'exec', near.container.namespace, process.execPath, '-e', garbage]),
+        runAllowingFailure([
+          'ip',
+          'netns',
+          'exec',
+          near.container.namespace,
+          process.execPath,
+          '-e',
+          garbage,
+        ]),
       ])
       await h2.ask('Announce', { prefix: '10.99.0.0/16' })
       await until('the route arrives', async () =>

@@ -7,7 +7,7 @@ import { unusedSlash24In } from '../../../e2e/lab.ts'
 import { startDockerd } from '../../../runtimes/dockerd.ts'
 import { guideCodeBlock } from '../../../runtimes/guide.ts'
 import { webImage } from '../../../runtimes/images.ts'
-import type { Machine } from '../../../runtimes/machine.ts'
+import type { IsolatedMachine } from '../../../runtimes/machine.ts'
 import { eventually } from '../../../runtimes/machine.ts'
 import {
   containerIpv4Address,
@@ -154,7 +154,7 @@ process.exitCode = require('node:child_process').spawnSync('${program}', process
 database.close()
 `
 
-async function fails(machine: Machine, script: string, message: RegExp): Promise<void> {
+async function fails(machine: IsolatedMachine, script: string, message: RegExp): Promise<void> {
   const { exitCode, stderr } = await machine.attempt(script)
   assert.notEqual(exitCode, 0, script)
   assert.match(stderr, message)

@@ -8,8 +8,8 @@ import {
   type ContainerIsolation,
   unrestrictedPolicy,
 } from '../../../../src/features/policy/core/isolation.ts'
-import { ContainerPortMatcher } from '../../../../src/features/policy/core/placement.ts'
-import type { ObservedPort } from '../../../../src/features/policy/core/ports.ts'
+import { ContainerBridgePortMatcher } from '../../../../src/features/policy/core/placement.ts'
+import type { ObservedBridgePort } from '../../../../src/features/policy/core/ports.ts'
 import { addressOf, prefixOf } from '../../../core/fixtures.ts'
 import { fc } from '../../../seed.ts'
 
@@ -58,7 +58,7 @@ const isolationOf = (kind: string): ContainerIsolation => ({
   ...(kind === 'wrong' && { mistake: 'wrong' }),
 })
 
-const resultOf = (placement: ContainerPortMatcher) => ({
+const resultOf = (placement: ContainerBridgePortMatcher) => ({
   containers: placement.containers,
   unsettled: [...placement.unsettled],
   otherPorts: placement.otherPorts,
@@ -70,10 +70,10 @@ test('the placement equals the one made afresh, whatever changes between two upd
   fc.assert(
     fc.property(fc.array(fc.array(change, { maxLength: 3 }), { size: 'medium' }), (rounds) => {
       const containers = new Map<number, readonly [AttachedLeases, ContainerIsolation]>()
-      const ports = new Map<number, ObservedPort>()
+      const ports = new Map<number, ObservedBridgePort>()
       let hasSpread = false
       const create = () =>
-        new ContainerPortMatcher(
+        new ContainerBridgePortMatcher(
           {
             update: () => undefined,
             waitsUntil: ([{ former }]) => (former && !hasSpread ? 1 : undefined),

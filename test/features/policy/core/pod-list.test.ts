@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { recordIn } from '../../../../src/core/records/record.ts'
+import { recordOfEntry } from '../../../../src/core/records/record.ts'
 import {
   createPart,
   type KubernetesObjectChange,
@@ -83,7 +83,7 @@ test('another node admits a Pod before the API server has its address, and the r
   put('web', 'web', nameOf(far), { ip: web })
   put('blog', 'blog', nameOf(far), { ip: blog })
   table.pass(31_000)
-  assert.deepEqual(recordIn(far.of('publish').at(-1)?.entry)?.lists, [])
+  assert.deepEqual(recordOfEntry(far.of('publish').at(-1)?.entry)?.lists, [])
   assert.ok(isAdmitted(web))
 })
 

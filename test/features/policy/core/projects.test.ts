@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { toDnsNames } from '../../../../src/core/addresses/naming.ts'
-import { legacyListTextOf, recordIn } from '../../../../src/core/records/record.ts'
+import { legacyListTextOf, recordOfEntry } from '../../../../src/core/records/record.ts'
 import { legacyMemberListField } from '../../../../src/features/policy/core/fields.ts'
 import { decideContainerStart } from '../../../../src/features/policy/core/start.ts'
 import { policyTable } from '../../../../src/features/policy/core/table.ts'
@@ -84,7 +84,7 @@ test('a full subnet fits into the record by project, and a flood is published wi
   }
   cluster.pass(1_000)
   const lines =
-    legacyListTextOf(recordIn(host.of('publish').at(-1)?.entry), legacyMemberListField)?.split(
+    legacyListTextOf(recordOfEntry(host.of('publish').at(-1)?.entry), legacyMemberListField)?.split(
       '\n',
     ) ?? []
   assert.equal(lines[1]?.split(',').length, 1_000)

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { execute } from '../../../../simulations/lab/programs.ts'
+import { runAllowingFailure } from '../../../../simulations/lab/programs.ts'
 
 const source = (path: string): string => new URL(`../../../../src/${path}`, import.meta.url).href
 
@@ -24,7 +24,13 @@ const script = `${prelude}
   await conntrack.close()`
 
 test('a failure is logged, and stays with its address until that address is cleared', async () => {
-  const { stdout, stderr } = await execute(['unshare', '--net', process.execPath, '-e', script])
+  const { stdout, stderr } = await runAllowingFailure([
+    'unshare',
+    '--net',
+    process.execPath,
+    '-e',
+    script,
+  ])
   assert.equal(stdout, 'clear,failed\nclear,failed\nclear,clear\n', stderr)
   assert.match(stderr, /^cannot end the old connections of 10\.0\.0\.2: .*EPERM/m)
 })
@@ -35,7 +41,7 @@ test('removals for an address that is leased again and again do not pile up', as
     for (let lease = 0; lease < 100; lease += 1) conntrack.forget(four, 'all')
     while (conntrack.isBusy) await setImmediate()
     await conntrack.close()`
-  const { stderr } = await execute(['unshare', '--net', process.execPath, '-e', flood])
+  const { stderr } = await runAllowingFailure(['unshare', '--net', process.execPath, '-e', flood])
   // The first removal may have passed a connection before the later leases came.
   assert.equal(stderr.match(/^cannot end/gm)?.length, 2, stderr)
 })

@@ -8,14 +8,14 @@ import {
   anyClusterStateSequence,
   connectionProbesFor,
   podAddressesForSlot,
-  podsMax,
+  randomPodsMax,
 } from '../random-scenes.ts'
 import { isAllowedBySpec } from '../reference-evaluator.ts'
 import { PolicyTestbed } from '../stage.ts'
 
 test('packets pass exactly where the policies allow', () =>
   withLab('drawn', async (lab) => {
-    const places = Array.from({ length: podsMax }, (_, slot) => ({
+    const places = Array.from({ length: randomPodsMax }, (_, slot) => ({
       addresses: podAddressesForSlot(slot),
       node: slot % 2 ? (1 as const) : (0 as const),
     }))

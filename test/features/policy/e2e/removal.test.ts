@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { withLab } from '../../../e2e/lab.ts'
 import { guideCodeBlock } from '../../../runtimes/guide.ts'
-import { eventually, Machine } from '../../../runtimes/machine.ts'
+import { eventually, IsolatedMachine } from '../../../runtimes/machine.ts'
 
 const state = 'nft list tables; ip -d link show type bridge'
 
@@ -20,7 +20,7 @@ for (const [name, bridge, removal] of [
 ] as const) {
   test(`no table or flag is left after ${name}`, () =>
     withLab('removal', async (lab) => {
-      const machine = await Machine.on(await lab.addHost())
+      const machine = await IsolatedMachine.on(await lab.addHost())
       try {
         await machine.installStarling()
         await machine.start('agent', `starling agent --isolate projects --bridge ${bridge}`)

@@ -8,7 +8,7 @@ import {
   type LanElectionAction,
   lanAddressLifetimeMs,
 } from '../../../../src/features/services/core/lan/election.ts'
-import { isHoldConfirmed } from '../../../../src/features/services/core/listing.ts'
+import { isOwnershipConfirmed } from '../../../../src/features/services/core/listing.ts'
 import { addressOf } from '../../../core/fixtures.ts'
 import { fc } from '../../../seed.ts'
 
@@ -77,7 +77,7 @@ class Lan {
 
   #answers({ election, expiresAt }: Member): boolean {
     const { tenure } = election.outcome(this.now)
-    return expiresAt > this.now && tenure !== undefined && isHoldConfirmed(tenure)
+    return expiresAt > this.now && tenure !== undefined && isOwnershipConfirmed(tenure)
   }
 
   #step(member: Member): void {

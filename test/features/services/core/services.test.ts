@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { type NodeRecord, recordIn } from '../../../../src/core/records/record.ts'
+import { type NodeRecord, recordOfEntry } from '../../../../src/core/records/record.ts'
 import { createPart as createDormant } from '../../../../src/features/services/core/dormant.ts'
 import { servicesTable } from '../../../../src/features/services/core/table.ts'
 import type { TestCluster, TestHost } from '../../../core/agent/harness.ts'
@@ -390,7 +390,7 @@ describe('an agent', () => {
     for (const [at, container] of old.entries()) {
       runContainer(cluster, a, `api${at}.shop`)
       container.change({ state: 'stopping' })
-      const { added = '' } = recordIn(a.of('publish').at(-1)?.entry)?.lists?.[0] ?? {}
+      const { added = '' } = recordOfEntry(a.of('publish').at(-1)?.entry)?.lists?.[0] ?? {}
       assert.ok(added.includes(`+${container.address},stopping`), `container ${at}`)
       cluster.pass(900)
       container.stop()
@@ -434,7 +434,7 @@ describe('an agent', () => {
     cluster.pass(1_000)
     assert.deepEqual(dnatTargetsOn(a, serviceAddressOn(a, 'api.shop')), [own.address])
     const written = a.desired(servicesTable).length
-    const listed = recordIn(a.stored.own.entry)?.lists?.[0]?.root ?? assert.fail()
+    const listed = recordOfEntry(a.stored.own.entry)?.lists?.[0]?.root ?? assert.fail()
     a.restart()
     cluster.pass(5_000)
     assert.equal(a.desired(servicesTable).length, written)

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { withLab } from '../../../e2e/lab.ts'
 import { guideCodeBlock } from '../../../runtimes/guide.ts'
-import { eventually, Machine } from '../../../runtimes/machine.ts'
+import { eventually, IsolatedMachine } from '../../../runtimes/machine.ts'
 
 const call = `CNI_CONTAINERID=c CNI_IFNAME=eth0 CNI_NETNS=/run/netns/c CNI_PATH=/opt/cni/bin:/usr/lib/cni \\
   CNI_ARGS='IgnoreUnknown=1;NOMAD_JOB_ID=my $(shop);NOMAD_GROUP_NAME=web;starling.lan=10.0.1.200:80' /usr/lib/cni/bridge \\
@@ -39,9 +39,12 @@ test('down removes the address and all rules, although the agent was killed whil
     assert.doesNotMatch(await machine.sh(state), /10\.0\.1\.200|172\.31|table/)
   }))
 
-function withService(name: string, use: (machine: Machine) => Promise<void>): Promise<void> {
+function withService(
+  name: string,
+  use: (machine: IsolatedMachine) => Promise<void>,
+): Promise<void> {
   return withLab(name, async (lab) => {
-    const machine = await Machine.on(await lab.addHost())
+    const machine = await IsolatedMachine.on(await lab.addHost())
     try {
       await machine.installStarling()
       await machine.start('agent', 'starling agent')

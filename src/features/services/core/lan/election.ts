@@ -11,7 +11,7 @@
 
 import { type Address, compareAddresses } from '../../../../core/ip/address.ts'
 import type { Millis } from '../../../../core/step/rng.ts'
-import { isHoldConfirmed, type LanAddressHold } from '../listing.ts'
+import { isOwnershipConfirmed, type LanAddressOwnership } from '../listing.ts'
 import { type ForeignMachine, ForeignMachineTracker } from './foreign-machines.ts'
 
 /** This host's candidacy for a LAN address. It exists while the host is on that LAN and has a ready container. */
@@ -37,7 +37,7 @@ export interface LanAddressCandidacy {
 export interface CompetingLanNode {
   /** The node's MAC address on the LAN. Empty for an agent of version 0.2.0. */
   readonly mac: string
-  readonly tenure: LanAddressHold | undefined
+  readonly tenure: LanAddressOwnership | undefined
   readonly takenAt: number
   /** The services for which the node has a ready container. */
   readonly served: readonly string[]
@@ -57,7 +57,7 @@ export interface LanObservation {
 }
 
 export interface LanElectionOutcome {
-  readonly tenure: LanAddressHold | undefined
+  readonly tenure: LanAddressOwnership | undefined
   /** When this host last took the address, in seconds since 1970, or 0. */
   readonly takenAt: number
   readonly stranger: ForeignMachine | undefined
@@ -113,7 +113,7 @@ export class LanElection {
   dueAt: Millis = never
   readonly #strangers: ForeignMachineTracker
   readonly #wallOffsetMs: number
-  #tenure: LanAddressHold | undefined
+  #tenure: LanAddressOwnership | undefined
   #takenAt: number
   #probedAt: Millis = never
   /** When the first of the unanswered probes was sent. */
@@ -241,13 +241,13 @@ export class LanElection {
     {
       tenure: before,
       observation,
-    }: { tenure: LanAddressHold; observation: LanObservation | undefined },
+    }: { tenure: LanAddressOwnership; observation: LanObservation | undefined },
     now: Millis,
   ): LanElectionAction[] {
     const { host, isCutOff, hasSuccessor } = candidacy
     const wasCutOff =
       isCutOff ||
-      !isHoldConfirmed(before) ||
+      !isOwnershipConfirmed(before) ||
       (before.wasCutOff && now < this.#cutOffAt + rejoinedMs)
     const tenure = { ...before, host, wasCutOff }
     this.#tenure = tenure
@@ -268,13 +268,13 @@ export class LanElection {
    */
   #givesWay(
     candidacy: LanAddressCandidacy,
-    { tenure, observation }: { tenure: LanAddressHold; observation: LanObservation },
+    { tenure, observation }: { tenure: LanAddressOwnership; observation: LanObservation },
     now: Millis,
   ): boolean {
     // Some switches send a host's broadcasts back to it.
     const claims = observation.claims.filter((mac) => mac !== candidacy.mac)
     const stranger = this.#strangers.among(claims, candidacy, now)
-    if (observation.isCalled && !isHoldConfirmed(tenure) && !this.#isCalled) {
+    if (observation.isCalled && !isOwnershipConfirmed(tenure) && !this.#isCalled) {
       this.#isCalled = true
       this.#burstProbes = 0
       this.#announceAt = now
@@ -283,8 +283,10 @@ export class LanElection {
     this.#burstProbes = 0
     this.#announceAt = now + announceMs.afterClaim
     this.#conflictSince ??= now
-    if (!stranger || (isHoldConfirmed(tenure) && now < this.#conflictSince + conflictMs))
-      return !isHoldConfirmed(tenure) || holdersOf(candidacy).some((each) => isBetter(each, tenure))
+    if (!stranger || (isOwnershipConfirmed(tenure) && now < this.#conflictSince + conflictMs))
+      return (
+        !isOwnershipConfirmed(tenure) || holdersOf(candidacy).some((each) => isBetter(each, tenure))
+      )
     for (const at of [this.#conflictSince, now]) this.#strangers.heard(stranger, at)
     return true
   }
@@ -337,14 +339,14 @@ export class LanElection {
   }
 }
 
-const holdersOf = ({ rivals }: LanAddressCandidacy): LanAddressHold[] =>
+const holdersOf = ({ rivals }: LanAddressCandidacy): LanAddressOwnership[] =>
   rivals.flatMap(({ tenure, isAway }) => (tenure && !isAway ? tenure : []))
 
 /**
  * True if holder `a` beats holder `b`. A holder that was never cut off wins; otherwise the more recent holder wins.
  * Clients are most likely using the winner already.
  */
-const isBetter = (a: LanAddressHold, b: LanAddressHold): boolean =>
+const isBetter = (a: LanAddressOwnership, b: LanAddressOwnership): boolean =>
   (Number(a.wasCutOff) - Number(b.wasCutOff) ||
     b.since - a.since ||
     compareAddresses(a.host, b.host)) < 0

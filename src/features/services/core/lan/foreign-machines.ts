@@ -1,7 +1,7 @@
 /** Detects and remembers a machine outside the cluster that answers for a LAN address. */
 
 import type { Millis } from '../../../../core/step/rng.ts'
-import { isHoldConfirmed, type LanAddressHold } from '../listing.ts'
+import { isOwnershipConfirmed, type LanAddressOwnership } from '../listing.ts'
 
 export interface ForeignMachine {
   readonly mac: string
@@ -11,7 +11,11 @@ export interface ForeignMachine {
 
 interface Nodes {
   readonly mac: string
-  readonly rivals: readonly { mac: string; tenure: LanAddressHold | undefined; isAway: boolean }[]
+  readonly rivals: readonly {
+    mac: string
+    tenure: LanAddressOwnership | undefined
+    isAway: boolean
+  }[]
 }
 
 /** How long an outside machine keeps its address after its last answer. Long enough for a NAS or a router to reboot. */
@@ -42,7 +46,7 @@ export class ForeignMachineTracker {
    */
   among(claims: readonly string[], { mac, rivals }: Nodes, now: Millis): string | undefined {
     const holders = rivals.filter(
-      ({ tenure, isAway }) => tenure && isHoldConfirmed(tenure) && !isAway,
+      ({ tenure, isAway }) => tenure && isOwnershipConfirmed(tenure) && !isAway,
     )
     const ofOldAgents = holders.some((holder) => holder.mac === '') ? claims : []
     for (const each of [mac, ...rivals.map((rival) => rival.mac), ...ofOldAgents])

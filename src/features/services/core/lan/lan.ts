@@ -9,7 +9,7 @@ import type { Context } from '../../../../core/step/context.ts'
 import { isEqual } from '../../../../core/step/equal.ts'
 import { fastFlatMap } from '../../../../core/step/memoized.ts'
 import type { ServiceDirectory } from '../directory.ts'
-import { compareByLastUse, isHoldConfirmed, type ServiceListing } from '../listing.ts'
+import { compareByLastUse, isOwnershipConfirmed, type ServiceListing } from '../listing.ts'
 import type { LocalServiceContainer } from '../own-containers.ts'
 import type { ServiceRuleInputs } from '../rules.ts'
 import { lanTable, type RevisionedTableState } from '../table.ts'
@@ -233,7 +233,7 @@ export class LanAddresses {
       const { ifindex, host } = candidacy
       const { tenure } = this.#outcomes.get(address.text) ?? {}
       const link = this.#base.kernel.interfaces.nameOf(ifindex)
-      return { address, host, ifindex, link, isMuted: !!tenure && !isHoldConfirmed(tenure) }
+      return { address, host, ifindex, link, isMuted: !!tenure && !isOwnershipConfirmed(tenure) }
     })
     if (isEqual(probed, this.#table?.probed)) return
     const revision = (this.#table?.state.revision ?? 0) + 1

@@ -23,12 +23,12 @@ export interface ProbedLanAddress {
   readonly isMuted: boolean
 }
 
-export type MacSetKind = 'claims' | 'callers'
+export type MacAddressSetKind = 'claims' | 'callers'
 
 /** How long a MAC address stays in a set after its last packet. */
 export const macSetTimeoutMs = 10_000
 
-export const macSetName = (kind: MacSetKind, { family, value }: Address): string =>
+export const macSetName = (kind: MacAddressSetKind, { family, value }: Address): string =>
   `${kind}${family}_${value.toString(16)}`
 
 /**
@@ -127,10 +127,13 @@ function discoveryOutput(probed: ProbedLanAddress): string[] {
 const on = (side: 'iif' | 'oif', { link, ifindex }: ProbedLanAddress): string =>
   isInterfaceNameUsableInRules(link) ? `${side}name "${link}"` : `${side} ${ifindex}`
 
-const collect = (kind: MacSetKind, { address }: ProbedLanAddress, mac = 'ether saddr'): string =>
-  `update @${macSetName(kind, address)} { ${mac} }`
+const collect = (
+  kind: MacAddressSetKind,
+  { address }: ProbedLanAddress,
+  mac = 'ether saddr',
+): string => `update @${macSetName(kind, address)} { ${mac} }`
 
-const setsOf = (kind: MacSetKind, all: readonly ProbedLanAddress[]): TableObjects['sets'] =>
+const setsOf = (kind: MacAddressSetKind, all: readonly ProbedLanAddress[]): TableObjects['sets'] =>
   all.map(({ address }) => ({
     name: macSetName(kind, address),
     type: `type ether_addr; size 1024; flags dynamic, timeout; timeout ${macSetTimeoutMs / 1_000}s`,
