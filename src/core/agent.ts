@@ -218,8 +218,8 @@ export class Agent {
   #enteredSync(): void {
     const { keeping, liveness, kernel, rotation } = this.#parts
     rotation.review()
-    // Recompute which of our addresses are left to other nodes' containers. That assignment is frozen until the node is
-    // in sync.
+    // Now that the records are current, work out which addresses in our subnet are still used by containers on other
+    // nodes.
     keeping.changed()
     liveness.enteredSync()
     // Process pending record changes before allowing removals. Otherwise a route that was just announced could be

@@ -313,7 +313,7 @@ export class CommandHandler {
     this.#context.markUnmet('membership')
     kernel.leave(held)
     this.#context.wake('leases', 'subnets', 'keeping')
-    // Changes that were waiting will never be published.
+    // Fail the commands that are waiting for a publication, because a node that has left publishes nothing more.
     this.answer('published', hasLeft)
     this.#leaveTimer.dueIn(leaveMs)
     const keepsKillSwitch = held > 0 && publisher.own.wireguard.isRequired

@@ -52,7 +52,7 @@ export interface CoreConfig {
   readonly mtu?: number | undefined
   /** Makes unclaimed addresses of the pools unreachable. Otherwise the host's other routes apply. */
   readonly refusesUnclaimed?: boolean
-  /** The routing table, unless it is main. */
+  /** The id of the routing table. Absent for the main table. */
   readonly table?: number
   /** Kernel priority of owned routes. */
   readonly metric: { readonly 4: number; readonly 6: number }
@@ -127,8 +127,8 @@ export interface CoreTiming {
   /** How long a tentative claim must go unopposed before it is confirmed. */
   readonly settleMs: number
   /**
-   * How long a node must hold a prefix before its claim is protected against rivals. In a conflict, other nodes have
-   * the same time to vote for the holder.
+   * How long a node must hold a prefix before its claim is protected against rivals. This is also how long the vote on
+   * a contested prefix lasts.
    */
   readonly tenureMs: number
   readonly joinTimeoutMs: number

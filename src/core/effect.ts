@@ -1,4 +1,7 @@
-/** Everything that the agent can request. Effects are performed in order, except that feature effects and notes come last. */
+/**
+ * The actions (effects) that the core can ask the runtime to perform. They run in order, except that the effects of
+ * features and log messages come last.
+ */
 
 import type { ContainerLivenessQuery, Lease, LeaseChange, StoredLeases } from './addresses/lease.ts'
 import type { RotationProgress } from './admission/keyring.ts'

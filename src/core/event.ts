@@ -34,7 +34,7 @@ export type Command =
   | { readonly type: 'withdraw'; readonly prefix: Prefix }
   /** `force`: leave even if containers lose their addresses. */
   | { readonly type: 'leave'; readonly force?: boolean }
-  /** Frees this node's subnet. The node claims none until `claim`. */
+  /** Frees this node's subnet. The node then stays without a subnet until it receives the `claim` command. */
   | { readonly type: 'give-up'; readonly prefix: Prefix }
   | { readonly type: 'claim' }
   /** A node id or a unique node name. */
@@ -72,7 +72,7 @@ export type Command =
    */
   | { readonly type: 'adopt'; readonly held: readonly AddressInUse[] }
 
-/** A feature's `core/` adds the events that its part handles. */
+/** The events that features handle. Each feature extends this interface in its `core/` folder. */
 // biome-ignore lint/suspicious/noEmptyInterface: only an interface can be extended from another file
 export interface FeatureEvents {}
 
@@ -150,7 +150,7 @@ export type Event =
   /** Datagrams arrive faster than the agent reads them, so the kernel may have dropped probes and echoes. */
   | { readonly type: 'probes-overrun' }
   | ({ readonly type: 'activity-read'; readonly error?: string } & PrefixActivity)
-  /** Another program changed the host's firewall and may have removed our part. */
+  /** Another program changed the host's firewall and may have removed our rules. */
   | { readonly type: 'firewall-changed' }
   /** The last `persist-own` is stored, unless there is an `error`. */
   | { readonly type: 'own-persisted'; readonly error?: string | undefined }

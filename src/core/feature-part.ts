@@ -43,7 +43,7 @@ export interface Base {
   readonly own: Narrow<OwnRecord, 'uplink' | 'underlay' | 'extras' | 'state'>
   readonly paths: { get(node: NodeId, family: Family): Readonly<Path> | undefined }
   readonly staged: Narrow<StagedSettings, 'add' | 'isWaiting'>
-  /** The views of the features that are on. Complete once all parts have been created. */
+  /** The status data that the enabled features expose. Complete once all features have been created. */
   readonly offered: Partial<AgentView>
 }
 

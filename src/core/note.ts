@@ -7,10 +7,10 @@ import type { baseCodesByTopic } from './codes/topics.ts'
 // biome-ignore lint/suspicious/noEmptyInterface: only an interface can be extended from another file
 export interface FeatureCodes {}
 
-/** A fact that an agent reports to its operator. */
+/** An event that the agent reports to its operator, for example in the log. */
 export type Note = NotesOf<Table, unknown>
 
-/** A note that `starling status` shows until it ends. */
+/** An ongoing problem, which `starling status` shows until it is resolved. */
 export type Problem = NotesOf<Table, { readonly check: string }>
 
 export type ProblemCode = Problem['code']

@@ -9,7 +9,10 @@ import type { Entry, NodeId } from './records/record.ts'
 /** Identifies the version of one replicated item: a node's entry, or a prefix's fence (reclaim counter). */
 export interface VersionStamp {
   readonly id: string
-  /** Incarnation and seqno of an entry, or the fence and 0. */
+  /**
+   * For an entry, its incarnation and sequence number. For a prefix, the number of times that it was freed, followed by
+   * 0.
+   */
   readonly version: readonly [number, number]
   /** The first 16 hex digits of the entry's hash. Empty for a fence. */
   readonly hash: string
@@ -62,7 +65,10 @@ export type SyncMessage =
    * later, the receiver replies with its own time.
    */
   | { readonly type: 'clock'; readonly wallMs: number }
-  /** Carries the digest of the sender's credentials. If the receiver's digest differs, it replies with `papers`. */
+  /**
+   * Carries the digest of the sender's credentials. If the receiver's digest differs, it replies with its own
+   * credentials.
+   */
   | { readonly type: 'trust'; readonly digest: string; readonly asks: boolean }
   | { readonly type: 'papers'; readonly credentials: readonly Uint8Array[] }
   /**

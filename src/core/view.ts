@@ -31,7 +31,7 @@ export interface AgentView {
   readonly discovery: DiscoveryView | undefined
   /** The node has neither seeds nor discovery, so others must find it. */
   readonly looksForNobody: boolean
-  /** `joining` until in-sync, `purged` after a purge until `resync`. */
+  /** The node starts as `joining`. After `starling purge`, it is `purged` until `starling resync`. */
   readonly phase: 'joining' | 'in-sync' | 'purged' | 'left'
   readonly incarnation: number
   readonly own: NodeRecord
@@ -72,7 +72,7 @@ export interface DiscoveryView {
 
 export interface LostSubnetLeaseView {
   readonly lease: Lease
-  /** If another node's container has won this address, that node. Empty if the address remains ours. */
+  /** The node whose container has taken over this address. Empty if the address remains ours. */
   readonly lostTo: string
 }
 

@@ -136,7 +136,7 @@ export class AddressAllocator {
 
   rest(rest: ReleasedAddress): void {
     const { address } = rest.lease
-    // The address was released during startup, before its subnet was available for allocation.
+    // During startup, the address's subnet may not be available for allocation yet.
     if (!this.#subnets.has(address.family)) {
       this.#restored = [...this.#restored, rest]
       return

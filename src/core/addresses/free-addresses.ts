@@ -14,7 +14,7 @@ import { endOfReservedRange, type ReservedRange } from './reserve.ts'
 /** Limit on remembered released addresses. In an IPv6 subnet the list could otherwise grow without bound. */
 const restsMax = 65_536
 
-/** An address taken for a lease, with its previous lease. */
+/** An address that was chosen for a new lease. If it was used before, its previous lease is included. */
 export interface AllocatedAddress {
   readonly address: Address
   readonly rest: ReleasedAddress | undefined
@@ -132,8 +132,8 @@ export class FreeAddresses {
   }
 
   /**
-   * Queues a released address for reuse. Returns an address that the caller should delete from the store, if any. That
-   * is the given address if it is reserved or withheld, or the oldest queued address if the queue is full.
+   * Queues a released address for reuse. Reserved and withheld addresses are not queued, and a full queue drops its
+   * oldest address. Returns the address that was left out or dropped, so that the caller can delete it from the store.
    */
   release(rest: ReleasedAddress): Address | undefined {
     this.#end(rest.lease.address)

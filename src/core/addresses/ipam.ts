@@ -114,8 +114,8 @@ export class Ipam {
   }
 
   /**
-   * The subnets that have at least one address in use. Empty until the first leases are stored. Otherwise, after a
-   * crash, the agent could find a used subnet without leases and assume that they were lost.
+   * The subnets that have at least one address in use. Stays empty until the first leases are on disk, so that a crash
+   * cannot leave a subnet marked as used without any stored leases.
    */
   get used(): readonly Prefix[] {
     if (!this.#hasStored) return []

@@ -43,7 +43,7 @@ interface Kept {
   readonly lists: readonly AddressList[]
 }
 
-/** An address in this node's subnet that another node still uses, and the node to which it is assigned. */
+/** An address in this node's subnet that another node still uses. `owner` is the node that gets the address. */
 interface Owned {
   readonly address: Address
   readonly owner: NodeId
@@ -71,7 +71,7 @@ export class KeptAddressTracker {
   #leftTo: ReadonlySet<NodeId> = new Set()
   /** True if other nodes may have changed the `kept` or `awarded` addresses in their records. */
   #isDue = true
-  /** The revision of the leases at the last check. */
+  /** The value of the leases' change counter at the last check. */
   #revision = -1
 
   constructor(
@@ -227,8 +227,7 @@ export class KeptAddressTracker {
     const { records, keepers } = cluster
     const { self } = this.#context.config
     const keeping = new Map<string, { address: Address; nodes: NodeId[] }>()
-    // Keep the addresses that were assigned to a node whose record has disappeared, because its containers may still be
-    // running.
+    // If a node's record has disappeared, its containers may still be running, so the node keeps its addresses.
     for (const award of this.#awarded) {
       if (award.prefix.text !== prefix.text || records.get(award.node)) continue
       for (const address of addressesIn(award)) {

@@ -18,7 +18,7 @@ type Check =
   /** Looks for the containers of new leases, so that their disappearance can be detected later. */
   | { readonly type: 'meet' }
   | { readonly type: 'evaluate' }
-  /** The final check of containers that did not answer ARP or NDP. */
+  /** Checks once more whether the containers exist, after they failed to answer ARP or NDP. */
   | { readonly type: 'confirm'; readonly candidates: readonly Lease[] }
 
 export class LeaseLeakDetector {
@@ -142,8 +142,8 @@ export class LeaseLeakDetector {
     const isMissed = ({ address, life, by }: ContainerLivenessResult): boolean => {
       const lease = this.#ipam.lease(address)
       if (!lease) return false
-      // The namespace's inode still exists, but the kernel may have reused it. That is certain if a live container has
-      // the same inode and interface name, because names are unique within a namespace.
+      // A namespace with this inode still exists, but the kernel reuses inodes. If another live container has the same
+      // inode and interface name, the namespace must be that container's, and this container is gone.
       if (life === 'elsewhere') return lives.has(interfaceOf(lease))
       return life === 'gone' && by !== '' && lease.seenBy === by
     }

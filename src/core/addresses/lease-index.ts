@@ -24,7 +24,7 @@ export class LeaseIndex {
   readonly #byContainer = new Map<string, ContainerLeases>()
   readonly #containers: ContainerLeases[] = []
   #listed: readonly ContainerLeases[] | undefined
-  /** The last address of each name, by family and name. */
+  /** The address that was last granted to each container name, keyed by address family and name. */
   readonly #byName = new Map<string, Address>()
   /** Maps each address to its key in `#byName`, so that both entries can be removed together. */
   readonly #nameOf = new Map<string, string>()

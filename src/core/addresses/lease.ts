@@ -40,10 +40,7 @@ export interface Lease {
   /** When the lease was granted, in ms since 1970. */
   readonly sinceMs: number
   readonly witness: NamespaceIdentity
-  /**
-   * Identifies the directory or process tree in which the container's namespace was seen. Empty if it has not been
-   * seen.
-   */
+  /** Where the agent saw the container's network namespace: a directory or a process tree. Empty if never seen. */
   readonly seenBy: string
   /** MAC address of the container's interface. Empty if unknown. */
   readonly mac: string

@@ -11,7 +11,7 @@ export type ReservedRange =
       readonly first: bigint
       readonly last: bigint
     }
-  /** Counted from the first address of the node's present subnet. */
+  /** A range given as offsets from the first address of the node's current subnet. */
   | { readonly type: 'offsets'; readonly first: bigint; readonly last: bigint }
 
 /** Parses an address, a prefix, `first-last`, or offsets from the start of the subnet: `+10`, `+10-+20`. */

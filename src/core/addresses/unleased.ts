@@ -22,8 +22,8 @@ const probesPerScanMax = 400
  */
 const sizeMax = 4_096n
 /**
- * The time after startup at which waiting lease requests are refused. Searching the largest subnet takes a third of
- * this time.
+ * Lease requests wait for the search, but are refused once this much time has passed since startup. Even the largest
+ * subnet takes only a third of this time.
  */
 const requestTimeoutMs = 25_000
 const scanBackoff: Backoff = { minMs: 250, maxMs: 10_000 }

@@ -30,7 +30,7 @@ export interface Workload {
   readonly sideAddresses?: readonly string[]
   /** Why the runtime considers the container not ready. Tracked only while a feature needs it. */
   readonly state?: ContainerState
-  /** Identifies the run of the container that `state` belongs to. */
+  /** When the container was last started. `state` is valid only until the next start. */
   readonly startedAt?: string
 }
 

@@ -16,7 +16,7 @@ export interface Certificate {
    * Subnets assigned to the node, at most one per address family. The node may claim no other subnet of that family.
    */
   readonly pinned: readonly Prefix[]
-  /** The node may announce extra prefixes that lie inside these prefixes or inside its pinned subnets. */
+  /** The ranges in which the node may announce extra prefixes. Its pinned subnets are always allowed. */
   readonly announce: readonly Prefix[]
   /** Expiry time in ms since 1970. Undefined if the certificate never expires. */
   readonly notAfterMs: number | undefined

@@ -93,7 +93,7 @@ export class KeyRotation {
     }
   }
 
-  /** True if this node was on the roster of a rotation, and so is not new to the cluster. */
+  /** True if a key rotation lists this node as an existing member of the cluster. */
   get wasOnRoster(): boolean {
     const { rotations = [] } = this.#keyring ?? {}
     return rotations.some((rotation) => isOnRoster(rotation, this.#context.config.self))
@@ -193,8 +193,8 @@ export class KeyRotation {
   /** Retires the old keys once no node needs them. */
   review(): void {
     if (!this.#keyring || this.#unfinished.length === 0 || this.#unswitched.size > 0) return
-    // This node has no record of the nodes that it still waits for. It can stop waiting if another node has finished
-    // the rotation, because that node has seen them switch or leave.
+    // The remaining nodes are unknown here, so this node cannot see them switch keys. It relies on other nodes instead:
+    // if any of them has finished the rotation, nobody needs the old key.
     const isVouchedFor = this.#finished.size > 0 && this.#context.isInSync
     if (this.#awaited.size > 0 && !isVouchedFor) return
     this.#sharedKeyId = this.#keyring.key.id
@@ -239,8 +239,8 @@ export class KeyRotation {
     this.#unfinished = rotations.slice(lastFinished + 1)
     this.#enforced = this.#unfinished
     this.#awaited = byTag([...(this.#unfinished.at(-1)?.roster ?? [])].map(unseen))
-    // Do not wait for nodes that an earlier rotation has locked out. They can still be on the roster if another host
-    // began this rotation.
+    // Do not wait for nodes that an earlier rotation has locked out. The host that began this rotation may still have
+    // listed them as members.
     const lockedOut = this.#unfinished.flatMap((rotation) => rotation.lockedOut)
     for (const node of [this.#context.config.self, ...lockedOut])
       this.#awaited.delete(shortNodeTag(key, node))

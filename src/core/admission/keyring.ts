@@ -31,7 +31,7 @@ export interface Keyring {
 export interface RotationProgress {
   /** The id of the key that the last rotation introduced. */
   readonly keyId: string
-  /** The id of the newest key that every node has had. Older keys no longer work. */
+  /** The id of the newest key that has reached all nodes. Older keys no longer work. */
   readonly sharedKeyId: string
   /** The nodes that have not switched. */
   readonly awaited: readonly NodePendingRotation[]

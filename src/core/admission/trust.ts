@@ -55,7 +55,7 @@ export class TrustStore {
     return this.#certificate
   }
 
-  /** The certificate as an optional field of this node's records. */
+  /** Returns the `certificate` field for this node's record, or an empty object if the node has no certificate. */
   get shown(): { certificate?: Uint8Array } {
     return this.#certificate ? { certificate: this.#certificate } : {}
   }
@@ -139,7 +139,10 @@ export class TrustStore {
     this.#certificate = certificate
   }
 
-  /** Returns the certificate in `bytes` if this cluster's operator issued it for `node`, otherwise the fault. */
+  /**
+   * Decodes a certificate and checks that this cluster's operator issued it for `node`. Returns the certificate, or the
+   * reason why it is invalid.
+   */
   certificateOf(
     node: NodeId,
     bytes: Uint8Array | undefined,
@@ -185,8 +188,8 @@ export class TrustStore {
     const wasMember = this.#refusesRecord(body.ended.body, wallMs)
     if (wasMember && !wasOnceAdmitted(wasMember)) return wasMember
     const fault = this.standing(body.author, body.certificate, wallMs)
-    // An expelled node may still publish its own tombstone. Expired tombstones that it wrote stay valid too, because
-    // nodes that already have them would otherwise never agree with the rest.
+    // Two kinds of tombstones are accepted even from an expelled node: its own, and expired ones. Some nodes may
+    // already have them, so refusing them would keep the cluster from converging.
     return fault && wasOnceAdmitted(fault) && (body.reason === 'left' || remainMs <= 0)
       ? undefined
       : fault

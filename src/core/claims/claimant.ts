@@ -55,7 +55,10 @@ export class SubnetClaimant {
   readonly #choice: SubnetChooser
   readonly #timer: Timer
   readonly #claims = new Map<Family, OwnClaim>()
-  /** When this node began to wait for other nodes, which get to choose among the last free subnets first. */
+  /**
+   * When this node began to wait for its turn to choose a subnet. It waits if other nodes are about to take the last
+   * free subnets.
+   */
   readonly #waitingFrom = new Map<Family, Millis>()
   /** When this node's claim began to lose a vote on who held the subnet first. */
   readonly #outvotedAt = new Map<Family, Millis>()
@@ -104,7 +107,7 @@ export class SubnetClaimant {
   }
 
   get #dueAt(): Millis {
-    // A claim that is about to be replaced is not confirmed, even if its time has come.
+    // Do not confirm a claim while this node is about to choose a different subnet.
     if (Number.isFinite(this.#rechooseAt)) return this.#rechooseAt
     let next = Number.POSITIVE_INFINITY
     if (!this.#deps.store.isStored) return next
@@ -253,10 +256,7 @@ export class SubnetClaimant {
     return !own.isAgreed && this.#postponeConfirmation(pool, own) ? false : this.#confirm(own)
   }
 
-  /**
-   * True if a losing claim may still win. That is the case while it loses only the vote on the previous holder, and
-   * more votes may arrive.
-   */
+  /** True if the claim is behind in the vote on who held the subnet first, but more votes may still arrive. */
   #mayStillWin(prefix: Prefix): boolean {
     const { now, config } = this.#context
     const standings = this.#deps.cluster.ownership.standings(prefix)

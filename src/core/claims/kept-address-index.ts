@@ -33,7 +33,7 @@ export class KeptAddressIndex {
   #counted: ReadonlySet<NodeId> = new Set()
   /** For each address, the nodes that want to keep it. */
   readonly #kept = new Map<string, Set<NodeId>>()
-  /** For each address, maps the subnet holder that assigned the address to the node that it chose as the owner. */
+  /** The assigned owner of each address. The inner map is keyed by the node that made the assignment. */
   readonly #awarded = new Map<string, Map<NodeId, NodeId>>()
   /**
    * Subnet holders that have left or been evicted. Their address assignments stay valid until another node holds the

@@ -22,10 +22,7 @@ export class MembershipReporter {
   readonly #records: RecordMap
   readonly #peers: Peers
   readonly #twinTimer: Timer
-  /**
-   * Nodes that run twice, as shown by two different records with the same version. Holds their addresses and the time
-   * of the last sighting.
-   */
+  /** Node ids that are in use by two agents at once, with the hosts' addresses and the time of the last sighting. */
   readonly #twins = new Map<NodeId, { readonly hops: readonly Address[]; readonly at: Millis }>()
 
   constructor(context: Context, records: RecordMap, peers: Peers) {

@@ -121,7 +121,7 @@ export class PrefixOwnership {
     const was = this.#standings.has(prefix.text)
     const slot = this.#ours.get(prefix)
     this.#evaluateSlots(slot ? [slot] : [], evaluated)
-    // Claims outside our pools are affected only if a subnet of ours was added or removed.
+    // Skip the claims outside our pools, unless this subnet has just become claimed or unclaimed.
     if (was === (slot !== undefined)) return
     for (const other of [...this.#others.overlapping(prefix)]) {
       if (!evaluated.has(other.prefix.text)) this.#evaluateForeign(other.prefix, evaluated)
@@ -205,7 +205,7 @@ export interface ClaimRankingRules {
    * the conflict.
    */
   isHeld(owned: OwnedClaim): boolean
-  /** The number of nodes that saw the claim's node hold the prefix before a rival claimed it. */
+  /** Counts the votes for the claim. A node votes for the claimant that it saw holding the prefix first. */
   support(owned: OwnedClaim): number
 }
 
@@ -236,7 +236,8 @@ export function resolveClaims(
       winners.set(prefix, each)
       return { ...owned, standing: 'winner' }
     }
-    // A winner outside `claims` is always a subnet of our pools, so the deciding rule is `pool`.
+    // Claims to subnets of our pools are resolved separately and always win. Losing to such a claim is reported as the
+    // `pool` rule.
     const lostBy = isOut || !before ? 'pool' : (firstDifference(before, each)?.step ?? 'prefix')
     return { ...owned, standing: isFenced ? 'fenced' : 'yielding', lostBy }
   })

@@ -18,9 +18,8 @@ export interface SubnetChooserDeps {
 }
 
 /**
- * The largest fraction of the pool that another node may exclude before its exclusions are ignored. The values are
- * tried in order until a subnet is free. So the largest exclusions are dropped first, and small exclusions are
- * respected for as long as possible.
+ * Thresholds for ignoring other nodes' exclusions when no subnet is free. A node's exclusions are ignored if they cover
+ * more than this fraction of the pool. The thresholds are tried in order, so the largest exclusions are dropped first.
  */
 const respectedShares = [1, 15 / 16, 1 / 2, 0] as const
 
@@ -51,8 +50,8 @@ export class SubnetChooser {
   }
 
   /**
-   * Returns a free subnet. Prefers subnets that no other node has excluded, been assigned, or claimed under a different
-   * pool setting.
+   * Returns a free subnet. If possible, avoids subnets that another node has excluded, that are pinned to another node,
+   * or that overlap a claim from a different pool.
    */
   free(pool: Pool, rank: number): Prefix | undefined {
     for (const shareMax of respectedShares) {

@@ -30,7 +30,7 @@ interface Testimony extends PrefixWitnessReport {
   readonly publishedAt: Millis | undefined
 }
 
-/** A holder that would lose its prefix to a rival because of the rival's timestamp alone. */
+/** A prefix whose holder is challenged by a rival claim that would win only by its timestamp. */
 export interface ContestedClaim extends PrefixWitnessReport {
   readonly rival: NodeId
 }
@@ -187,8 +187,8 @@ export class PrefixTenureTracker {
   }
 
   /**
-   * True if all rivals are about to be evicted. The holder must stay protected during that time: nodes that have
-   * already evicted the rivals withdraw their votes, which could make the holder lose.
+   * True if all rivals are about to be evicted. Nodes withdraw their votes as they apply the eviction, so the holder
+   * needs protection until the eviction is complete.
    */
   #areEnding({ text }: Prefix, holder: NodeId): boolean {
     const rivals = this.#deps.ownership.claimants(text).filter((origin) => origin !== holder)

@@ -43,7 +43,7 @@ export const addressCodes = {
     examples: [{ leases: 12 }],
     describe: ({ leases }) => info(`freed ${leases} addresses of containers that the reboot ended`),
   }),
-  /** The search for containers without a lease covers these subnets. */
+  /** The agent is still searching these subnets for containers without a lease. */
   'leases-sought': defineProblem<{ prefixes: readonly string[] }>({
     meaning:
       "A port of the bridge answers for no leased address, as when this host's state was lost or restored from a copy. The agent searches the subnet before it grants anything: about 2 seconds for a /22.",

@@ -335,7 +335,7 @@ export const nodeCodes = {
     /** The name of the evicting node, or its id if the name is unknown. */
     authorName: string
     inMs: number
-    /** The connection that brought the eviction. Empty if this node wrote it. */
+    /** The remote address of the connection on which the eviction arrived. Empty if this node issued the eviction. */
     via: string
     isOwn?: true
   }>({

@@ -57,7 +57,7 @@ export const subnetCodes = {
         'this node claims another subnet, and containers keep their addresses: starling ip list',
       ),
   }),
-  /** `via`: the connection that brought the rival's record. Empty if this node had none. */
+  /** `via` is the remote address of the connection on which the rival's record arrived. Empty if unknown. */
   'claim-contested': defineProblem<{
     prefix: string
     holder: NodeId

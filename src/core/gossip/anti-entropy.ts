@@ -36,8 +36,8 @@ import type { JoinSponsor } from './sponsor.ts'
 const agreementMs = 1_000
 const spreadMs = 200
 /**
- * Digests rarely match while containers start and stop. If only container lists have changed since the last match, a
- * peer still counts as in sync for `agreesMs`. It is compared again after `askMs`.
+ * Digests rarely match while containers start and stop, so such changes are tolerated for a while. After a match, a
+ * peer counts as in sync for `agreesMs`, and is compared again after `askMs`.
  */
 const despiteLists = { askMs: 20_000, agreesMs: 60_000 }
 
@@ -63,7 +63,9 @@ export class AntiEntropy {
   #sentRoot = ''
   /** Delay before peers that still differ are asked again. */
   #agreementMs = agreementMs
-  /** When each peer's digest last matched ours. Cleared by any record change that affects more than container lists. */
+  /**
+   * When each peer's digest last matched ours. Cleared when a record changes, unless only its container lists changed.
+   */
   readonly #agreedAt = new Map<NodeId, Millis>()
   #listsChangedAt: Millis = Number.NEGATIVE_INFINITY
   /** True if something other than container lists has changed since the digest was last sent. */
@@ -223,8 +225,8 @@ export class AntiEntropy {
       case 'buckets':
         return this.#answer(peer, answerBucketDigests(records, message.buckets))
       case 'summary':
-        // Answering a summary does not complete our join, because entries may still be in flight. Only an exchange that
-        // this node started does.
+        // The peer started this exchange, so we cannot tell when all entries have arrived. The exchange therefore does
+        // not count as our initial synchronization.
         return this.#answer(peer, answerVersionSummary(records, message, this.#context.now))
       case 'clock':
         return this.#handleClock(peer, message.wallMs)

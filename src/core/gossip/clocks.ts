@@ -18,8 +18,8 @@ interface ClockReading {
    */
   readonly counts: boolean
   /**
-   * No clock message is sent to the peer before this time. Requests and replies look the same, so they would otherwise
-   * bounce forever.
+   * No clock message is sent to the peer before this time. Requests and replies look the same, so without this pause
+   * the two nodes would answer each other forever.
    */
   readonly quietUntil: Millis
 }

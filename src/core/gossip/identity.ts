@@ -30,8 +30,8 @@ const probesAfterwards = 6
 /** A clone keeps probing this host, so a clone that has been silent for this long is gone. */
 const metMs = 3 * laterMs
 /**
- * How long a host must run at new addresses before the move counts as complete, in multiples of `tenureMs`. Until then,
- * a host with the same identity at the old addresses takes precedence.
+ * How long a host must run at new addresses before its move is complete, in multiples of `tenureMs`. Until then, the
+ * host may be a clone, and yields to the original at the old addresses.
  */
 const moveTenures = 10
 
@@ -139,8 +139,8 @@ export class DuplicateIdentityGuard {
   }
 
   /**
-   * Restarts the timer of a pending address move when the first peer connects, because time without peers does not
-   * count.
+   * A move to new addresses is complete only after peers have seen it for a while, so restart that wait when the first
+   * peer connects.
    */
   connected(): void {
     if (this.#deps.peers.size === 1 && this.#moveTimer.isSet) this.#beginMove()
@@ -207,8 +207,8 @@ export class DuplicateIdentityGuard {
   }
 
   /**
-   * Takes over the identity from an absent host that has completed more address moves. This host copies the move count,
-   * so that its records do not look outdated.
+   * Takes over the identity from a host that has disappeared. Records count how often their host has changed addresses.
+   * This host adopts the higher count, so that its records do not look outdated.
    */
   #takeOverFrom({ moves = 0, nextHops }: NodeRecord): void {
     const { own } = this.#deps
@@ -219,7 +219,7 @@ export class DuplicateIdentityGuard {
     this.#beginMove()
   }
 
-  /** True if the other host has the better right to the identity. Undefined if that is unknown. */
+  /** True if this host is the clone, and the rival is the original. Undefined if that is unknown. */
   #isCopyOf(rival: NodeRecord): boolean | undefined {
     const { moves, formerly, uplink } = this.#deps.own
     if (rival.moves !== undefined && rival.moves !== moves) return rival.moves > moves

@@ -115,8 +115,8 @@ export class ClusterJoiner {
   }
 
   /**
-   * True if this node has ever known another node. Nodes that a key rotation locked out are erased from the records, so
-   * the rotation's state is consulted too.
+   * True if this node has ever known another node. Checks the key rotation as well as the records, because a rotation
+   * erases the records of the nodes that it locks out.
    */
   get #hasKnownOthers(): boolean {
     const { records, rotation } = this.#deps

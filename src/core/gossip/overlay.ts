@@ -55,8 +55,8 @@ const releaseMs = 20_000
  */
 const dialDelay = { calmMs: 1_000, waitMsMax: 3_000, promptMax: 4 }
 /**
- * While nodes are joining, the cluster may soon outgrow a full mesh. For `calmMs` after each join, a full mesh is
- * therefore built only if there are at most `meshMax` nodes.
+ * While nodes keep joining, the cluster may soon be too large for a full mesh. The size limit of a full mesh is
+ * therefore lowered to `meshMax` until no node has joined for `calmMs`.
  */
 const growing = { meshMax: 16, calmMs: 30_000 }
 
@@ -241,8 +241,7 @@ export class PeerOverlay {
     // If only the peer can dial, let the peer decide whether the connection is needed.
     if (!sites.canDial(node)) return false
     if (!record || watched.has(node) || this.#deps.liveness.of(node) !== 'alive') return false
-    // When a node's ring neighbours are down, it monitors the next nodes in the ring instead. Check whether this node
-    // is among them.
+    // The peer may be monitoring this node in place of a ring neighbour that is down. It then needs the connection.
     const misses = new Set(record.observed.map((each) => each.node))
     if (misses.size === 0) return true
     const span = ringNeighbours(node, this.#deps.records.members, (each) => !misses.has(each))

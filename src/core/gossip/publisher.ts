@@ -162,8 +162,8 @@ export class RecordPublisher {
     const { store, tenure, lists } = this.#deps
     // A node that is not ready publishes nothing. Its changes are kept.
     if (!this.#context.isReady) return false
-    // The incarnation must be stored before any node sees the record. Otherwise the node could publish a different
-    // record with the same version after a crash.
+    // Store the incarnation number before publishing. Otherwise a crash could make the node reuse a version for a
+    // different record.
     if (store.stored.incarnation < this.own.incarnation) {
       this.#isHeldBack = true
       store.changed()

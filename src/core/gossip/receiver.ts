@@ -182,9 +182,8 @@ export class EntryReceiver {
   }
 
   /**
-   * Decides whether to forward an entry. In a full mesh this is normally unnecessary, because the author sends it to
-   * every node. It is needed if connections are missing, or if the author has just started and may not be connected to
-   * everyone yet.
+   * Decides whether to forward an entry. In a full mesh, the author sends each entry to every node itself. Forwarding
+   * is then needed only if connections are missing or the author has just started.
    */
   #needsForwarding({ body }: Entry, from: NodeId): boolean {
     const { records, peers, sponsor } = this.#deps
@@ -208,8 +207,8 @@ export class EntryReceiver {
       return { verdict: 'ignore', isNews: false }
     }
     const known = records.get(config.self)
-    // Merge even an outdated eviction. It carries fences (counters of how often a prefix was reclaimed), which all
-    // nodes must agree on.
+    // Merge even an outdated eviction, because it also records how often each prefix was freed. All nodes must agree on
+    // those counts.
     const { isFencing } = records.merge({ entry, remainMs: 0 }, now)
     const isOld = known && (known.hash === entry.hash || !supersedes(entry, known))
     if (!isOld && phase !== 'left') identity.handle(body)
@@ -302,8 +301,8 @@ export function admitEntry(entry: Entry, context: AdmissionContext): AdmissionDe
   const ended = admitRecord(body.ended.body)
   if (!ended.admitted) return ended
   if (body.reason === 'left') return admitted
-  // An eviction older than the node's current record cannot remove the node, so it is safe to admit. Its fences
-  // (counters of how often a prefix was reclaimed) are still needed.
+  // An eviction that is older than the node's record cannot remove the node. Admit it anyway, because it also records
+  // how often each prefix was freed.
   if (known && compareVersions(body.version, known.body.version) < 0) return admitted
   // Do not penalize the sender, which may be unable to see that the node is alive.
   return context.isAlive(body.origin) ? refuse('ignore', 'evicts-the-living') : admitted

@@ -83,7 +83,7 @@ export class JoinSponsor {
   }
 
   changed({ node, before, after }: RecordChange): void {
-    // The timer is set whenever a peer is joining, so there is nothing to relay if it is not set.
+    // An unset timer means that no peer is joining, so there is nothing to relay.
     if (!this.#timer.isSet) return
     const { config, from, now } = this.#context
     const { claims = [] } = recordOfEntry(after) ?? {}

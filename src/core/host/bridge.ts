@@ -157,7 +157,7 @@ export class BridgeResource implements KernelResource<BridgeState> {
       this.#context.emitToFeatures({ type: 'bridge-configured' })
       this.#context.note({ code: 'bridge-configured', name, addresses })
     }
-    // The bridge exists only while it has addresses, so no ports can have been restored.
+    // The bridge was not wanted, so there are no reattached ports to report.
     if (addresses.length === 0) return
     if (ports.length > 0) this.#context.note({ code: 'ports-restored', name, ports })
   }

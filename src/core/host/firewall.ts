@@ -95,8 +95,8 @@ export function tunnelGuardResource(
     const sources = subnets()
     const announced = extras()
     const untracked = survey.untracked(tunnel.port)
-    // Packets from outside the cluster get the gateway's address as their source before they enter the tunnel. Without
-    // a bridge this is unsafe, because a container that spoofs its address would look like such a sender.
+    // Translate source addresses only if starling manages a bridge. Without a bridge, a container with a spoofed
+    // address cannot be told apart from a sender outside the cluster.
     const gateways = bridge === '' ? [] : served().map(gatewayOf)
     const compute = (): TunnelGuardState => {
       const { senders } = paths

@@ -78,7 +78,8 @@ export class HostResources {
       mayHaveContainers: () => this.#mayHaveContainers,
     }
     this.activity = new PathActivityMonitor(context, shared)
-    // A feature's table is removed from the kernel unless the feature is enabled and replaces this resource.
+    // By default, every feature's table is removed from the kernel. An enabled feature replaces this default with its
+    // own resource.
     const featureTables = (context.config.tables ?? []).map((table) => [
       table.name,
       tableResource(context, table, () => undefined),
@@ -110,8 +111,8 @@ export class HostResources {
   }
 
   /**
-   * True until the agent has written the firewall rules that containers need. Always false once the node has left the
-   * cluster, so that missing rules cannot block the removal of the gateways.
+   * True while containers must not get addresses, because their firewall rules are not written yet. Always false after
+   * the node has left the cluster, so that the cleanup is not blocked.
    */
   get withholdsAddresses(): boolean {
     return this.#context.phase !== 'left' && this.reconciler.withholdsAddresses

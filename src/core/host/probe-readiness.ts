@@ -51,8 +51,8 @@ function passesProbes(
     const carries = (prefix: Prefix) =>
       path.trial ? prefix.text === path.testRoute?.text : covers(prefix)
     const peers = reconciler.observed('wireguard')?.peers
-    // The WireGuard peers are unknown just after a restart. Assume then that the previous run's peer is still
-    // configured, unless a new endpoint is on trial.
+    // Just after a restart, the device's peers have not been read yet. Assume that the previous run configured this
+    // peer, unless the test is for a new endpoint.
     const hasPeer =
       peers?.some(({ publicKey, allowed }) => publicKey === key && allowed.some(carries)) ??
       !path.trial

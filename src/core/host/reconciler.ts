@@ -54,11 +54,11 @@ export interface KernelResource<T = unknown> {
    * hold.
    */
   isInKernel?(desired: T, observed: ObservedResourceState<T>): boolean
-  /** True if the known kernel state already matches `desired`, so that no dump is needed after a write. */
+  /** True if the cached kernel state already matches `desired`, so that a write need not be verified by a dump. */
   isShown?(desired: T): boolean
   /**
-   * Called with the outcome of each request. If `isInKernel` is defined, a success is delivered only after the next
-   * kernel dump.
+   * Called with the outcome of each request. For a resource with `isInKernel`, a success is reported only once a kernel
+   * dump has verified it.
    */
   applied?(desired: T, outcome: ResourceOutcome): void
   problem(failure: ResourceFailure): Problem | undefined

@@ -36,7 +36,10 @@ export type RibDeps = Pick<
 export class Rib {
   readonly #announced: (prefix: Prefix) => PrefixAnnouncements
   readonly #policy: RoutePolicy
-  /** Limit on the number of `extra` routes, and separately on `kept` routes. Claimed subnets are not limited. */
+  /**
+   * The route limit. It applies separately to announced prefixes and to addresses kept from lost subnets, and not to
+   * claimed subnets.
+   */
   readonly #routedMax: number
   readonly #selected = new Map<string, SelectedRoute>()
   readonly #routed = { extra: 0, kept: 0 }
@@ -132,8 +135,8 @@ export const isRoutePermitted = (selected: SelectedRoute | undefined): boolean =
   !('refusal' in selected.outcome && selected.outcome.refusal !== 'no-next-hop')
 
 /**
- * True if the route must be re-evaluated even when no record or interface has changed. This applies to refused routes,
- * which depend on other routes, and to routes across NAT, which depend on connections.
+ * True if the route can change although no record or interface has changed. A refused route depends on other routes,
+ * and a route across NAT depends on connections.
  */
 export const needsReevaluation = (
   { outcome }: SelectedRoute,
@@ -251,8 +254,8 @@ function evaluateRoute(
   if (!hop) return { refusal: 'no-next-hop' }
   const isGone = policy.isGone(record.origin)
   const isTranslated = record.nat || record.paths?.publicAddresses.length
-  // Refuse a next hop that is this host's own address. The exception is a node that is down, which is probably this
-  // host under an earlier identity. Its subnet gets an unreachable route, as on all other hosts.
+  // Refuse a next hop that is this host's own address, unless the announcing node is down. That node is probably this
+  // host's earlier identity, and gets the usual unreachable route.
   if (!isGone && !isTranslated && policy.isOwnAddress(hop.address))
     return { refusal: 'same-address' }
   return { hop, isGone, record }
@@ -272,8 +275,7 @@ function faultOf(
       return policy.guards(prefix) ? 'own-address' : undefined
     }
     case 'kept':
-      // A kept address may lie inside this host's own subnet, because this node can grant single addresses to the
-      // subnet's previous holder.
+      // This address may lie inside our own subnet: a container of the subnet's previous holder may still be using it.
       if (!pools.some((pool) => contains(pool.prefix, prefix))) return 'other-pool'
       return policy.isOwnAddress(address(prefix.family, prefix.first)) ? 'own-address' : undefined
     case 'extra':

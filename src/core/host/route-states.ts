@@ -38,7 +38,7 @@ export class RouteStateTracker {
   readonly #deps: NodeLookupDeps
   readonly #reported = new Map<string, RouteState>()
   readonly #changed = new Set<string>()
-  /** The routes that were not known to be in use after their last change. */
+  /** The routes that the kernel has not been confirmed to use since they last changed. */
   readonly #unused = new Set<string>()
   #isFull = false
 
@@ -128,8 +128,7 @@ export class RouteStateTracker {
     }
     if (this.#alien(key)) return 'alien'
     const failure = kernel.failure(key)
-    // A route that is blocked by another program's route is reported as missing until a kernel dump identifies that
-    // route.
+    // If another program's route blocks ours, report ours as missing until a dump shows which route is in the way.
     return failure && failure.outcome !== 'alien' ? failure.outcome : 'missing'
   }
 

@@ -102,10 +102,7 @@ export class Router {
     return this.writer.isSettled && this.#backlog.isIdle
   }
 
-  /**
-   * Sets the uplink and the local tunnel endpoints. Link-local next hops are assumed to be on the uplink unless their
-   * node also has an IPv4 next hop.
-   */
+  /** Sets the uplink and the local tunnel endpoints. The uplink is the default interface for link-local next hops. */
   relocate(ifindex: number, here: UnderlayInfo): void {
     this.uplink = ifindex
     this.nextHops.uplink = ifindex

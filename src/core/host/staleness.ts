@@ -14,7 +14,7 @@ export type KernelCacheName =
   | 'next-hops'
   /** Whether the kernel uses our routes. Checked by looking up an address in each route. */
   | 'usage'
-  /** Like `usage`, but only for routes that are new or that contain a new route. */
+  /** Like `usage`, but checks only the routes that a newly added route may have affected. */
   | 'marked-usage'
   | 'uplink'
   | 'forwarding'
@@ -34,7 +34,7 @@ export type StalenessCause =
   | 'link-went'
   | 'address-came'
   | 'address-went'
-  /** Whatever blocked a route may have disappeared without a notification. */
+  /** The cause of a failed route may be gone. The kernel does not always report that. */
   | 'obstacle-may-be-gone'
   /** This agent's own writes succeeded. */
   | 'written'
@@ -79,8 +79,8 @@ export const cachesInvalidatedBy: Readonly<Record<StalenessCause, readonly Kerne
 /** Changes within this interval are batched into a single check. */
 const coalesceMs = 50
 /**
- * Minimum interval between two refreshes of the same cached state. `churn` applies after more than `calmChangesMax`
- * changes.
+ * Minimum interval between two refreshes of the same cached state. The longer interval applies after more than
+ * `calmChangesMax` changes.
  */
 const spacingMs = { calm: 400, churn: 1_000 }
 const calmChangesMax = 16
@@ -113,7 +113,7 @@ export class StalenessTracker {
     this.#schedule()
   }
 
-  /** Returns the assumptions to check now, and marks them as checked. */
+  /** Returns the caches that are due for a refresh, and marks them as fresh. */
   take(): KernelCacheName[] {
     const { now } = this.#context
     const due = [...this.#stale.keys()].filter((belief) => this.#dueAt(belief) <= now).sort()

@@ -49,8 +49,8 @@ export function tunnelResource(
       recheck.dueBy(unusedSince + lingerMs)
       return 'undecided'
     },
-    // Skip this check if tunnels are disabled. The device's name is then unknown here, so the adapter must look for a
-    // leftover device.
+    // With tunnels disabled, the core does not know the device's name, and cannot check for the device. The adapter
+    // then looks for a leftover device itself.
     ...(tunnel && {
       isInKernel: (desired, observed) =>
         desired ? isConfigured(desired) && matchesObservedState(desired, observed) : !paths.device,

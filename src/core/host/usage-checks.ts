@@ -142,8 +142,8 @@ export class EffectiveRouteChecks {
   *#insiders(prefix: Prefix): Generator<{ prefix: Prefix; text: string }> {
     const { kernel, host, locals } = this.#deps
     for (const alien of kernel.aliensWithin(prefix)) {
-      // Skip the /128 route that the kernel creates for one of our own IPv6 gateway addresses. It belongs to a subnet
-      // that this node has lost, not to another program.
+      // Skip the /128 route that the kernel adds for our gateway address in a lost subnet. It only looks like another
+      // program's route.
       if (alien.prefix.first === alien.prefix.last && locals.isLeaving(alien.prefix)) continue
       yield { prefix: alien.prefix, text: formatIpRoute(alien, host.nameOf) }
     }

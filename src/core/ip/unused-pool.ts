@@ -27,7 +27,10 @@ export const findUnusedPool = (
 ): Prefix | undefined =>
   [...preferred, ...candidates].find((pool) => !used.some((each) => poolClashesWith(pool, each)))
 
-/** Returns the pool of twice the size, unless that is too broad for a pool or would hide public addresses. */
+/**
+ * Returns the enclosing prefix of twice the size. Returns undefined if that prefix is too large for a pool or includes
+ * public addresses.
+ */
 export function doubleSizedPool({ family, first, length }: Prefix): Prefix | undefined {
   const wider = prefix(family, first, length - 1)
   const isAllowed = family === 4 || wider.length >= 16

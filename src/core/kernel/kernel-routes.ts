@@ -299,8 +299,8 @@ export function makeBeforeBreak(
   const add = changes.at(-1)
   if (add?.type !== 'add' || !before) return changes
   const targets = [before, add.target]
-  // A change between two plain routes needs no temporary route: the next hop has moved, so the old route carries no
-  // traffic.
+  // A plain route changes only if its next hop has moved. The old route is then dead already, so it needs no temporary
+  // route.
   const isLive =
     targets.every(({ type }) => type === 'via' || type === 'tunnel') &&
     targets.some((target) => target.type === 'tunnel' || 'mtu' in target)

@@ -131,8 +131,8 @@ export class HostInterfaces {
   }
 
   /**
-   * Like `addresses`, but without link-local IPv6 addresses. Every container port has such an address, so omitting them
-   * means that the same array is returned while containers start and stop.
+   * Like `addresses`, but without link-local IPv6 addresses. Those come and go with every container, so omitting them
+   * keeps the result stable.
    */
   routableAddresses(): readonly HostAddress[] {
     this.#routable ??= this.addresses().filter(isRoutable)
@@ -227,8 +227,8 @@ export class LocalNetworks {
   }
 
   /**
-   * True if the network is on the bridge because this agent put it there. Such a network is no conflict: the agent
-   * removes it once another node owns the prefix.
+   * True if this agent itself put the network on the bridge. The agent removes the network when another node takes the
+   * prefix, so there is no conflict.
    */
   isLeaving(candidate: Prefix): boolean {
     const bridge = this.#bridge()?.ifindex

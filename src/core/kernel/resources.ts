@@ -65,8 +65,8 @@ export interface WireguardPeerCounter {
 }
 
 /**
- * The desired state of the bridge. Addresses that starling added but that are not listed here are removed. An empty
- * `name` means that there is no bridge, so only the `former` addresses are removed.
+ * The desired state of the bridge. Any other address that starling has added is removed. If `name` is empty, no bridge
+ * is wanted, and the request only removes old addresses.
  */
 export interface BridgeState {
   readonly name: string
@@ -110,8 +110,8 @@ export interface ForwardedClusterTraffic {
   readonly subnets: readonly Prefix[]
   readonly announced: readonly Prefix[]
   /**
-   * The cluster's prefixes, which may exchange packets with the `announced` prefixes. May be empty if nothing is
-   * announced.
+   * The prefixes of the other nodes, which may reach this host's `announced` prefixes. Needed only if this host
+   * announces any.
    */
   readonly cluster: readonly Prefix[]
 }

@@ -23,8 +23,8 @@ export type RouteTarget =
     }
   | { readonly type: 'unreachable' }
   /**
-   * Packets are encapsulated, and sent from the local endpoint `near` to the remote endpoint `far`. `source` is the
-   * inner source address of packets that the host itself sends; the peer accepts none of the host's other addresses.
+   * Packets are encapsulated, and sent from the local endpoint `near` to the remote endpoint `far`. The host's own
+   * packets get `source` as their inner source, because the peer accepts only that address.
    */
   | {
       readonly type: 'tunnel'
@@ -159,7 +159,7 @@ export type KernelChange =
 /** Everything that the agent reads from the kernel, at one moment. */
 export interface KernelDump {
   /**
-   * Our own routes, plus other programs' routes inside `KernelScope.interest`. Covers every table that a policy rule
+   * Our own routes, plus other programs' routes inside the watched prefixes. Covers every table that a policy rule
    * refers to.
    */
   readonly routes: readonly KernelRoute[]

@@ -7,8 +7,8 @@ import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 
 /**
- * Delay before this node's own lists are stored. A crash loses nothing, because the stored record repeats the last two
- * seconds of changes.
+ * Delay before this node's own lists are stored. A crash loses nothing, because the node's record is stored immediately
+ * and includes the last two seconds of list changes.
  */
 const ownDelayMs = 1_000
 /** Delay before other nodes' lists are stored again. It is long because they change constantly in a large cluster. */

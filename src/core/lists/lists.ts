@@ -127,7 +127,7 @@ export class ListReplication {
     return longestPublishIntervalMs(this.#deps.records.size)
   }
 
-  /** Returns this node's list. The first call for a kind must come while the agent is created. */
+  /** Returns this node's list of the given kind. A feature must first call this during the agent's construction. */
   own(kind: ListDefinition): PublishedList {
     this.#kinds.set(kind.name, kind)
     return this.#own.open(kind)
@@ -252,8 +252,8 @@ export class ListReplication {
   }
 
   /**
-   * Returns the node's lists that need storing. A list parsed from a legacy string is already stored as part of the
-   * record.
+   * Returns the node's lists that need storing. Skips lists from older agents, which are embedded in the record and
+   * stored with it.
    */
   #toStore(node: NodeId): StoredLists['lists'] {
     const fetched = [...this.#replicas.of(node)].flatMap(([name, { list, text }]) =>

@@ -43,7 +43,10 @@ export class PublishedList {
   #text: LegacyListText | undefined
   /** Recent changes by key, oldest first. */
   readonly #recent = new Map<string, Recent>()
-  /** The number of items that did not fit into the legacy string for older agents. 0 if no node needs that string. */
+  /**
+   * The number of items that older agents do not receive, because their format has a lower size limit. 0 if the cluster
+   * has no older agents.
+   */
   leftOutOfText = 0
   /** Set by a feature for which an empty list is meaningful. Otherwise empty lists are omitted from the record. */
   isShownEmpty = false

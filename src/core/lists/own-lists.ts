@@ -63,8 +63,8 @@ export class ListPublisher {
   }
 
   /**
-   * Tracks older agents, which need lists as plain strings in the record. The strings are added as soon as such an
-   * agent appears. Once none remains, they are dropped from the next regular record.
+   * Tracks which nodes run older agents. Those agents can only read lists that are embedded in the record. Embedding
+   * starts as soon as such a node appears, and stops with the first record after the last such node is gone.
    */
   recordChanged({ node, after }: RecordChange): void {
     if (node === this.#context.config.self) return

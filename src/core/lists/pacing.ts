@@ -95,7 +95,8 @@ export class ListPublishRateLimiter {
     const shareMs = longestPublishIntervalMs(nodes) * cost
     // The jitter keeps nodes that were slowed together from resuming together.
     const extraMs = pressure > 0 ? pressure ** 2 * shareMs * (1 - this.#rng() / 5) : 0
-    // Do not let the token count go negative. Stops may exceed the rate, and would otherwise build up unlimited debt.
+    // Do not let the token count go negative. Announcements of stopped containers may exceed the rate limit, and must
+    // not build up debt.
     const left = Math.max(0, available - 1)
     this.#last = { at: now, tokens: left, spacingMs: Math.max(calmMs, extraMs) }
     this.#stopWaitMsMax = Math.max(calmMs, longestPublishIntervalMs(nodes))

@@ -35,13 +35,16 @@ const fetchedRate = { burst: 8 * 2 ** 20, perMinute: 8 * 2 ** 20 }
  * features reread the whole page.
  */
 const appliedRate = { burst: 16 * 2 ** 20, perMinute: 60 * 2 ** 20 }
-/** The minimum cost of a change, as a share of the list's size. Even a change without effect may touch every page. */
+/**
+ * Each change costs at least this fraction of the list's size, because even a no-op change may require reading every
+ * page.
+ */
 const touchedShare = 1 / 16
 const draftsMax = 32
 
 export interface ListReplica {
   readonly list: PagedList
-  /** The legacy string from which the list was parsed, if its pages were not available. */
+  /** Set if the list was read from the copy that the record embeds for older agents. Holds that copy. */
   readonly text?: string
 }
 
@@ -112,7 +115,7 @@ export class ListReplicas {
     return missing !== undefined && !this.isStandingIn(missing)
   }
 
-  /** True if the record's legacy string is being used until the pages arrive. */
+  /** True while the pages are missing, and the copy of the list that is embedded in the record is used instead. */
   isStandingIn({ node, name }: ListAwaitingFetch): boolean {
     return this.of(node).get(name)?.text !== undefined && this.#textOf(node, name) !== undefined
   }
@@ -161,7 +164,10 @@ export class ListReplicas {
     if (head) this.#completeDraft(missing, head)
   }
 
-  /** Replaces the replica with the record's legacy string, which is newer but may be truncated. */
+  /**
+   * Replaces the replica with the copy of the list that is embedded in the record. That copy is newer, but may be
+   * truncated.
+   */
   useLegacyText({ node, name }: Pick<ListAwaitingFetch, 'node' | 'name'>): void {
     const text = this.#textOf(node, name)
     const kind = this.#deps.kinds.get(name)
@@ -198,8 +204,7 @@ export class ListReplicas {
     missing.source = source
     missing.isRefused ||= list !== undefined
     if (!replica || replica.text !== undefined) this.useLegacyText(missing)
-    // Do not reset the retry backoff in these cases. A new record does not help if the list is too large, or if only
-    // older agents can reach its node.
+    // Keep backing off if the list is too large, or if no peer can serve its pages. A new record changes neither.
     if (this.isStandingIn(missing) || missing.isRefused) return
     missing.failures = 0
     if (Number.isFinite(missing.dueAt)) missing.dueAt = Math.min(missing.dueAt, now)

@@ -78,8 +78,8 @@ export class EvictionTracker {
   }
 
   /**
-   * Returns how much longer `node` may refute an eviction. Its deadline is normally `tenureMs` after contact was lost.
-   * Returns 0 while the local agent is not in sync, because it then trusts the cluster's decision.
+   * Returns how much longer `node` may refute its eviction: normally until `tenureMs` after contact was lost. A joining
+   * agent gets 0, and so accepts the cluster's evictions immediately.
    */
   delayFor(node: NodeId): Millis {
     const { records, peers, liveness } = this.#deps
@@ -168,8 +168,8 @@ export class EvictionTracker {
   }
 
   /**
-   * Sends the eviction directly to nodes whose subnets the evicted node also claimed. If such a node missed the
-   * eviction, it could still lose its subnet to the evicted node's claim.
+   * Sends the eviction directly to the nodes that compete with the evicted node for a subnet. If they missed it, they
+   * could give up their subnets needlessly.
    */
   #sendToHolders(carried: EntryWithTtl): void {
     const { records, peers } = this.#deps
@@ -243,8 +243,8 @@ export class EvictionTracker {
     const { displacedMs, reclaimMs } = config.timing
     const deletedAt = this.#deps.inventory.deletedAt(node)
     if (deletedAt !== undefined && isNodeDown(state)) {
-      // Each live node waits for its turn, in ring order. If the first node missed the deletion, the next node evicts
-      // the host.
+      // Live nodes take turns in ring order, so that the host is evicted even if the first node has missed its
+      // deletion.
       return Math.max(since, deletedAt) + this.#turnAfter(node) * againMs - now
     }
     if (state === 'displaced') {
@@ -284,8 +284,8 @@ export class EvictionTracker {
     const states = records.members.map((node) => liveness.of(node))
     const { sites } = liveness
     const standing = records.members.filter((node) => !isNodeDown(liveness.of(node)))
-    // Nodes behind another NAT count as alive only while a public node is alive, because only public nodes can report
-    // their failure.
+    // Only public nodes can report failures behind another NAT. If no public node is alive, do not count the nodes
+    // behind other NATs as alive.
     const hasNews = standing.some((node) => !sites.isHidden(node))
     const living = standing.filter((node) => hasNews || sites.canConnect(node)).length
     const replaced = states.filter((state) => state === 'displaced').length
@@ -299,8 +299,7 @@ export class EvictionTracker {
   #isMissed(node: NodeId): boolean {
     const { records, liveness } = this.#deps
     if (!this.#context.isInSync || !records.record(node)) return true
-    // Assume that a node that we can neither dial nor monitor is down. The failure reports about it may have been
-    // withdrawn already.
+    // We can neither dial nor monitor this node, so trust the eviction and assume that the node is down.
     if (!liveness.sites.canDial(node) && !liveness.watched.has(node)) return true
     return isNodeDown(liveness.of(node)) || liveness.misses(node)
   }

@@ -287,8 +287,8 @@ export class LivenessTracker {
   }
 
   /**
-   * Called after a connection has opened or closed. Re-evaluates the nodes that we report as down, because our report
-   * alone decides while we have no connections.
+   * Called after a connection has opened or closed. Re-evaluates the nodes that we report as down, because a node
+   * without connections trusts its own reports without a second opinion.
    */
   #connectionsChanged(): void {
     this.#evaluateAll(this.#watch.observed.map(({ node }) => node))

@@ -21,7 +21,7 @@ export class StaleReportTracker {
   readonly #timer: Timer
   /** The nodes that were known when this node reconnected, and that have not failed a dial since. */
   #known = new Set<NodeId>()
-  /** For each node in `#known`, the incarnation named by a failure report that may be outdated. */
+  /** For each node in `#known`, the incarnation that was reported as down. */
   readonly #reported = new Map<NodeId, number>()
 
   constructor(context: Context, reevaluate: (node: NodeId) => void) {

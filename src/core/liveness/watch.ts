@@ -80,8 +80,8 @@ const evidenceMin = 2
 /** Time for a node to connect before it is dialled from here. */
 const graceMs = 5_000
 /**
- * A shorter grace period for the next node in the ring after a failed neighbour, since both may have failed together.
- * `earlyProbeRate` limits these early probes, so that fake nodes cannot trigger a burst of dials.
+ * A shorter grace period for a node whose ring neighbour has just failed, since both may have failed together. These
+ * early probes are rate-limited, so that fake nodes cannot trigger a burst of dials.
  */
 const gapGraceMs = 500
 const earlyProbeRate = { burst: 8, perMinute: 12 }
@@ -105,11 +105,14 @@ const refutationMs = 10_000
 const endedMs = 120_000
 /** Backoff before reporting a node again after it has refuted our report, which shows that other nodes can reach it. */
 const reportBackoff: Backoff = { minMs: 5_000, maxMs: 600_000 }
-/** We withdraw our report about a node that we no longer monitor once this many other nodes report it. */
+/**
+ * Once this many other nodes report a node as down, our own report is redundant. We then withdraw it, unless we still
+ * monitor the node.
+ */
 const successors = 3
 /**
- * Suppresses false failure reports in an overloaded cluster, where they would add to the load. Two refutations within
- * about `eachMs` indicate overload. A hung agent is then reported only after `hungTimeoutMs`.
+ * An overloaded cluster produces false failure reports, which add to its load. Overload is assumed if two reports are
+ * refuted within about `eachMs`. A hung agent is then reported only after `hungTimeoutMs`.
  */
 const reportDamping = { eachMs: 10_000, hungTimeoutMs: 60_000 }
 
@@ -398,8 +401,8 @@ export class RingFailureDetector {
   }
 
   /**
-   * True until `delayMs` has passed since the first call for `node`. This delays the withdrawal of our report. While
-   * our report stands, the recovered node's own outdated reports do not count.
+   * Delays the withdrawal of our report about a recovered node: returns true for `delayMs` after the first call. During
+   * that time, the cluster ignores the reports that the node wrote while it was cut off.
    */
   #isTooSoon(node: NodeId, now: Millis, delayMs: Millis): boolean {
     const at = this.#retractAt.get(node) ?? now + delayMs

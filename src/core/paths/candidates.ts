@@ -165,8 +165,8 @@ export function commonRelays(...hosts: readonly [UnderlayInfo, UnderlayInfo]): r
   )
   const [a = [], b = a] = lists
   const rank = (relay: NodeId) => a.indexOf(relay) + b.indexOf(relay)
-  // In a tie, prefer the relay with the higher id. The lists are initially sorted by id, so a tie means that one host
-  // has demoted the relay with the lower id.
+  // Break ties in favour of the higher id. Both hosts start out preferring the lower id, so a tie means that one host
+  // has found that relay faulty.
   return a
     .filter((relay) => b.includes(relay))
     .sort((x, y) => rank(x) - rank(y) || (x < y ? 1 : -1))

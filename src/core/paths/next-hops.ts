@@ -123,8 +123,8 @@ export class NextHopCache {
   }
 
   /**
-   * Returns the next batch of kernel lookups, and marks them as requested. `lost` lists link-local next hops that need
-   * no lookup: they are off-link because their node's IPv4 next hop is.
+   * Returns the next batch of kernel lookups, and marks them as requested. If a node's IPv4 next hop is off-link, its
+   * link-local next hop must be off-link too, and is returned in `lost` without a lookup.
    */
   ask(): { readonly questions: readonly NextHopQuery[]; readonly lost: readonly Address[] } {
     const questions = new Map<string, NextHopQuery>()

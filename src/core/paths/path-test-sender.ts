@@ -40,8 +40,8 @@ export class PathTestSender {
   }
 
   /**
-   * Allows the next dial immediately. Called when a test has found that a path changed, because other failing paths are
-   * then worth a dial too.
+   * Lifts the rate limit for the next dial. Called when one path has changed, because the same cause may have affected
+   * others.
    */
   allowDial(): void {
     this.#mayDialAt = 0

@@ -76,7 +76,9 @@ export class PathTest {
   #rounds = 0
   #misses = 0
   #answers = 0
-  /** The pause before the next request to the other agent. It is reset to half a round once both hosts are ready. */
+  /**
+   * The pause before the next request to the other agent. It returns to its initial value once both hosts are ready.
+   */
   #pauseMs = roundMs / 2
   /** The total time spent waiting for either host to become ready. */
   #waitedMs = 0

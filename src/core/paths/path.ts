@@ -34,7 +34,7 @@ export class Path {
   lacksHandshake = false
   /** The address at which we last reached the peer, if it differs from the address in the peer's record. */
   dialledAt: Address | undefined
-  /** Why a tunnel would carry the traffic. */
+  /** The reason to report if this path uses a tunnel. */
   wrapReason: EncapsulationReason = 'direct-silent'
   /** True while the agent looks for the next hop or for its own uplink. */
   isUndecided = true
@@ -93,7 +93,7 @@ export class Path {
     return this.trial !== undefined || this.sharesGateway
   }
 
-  /** The single address that has a route of its own during a test. */
+  /** The destination of the temporary host route that the current test needs, if any. */
   get testRoute(): Prefix | undefined {
     const { subnet, trial, isWidened } = this
     if (!subnet || !(trial || isWidened)) return undefined

@@ -163,8 +163,8 @@ export class PathTable {
   }
 
   /**
-   * The MTU of the tunnel device. It matters only for paths that cannot be probed, because other paths set an MTU on
-   * their routes.
+   * The MTU of the tunnel device. Probed paths override it in their routes, so it applies only to paths that cannot be
+   * probed.
    */
   get deviceMtu(): number {
     const isOverIpv6 = [...this.#tunnelled].some(
@@ -273,8 +273,8 @@ export class PathTable {
     const routed = this.of(prefix)
     const path = routed ?? this.#testRoutes.get(prefix.text)
     const candidate = routed ? routed.current : (path?.trial ?? path?.current)
-    // Such a prefix needs an unreachable route. With no route at all, its packets would take the default route in
-    // plaintext.
+    // If the prefix cannot be reached with the required encryption, install an unreachable route. With no route at all,
+    // its packets would take the default route in plaintext.
     const isBarred =
       routed?.refusal || (candidate && 'ifindex' in candidate && candidate.ifindex === 0)
     if (path && isBarred)

@@ -71,8 +71,8 @@ export class PathTestResponder {
     const last = this.#unready.get(path)
     const since = last?.test === message.test ? last.since : now
     this.#unready.set(path, { test: message.test, since })
-    // If this host is merely busy, or lacks a probe address, decline the test after a while. Repeating `unready` would
-    // make the other agent conclude that we have no route to it.
+    // If this host stays busy or has no probe address, decline the test. Answering `unready` for too long would look
+    // like a missing route to the other agent.
     const isExcused = this.#deps.isBusy() || path.sharesGateway
     return isExcused && now > since + startMs ? this.#putOff(path) : reply
   }

@@ -27,8 +27,7 @@ const restMs = 1_500
 const retryBackoff: Backoff = { minMs: 2_000, maxMs: 60_000 }
 const silentBackoff: Backoff = { minMs: 2_000, maxMs: 15_000 }
 /**
- * When a test finds a change, similar paths are tested too. This limits how many of them may lead to hosts that we are
- * not connected to.
+ * When one path changes, similar paths are tested too. At most this many of those tests may require a new connection.
  */
 const similarMax = 4
 /** Findings within this interval are treated as one incident, during which each similar path is tested once. */
@@ -95,8 +94,8 @@ export class PathTestSchedule {
   }
 
   /**
-   * Schedules a test for a path that carries traffic. The test may dial the other agent only if the previous test
-   * failed too. Otherwise every restart of an agent would make all its clients dial it.
+   * Schedules a test for a path that carries traffic. The test may dial the other agent only after an earlier test has
+   * failed, so that a restarting agent is not dialled by all hosts at once.
    */
   carries(path: Path, flow: TrafficDirection): void {
     const testedAt = this.#testedAt.get(path)

@@ -43,10 +43,8 @@ const repeatBackoff: Backoff = { minMs: 4_000, maxMs: 30_000 }
 const repeatsMax = 8
 
 /**
- * How long each temporary condition of a path lasts.
- * - `trial` must last longer than the timeout of the agent that leads the test.
- * - `doubted` triggers a check when it expires, unless a check has concluded in the meantime.
- * - `split` triggers a check when it expires, if the hosts still have different NAT site numbers.
+ * Timeouts for the temporary states of a path. A `trial` must outlast the test that the other agent leads. When
+ * `doubted` or `split` expires and its cause remains, the path is checked again.
  */
 const lifetimeMs = { trial: 15_000, former: 2_000, searching: 5_000, doubted: 0, split: 0 } as const
 type TemporaryCondition = keyof typeof lifetimeMs

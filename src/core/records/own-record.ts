@@ -71,8 +71,8 @@ export class OwnRecord {
   staged: readonly StagedSetting[] = []
   #uplink: Uplink = { ifindex: 0, name: '', nextHops: [] }
   /**
-   * The incarnation that this node last used to override a foreign entry. If a record with our id and a higher
-   * incarnation appears, a clone is running.
+   * The incarnation of this node's last refutation. A record with our id and an even higher incarnation proves that a
+   * clone is running.
    */
   #refutedWith = Number.POSITIVE_INFINITY
   #refuteAgainAt: Millis = 0

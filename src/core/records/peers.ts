@@ -119,8 +119,8 @@ export class Peers {
   }
 
   /**
-   * Returns the address at which we last reached the node, unless its record lists that address. They can differ if the
-   * node was dialled by a seed's DNS name.
+   * Returns the address at which we last reached the node, if the node's record does not list it. That can happen when
+   * a seed is dialled by its DNS name.
    */
   dialledAt(record: NodeRecord): Address | undefined {
     const { address = '' } = this.#peers.get(record.origin) ?? this.#lost.get(record.origin) ?? {}

@@ -52,8 +52,8 @@ export class RecordCache {
     if (before?.body.kind === 'tombstone' || after?.body.kind === 'tombstone')
       this.#tombstoneTimer.dueAt(this.#records.nextExpiry())
     if (node === self && fences.length === 0) return
-    // Store a record with a new list promptly, because a stored list is restored only if the stored record refers to
-    // it.
+    // If the record mentions a new list, store the record promptly. After a restart, a list is restored only if the
+    // stored record mentions it.
     const hasNewList =
       (recordOfEntry(after)?.lists?.length ?? 0) > (recordOfEntry(before)?.lists?.length ?? 0)
     if (haveOnlyListsChanged(change) && !hasNewList) this.#storeTimer.dueIn(listsStoreMs)
@@ -70,8 +70,8 @@ export class RecordCache {
   }
 
   /**
-   * Stores all entries except this node's record, which is stored separately. Tombstones of this node are included,
-   * because they prove that its prefixes were freed.
+   * Stores all entries except this node's own record, which has its own file. Old tombstones for this node are stored
+   * too, as proof that its former prefixes were freed.
    */
   #store(): void {
     const { config, now } = this.#context

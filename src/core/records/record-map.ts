@@ -174,7 +174,7 @@ export class RecordMap {
     return this.#fences.get(prefix.text)?.fence ?? 0
   }
 
-  /** True if `origin` left or was evicted after it made the claim. */
+  /** True if the node has left or been evicted since it made the claim. */
   isEnded(origin: NodeId, { prefix, fence }: Claim): boolean {
     const raised = this.#fences.get(prefix.text)
     return raised !== undefined && fence < raised.fence && raised.proof.body.origin === origin
@@ -200,7 +200,7 @@ export class RecordMap {
     const before = this.#entries.get(node)
     const fences = entry.body.kind === 'tombstone' ? this.#raise(entry, entry.body) : []
     const isFencing = fences.length > 0
-    // An expired or superseded tombstone is not stored, but still raises the fences of its prefixes.
+    // An expired or superseded tombstone is not stored, but its prefixes still count as freed.
     if (remainMs <= 0 || (before && !supersedes(entry, before))) {
       if (isFencing) this.#changed({ node, before, after: before, fences })
       return { isNews: false, isFencing, isTwin: areTwins(before, entry) }
@@ -215,7 +215,7 @@ export class RecordMap {
     return { isNews: true, isFencing, isTwin }
   }
 
-  /** Removes and returns a node's entry. Any fences (reclaim counters) that it raised remain. */
+  /** Removes and returns a node's entry. Prefixes that the entry has freed stay marked as freed. */
   forget(node: NodeId): Entry | undefined {
     const before = this.#entries.get(node)
     if (!before) return undefined
@@ -224,7 +224,7 @@ export class RecordMap {
     return before
   }
 
-  /** Removes expired tombstones. The fences (reclaim counters) that they raised remain. */
+  /** Removes expired tombstones. Their prefixes stay marked as freed. */
   collect(now: Millis): void {
     for (const [node, at] of this.#expiries) if (at <= now) this.forget(node)
   }

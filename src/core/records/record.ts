@@ -44,7 +44,7 @@ export interface FailureReport {
   /** The failed node's incarnation at the time of the report. A higher incarnation refutes the report. */
   readonly incarnation: number
   /**
-   * The reporter's own incarnation at the time of the report. The report stops counting when the reporter raises its
+   * The reporter's incarnation at the time of the report. The report expires when the reporter starts a new
    * incarnation.
    */
   readonly observer: number
@@ -70,7 +70,7 @@ export interface AdvertisedTunnel {
   readonly port: number
   /** Hosts on the same LAN use the tunnel too. */
   readonly isAlways: boolean
-  /** True if the host has its subnet's gateway address, and answers there. */
+  /** True if the host has the gateway address of its subnet, and answers packets to that address. */
   readonly hasGateway: boolean
 }
 
@@ -172,15 +172,18 @@ export interface NodeRecord {
   /** Addresses of lost subnets that the node's containers still use. At most one list per prefix, usually none. */
   readonly kept: readonly AddressList[]
   /**
-   * Says which node owns each address, for subnets in which a previous holder still has containers. At most one list
-   * per prefix and node; usually empty.
+   * If containers on other nodes still use addresses in this node's subnet, says which node gets each address. At most
+   * one list per prefix and node; usually empty.
    */
   readonly awarded: readonly AddressAward[]
   readonly draining: boolean
   readonly software: string
   /** How many times the node's addresses have changed. Absent in records of older agents. */
   readonly moves?: number
-  /** The host's previous addresses, listed until its move is complete. They distinguish an original from its clone. */
+  /**
+   * The host's previous addresses, listed for a while after they have changed. If a host with the same identity still
+   * answers there, this host is its clone.
+   */
   readonly formerly?: readonly Address[]
   /** Addresses of other hosts that use this node's identity. Usually absent. */
   readonly copies?: readonly Address[]
@@ -242,7 +245,7 @@ export const isRecord = (entry: Entry): entry is Entry<NodeRecord> => entry.body
 export const recordOfEntry = (entry: Entry | undefined): NodeRecord | undefined =>
   entry?.body.kind === 'record' ? entry.body : undefined
 
-/** True if two records of a node lead to the same paths. */
+/** True if both records have the same addresses, NAT state and tunnel settings. */
 export const hasSameUnderlay = (a: NodeRecord, b: NodeRecord): boolean =>
   a === b || placeText(a) === placeText(b)
 

@@ -22,9 +22,8 @@ export function areSeparatedByNat(a: Place, b: Place): boolean {
 }
 
 /**
- * Guesses whether this host is behind NAT when no peer has said so. It is assumed to be if it has only private IPv4
- * addresses and some other host has joined across the internet. Returns the public address that identifies its site, or
- * undefined.
+ * Guesses whether this host is behind NAT, for when no peer has tested it. NAT is assumed if the host has only private
+ * IPv4 addresses, but the cluster spans the internet. Returns the site's public address, or undefined.
  */
 export function inferExternalAddress(here: Place, all: readonly Place[]): Address | undefined {
   const publicOf = (host: Place) =>
@@ -32,8 +31,8 @@ export function inferExternalAddress(here: Place, all: readonly Place[]): Addres
   if (publicOf(here).length > 0 || here.nextHops.every(({ family }) => family === 6))
     return undefined
   const entrances = all.filter(({ nat }) => !nat).flatMap(publicOf)
-  // A host with confirmed NAT counts as remote even if its external address belongs to a cluster host. It may be on a
-  // guest network behind the same router.
+  // A host with confirmed NAT counts as remote even if it shares a public address with a cluster host. It may be on a
+  // separate guest network.
   const isRemote = ({ nat }: Place) =>
     nat && !isPrivate(nat.outside) && (nat.isSeen || !includesAddress(entrances, nat.outside))
   return all.some(isRemote) ? entrances.sort(compareAddresses)[0] : undefined
@@ -128,8 +127,8 @@ export class NatSites {
   }
 
   /**
-   * Returns the network locations of both nodes. If `node` still has an old number of the site that `from` is in, the
-   * current number is substituted.
+   * Returns the network locations of both nodes. If they are at the same site but `node` still has an outdated site
+   * number, that number is corrected.
    */
   #places(...nodes: readonly [node: NodeId, from: NodeId]): [Place, Place] {
     const [there = unknown, here = unknown] = nodes.map((node) => this.#records.record(node))

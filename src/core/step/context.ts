@@ -118,7 +118,7 @@ export class Context {
     return effects
   }
 
-  // Parts
+  // Scheduling of components
 
   wake(...woken: readonly AgentPartName[]): void {
     for (const part of woken) this.#woken.add(part)

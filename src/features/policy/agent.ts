@@ -50,7 +50,7 @@ export async function start(context: DaemonContext<PolicySettings>): Promise<Run
     },
     'lease-released': ({ lease }) => conntrack.released(lease.address.text),
     'other-addresses-covered': ({ addresses }) => {
-      // The container's port on the other network may be new too.
+      // Reread the bridge ports, because a container with a new address on another network may also have a new port.
       links.read()
       for (const address of addresses) conntrack.forget(address, 'unanswered')
     },

@@ -47,14 +47,14 @@ export class ConntrackCleaner {
     return this.#isBusy
   }
 
-  /** Returns why one of these addresses may still have connections of its last holder, or undefined. */
+  /** Returns the error if removing the old conntrack entries of one of these addresses has failed. */
   errorOf(addresses: readonly Address[]): string | undefined {
     return addresses.map(({ text }) => this.#errors.get(text)).find(Boolean)
   }
 
   /**
-   * Returns a message that names the missing module if the kernel lacks conntrack over netlink. Returns undefined
-   * otherwise, even after other errors.
+   * Checks whether the kernel supports conntrack over netlink. If the module is missing, returns a message that names
+   * it. Other errors are ignored.
    */
   async lack(): Promise<string | undefined> {
     const code = await this.#check().catch(errorCodeOf)

@@ -23,7 +23,7 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
     )
   }
   const unsubscribe = context.effects.subscribe({ 'load-services': load })
-  // The stored state may already contain a service, and the core emits no effects before it has started.
+  // Load the feature now if the stored state has a service. The core could not request that until it has started.
   if (view.needsServices?.()) load()
   await running
   offers.services = {

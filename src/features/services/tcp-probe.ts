@@ -26,7 +26,7 @@ interface Result {
   readonly localPort: number
 }
 
-/** Long enough for a second SYN, so that one lost packet or a full backlog does not count. */
+/** Long enough for a second SYN, so that one lost packet or a full backlog does not fail the check. */
 const timeoutMs = 2_000
 
 const answers = new Map<string, Result['answer']>([

@@ -6,8 +6,8 @@ import { families, nftFamilyKeyword, type TableContents, type TableDefinition } 
 
 export interface ActivityTableState {
   /**
-   * In each group, addresses inside `within` are aggregated to prefixes of `length` bits. A group has a single address
-   * family.
+   * The address ranges to track. Traffic inside `within` is recorded per prefix of `length` bits. Each group has a
+   * single address family.
    */
   readonly groups: readonly { readonly within: readonly Prefix[]; readonly length: number }[]
   readonly bridge: string

@@ -25,12 +25,9 @@ export interface KillSwitchState extends TunnelSnat {
   readonly pools: readonly Prefix[]
   /** The parts of the pools to which other programs have routes. */
   readonly aliens: readonly Prefix[]
-  /**
-   * This host's own prefixes. While `pools` is set, decrypted packets may be forwarded in plaintext only to these
-   * prefixes.
-   */
+  /** This host's own prefixes. If `pools` is not empty, decrypted packets for any other destination are dropped. */
   readonly own: readonly Prefix[]
-  /** Decrypted packets for each `prefix` may leave only through the bridge or the listed `links`. */
+  /** For each local prefix, the interfaces besides the bridge through which decrypted packets may be delivered. */
   readonly deliveries: readonly { readonly prefix: Prefix; readonly links: readonly string[] }[]
   /** The UDP port whose WireGuard packets bypass connection tracking, or 0 to track all packets. */
   readonly untrackedPort: number
@@ -63,8 +60,8 @@ function contentsOf(killSwitch: KillSwitchState): TableContents {
     chains: [
       {
         name: 'arriving',
-        // Runs before NAT. Replies to masqueraded connections and requests to published ports are then still addressed
-        // to the host, so they are not dropped.
+        // Runs before NAT. At that point, masqueraded replies and requests to published ports still have the host as
+        // their destination, so the rules let them pass.
         base: 'type filter hook prerouting priority -300',
         rules: [
           ...untracked('fib daddr type local notrack return'),

@@ -7,16 +7,13 @@ export interface TableDefinition<State = unknown> {
   readonly name: string
   /** Appended to `starling` to form the table's name in the kernel. */
   readonly suffix: string
-  /** Identifies the table in firewall messages, as their `part` field. */
+  /** The table's name in log events about the firewall. */
   readonly part: string
-  /** The nftables family of the companion layer-2 table, if the contents include `frames`. */
+  /** Set if the table has a companion table for layer 2. Gives that table's nftables family. */
   readonly frames?: 'bridge' | 'arp'
   /** Set if the table needs packets between the bridge's ports to traverse the firewall. */
   readonly filtersBridge?: true
-  /**
-   * Set if packets are lost until a change to this table is written. The adapter then prepares for the next write in
-   * advance.
-   */
+  /** Set if a slow update of this table loses packets. The adapter then starts nft in advance of the next update. */
   readonly isUrgent?: true
   contents(state: State): TableContents
 }
@@ -26,7 +23,7 @@ export interface TableContents extends TableObjects {
   readonly marker: RegExp
   /** The bridge that the rules name. */
   readonly bridge?: string
-  /** The table of the same name in the family `bridge` or `arp`. Both change in one transaction. */
+  /** The contents of the companion layer-2 table. Both tables are updated in one transaction. */
   readonly frames?: TableObjects
 }
 

@@ -28,7 +28,7 @@ export interface WireguardPeerChange {
 
 interface History {
   readonly desired: WireguardPeer
-  /** The peer's counter at its last failure. */
+  /** The number of bytes that had been received from the peer at its last failure. */
   receivedBytes: number
   /** How often the peer was recreated since packets last arrived. */
   renewals: number

@@ -1,6 +1,6 @@
 /**
- * Dials connected peers back and sends them the result, so that they learn whether they accept inbound connections. A
- * translated address alone does not show that.
+ * Dials connected peers back and sends them the result, so that they learn whether they accept inbound connections.
+ * Comparing addresses is not enough, because a NAT may forward the port.
  */
 
 import type { Event } from '../../event.ts'
@@ -31,8 +31,8 @@ const hastyMax = 4
 /** Backoff after a failed dial-back. */
 const failedBackoff: Backoff = { minMs: 15_000, maxMs: 300_000 }
 /**
- * Backoff after a successful dial-back. Normally the maximum applies. The shorter delays are used while the peer still
- * says that it is behind NAT, since it may have missed the result.
+ * Backoff between dial-backs while a reachable peer still believes that it is behind NAT. It may have missed the
+ * result. All other reachable peers are dialled at the maximum interval.
  */
 const passedBackoff: Backoff = { minMs: 15_000, maxMs: 1_800_000 }
 /** Minimum interval between repeated dial-backs across all peers, so that the cost does not grow with their number. */

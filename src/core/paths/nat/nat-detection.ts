@@ -33,7 +33,7 @@ export class NatDetection {
   readonly #context: Context
   readonly #deps: NatDetectionDeps
   readonly #timer: Timer
-  /** The external address at which each peer sees this host, or undefined if that peer can dial this host. */
+  /** The dial-back result from each peer: our external address if the dial failed, or undefined if it succeeded. */
   readonly #sightings = new Map<NodeId, Address | undefined>()
   #openSince: Millis | undefined
   #presumesAt = Number.POSITIVE_INFINITY

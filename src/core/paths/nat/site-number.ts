@@ -73,8 +73,8 @@ export class NatSiteNumberChooser {
   }
 
   /**
-   * Leaves the site if a node with our site number is actually behind a different NAT. This must be detected from its
-   * record, because hosts with the same private address never dial each other.
+   * Leaves the site if the other node has our site number but is behind a different NAT. Only its record can reveal
+   * that, because hosts with the same private address never dial each other.
    */
   met(there: NodeRecord): void {
     const { own } = this.#deps
@@ -108,8 +108,8 @@ export class NatSiteNumberChooser {
   }
 
   /**
-   * Remembers this site's former numbers, unless a live node uses them. A dead neighbour's record keeps its old number,
-   * and this host must still recognize that neighbour to report it as down.
+   * Remembers the numbers that this site used before, so that a dead neighbour whose record still has an old number is
+   * recognized. Skips numbers that a live node uses.
    */
   #keepFormer(): void {
     const { own, records, liveness } = this.#deps

@@ -110,8 +110,8 @@ interface GatewayEvaluation {
   readonly gateways: readonly NodeGateway[]
   readonly admitted: HashedNftSet
   /**
-   * True if gateways need a rule of their own, because matching their addresses against the networks would admit the
-   * wrong gateways.
+   * True if other hosts' gateways need a separate rule. A gateway is admitted based on its host's address, and matching
+   * its own address would give a different result.
    */
   readonly isAnyWrong: boolean
 }

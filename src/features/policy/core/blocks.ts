@@ -19,8 +19,8 @@ export interface Interval<T> {
 }
 
 /**
- * True if any block admits `peer`. If `peer` is another host's gateway, pass that host's address as `node`, and the
- * blocks are matched against it instead. The gateway address itself matches only a /32 or /128 block.
+ * True if any block admits `peer`. A gateway address stands for its host, so in that case the host's address (`node`)
+ * is matched instead. A /32 or /128 block can also name the gateway directly.
  */
 export const isAllowedByIpBlocks = (
   blocks: readonly IpBlock[],

@@ -51,8 +51,8 @@ export const isolatedSetName = (direction: DirectionName, v: Family): string =>
   `${direction}_isolated${v}`
 
 export function buildPolicyTable(given: PolicyRuleInputs): TableContents {
-  // Most containers need no rules in the shared chains. The exceptions have addresses on other networks, have routes,
-  // or are waiting out an address reuse.
+  // Only a few containers need rules in the shared chains: those that are on other networks too, route extra prefixes,
+  // or are temporarily blocked.
   const unusual = given.containers.filter(
     ({ otherNetworks, routes, isHeld }) =>
       otherNetworks.addresses.length > 0 || routes?.length || isHeld,
@@ -82,8 +82,8 @@ export function buildPolicyTable(given: PolicyRuleInputs): TableContents {
     },
   ])
   const common = { ...layout, containers: [], groups: [], remote: [] }
-  // Rules for projects are generated in cached blocks of containers. That would not help Pods, whose rules are all
-  // regenerated on each change.
+  // In project mode, rules are cached per group of containers. Pods are not cached, because each change regenerates all
+  // their rules.
   const blocks =
     layout.mode === 'projects'
       ? blocksOfContainers(given.containers, common)
@@ -286,8 +286,8 @@ function unleasedDrops({ bridge, subnets, containers }: PolicyRuleInputs): strin
 }
 
 /**
- * Drops traffic between other hosts and containers whose addresses were just reused. With Kubernetes policies, all
- * remote addresses are blocked, because a host port can lead to a Pod. With projects, blocking the pool is enough.
+ * Drops traffic between other hosts and containers whose addresses were just reused. Project mode blocks only the pool.
+ * Kubernetes mode blocks all remote addresses, because Pods can also be reached through host ports.
  */
 function heldDrops({ mode, bridge, pools, containers }: PolicyRuleInputs): string[] {
   const held = containers.flatMap(({ isHeld, addresses }) => (isHeld ? addresses : []))

@@ -30,10 +30,7 @@ const pass = `meta mark set meta mark | ${sourceVerifiedPacketMark} accept`
 const isExpected = (end: 'saddr' | 'daddr'): string[] =>
   families.map((v) => `ether ${end} . ${nftFamilyKeyword[v]} ${end} @expected${v}`)
 
-/**
- * Returns the common part of the bridge table. `layout` needs only the containers with routes or addresses on other
- * networks. Per-container objects come from `bridgePortRulesOf`.
- */
+/** Builds the rules of the bridge table that all containers share. `bridgePortRulesOf` builds the rest. */
 export function buildBridgeRules(layout: PolicyRuleInputs): TableObjects {
   const { trusted, remote, reserved, subnets } = layout
   const others = trusted.map((name) => `"${name}"`)
@@ -43,7 +40,8 @@ export function buildBridgeRules(layout: PolicyRuleInputs): TableObjects {
       ...sets.map((each) => (each.name === 'known' ? { ...each, elements: others } : each)),
       set('trusted', 'ifname', others),
       ...families.flatMap((v) => sideSets(layout, v)),
-      // The destinations for which a container's address on another network is treated as its starling address.
+      // When a container sends to these destinations from another network, policy treats the packet as coming from its
+      // starling address.
       ...prefixSets({
         remote:
           reserved.length > 0 ? outermostPrefixes([...remote, ...reserved, ...subnets]) : remote,
@@ -251,8 +249,8 @@ function delivering(layout: PolicyRuleInputs): TableChain[] {
       name: 'forward',
       base: 'type filter hook forward priority -200',
       rules: [
-        // The `inet` table clears the mark, so a frame that still has it has escaped the connection rules. That happens
-        // to VLAN-tagged frames, and to all frames without br_netfilter.
+        // The connection rules clear this mark, so a frame that still has it has bypassed them. That happens to
+        // VLAN-tagged frames, and to all frames without br_netfilter.
         `meta mark & ${sourceVerifiedPacketMark} != 0 jump unjudged`,
         'iifname != @known oifname @known jump new_source',
         ...toOwner,
@@ -278,7 +276,10 @@ function delivering(layout: PolicyRuleInputs): TableChain[] {
 interface Route {
   readonly port: string
   readonly prefix: Prefix
-  /** The pools inside the prefix. They are excluded from the route, so that their addresses cannot be spoofed. */
+  /**
+   * The cluster pools that lie inside the routed prefix. The container may not send from them, or it could impersonate
+   * other containers.
+   */
   readonly pools: readonly Prefix[]
 }
 

@@ -22,10 +22,7 @@ export interface PolicyRuleInputs {
   readonly trusted: readonly string[]
   /** The subnets of other hosts. Empty unless a container also has addresses on other networks. */
   readonly remote: readonly Prefix[]
-  /**
-   * The parts of the pools whose addresses this host translates. Empty unless a container also has addresses on other
-   * networks.
-   */
+  /** The ranges of service addresses. Empty unless a container also has addresses on other networks. */
   readonly reserved: readonly Prefix[]
   /** This host's own addresses in the pools. */
   readonly hostAddresses: readonly Address[]
@@ -41,8 +38,8 @@ export interface PolicyContainer extends ContainerIsolation {
    */
   readonly expectedMac?: string
   /**
-   * True while other hosts may still mistake the container for the previous holder of its address. Its traffic with
-   * their containers is dropped until then.
+   * True while the container is cut off from other hosts' containers, because its address was only just reused. Those
+   * hosts may still mistake it for the previous holder.
    */
   readonly isHeld: boolean
   /** The container's addresses and ports on the host's other bridges. */
@@ -80,8 +77,8 @@ export function localContainer(
 ): LocalContainer {
   const { port, siblings, isHeld } = found
   const [{ mac, workload }] = leases
-  // Ignore the container's addresses on other networks while its starling address is blocked after reuse. Packets from
-  // them would be translated to the blocked address.
+  // While the container's starling address is blocked after reuse, do not translate its other addresses to that
+  // address.
   const otherAddressStrings = (port && !isHeld ? workload?.sideAddresses : undefined) ?? []
   const isExpected = mac !== '' && !isolation.egress.rules && leases.every((each) => !each.port)
   return {

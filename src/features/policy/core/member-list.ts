@@ -13,13 +13,13 @@ import { isDnsName } from '../../../core/addresses/naming.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import { nameTokens, projectToken, tokenToLabelName } from './member-tokens.ts'
 
-/** The first word on a line whose agent publishes only DNS spellings. */
+/** Marks a line from an older agent, which publishes names only in their DNS spelling. */
 export const dnsNamesOnlyMarker = '~'
 
 export interface ProjectMember {
   /** The addresses, which are parsed only when needed. */
   readonly addresses: readonly string[]
-  /** False if the line has only DNS spellings, which several projects may share. */
+  /** False if the project is known only by its DNS name, which several projects may share. */
   readonly isExact: boolean
   /** The container's project and names in their most exact known spelling, without the `=`. */
   readonly words: readonly string[]

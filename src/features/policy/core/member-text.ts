@@ -51,7 +51,7 @@ export const memberListDefinition = (
   },
 })
 
-/** False for a list with only DNS spellings, which several projects may share. */
+/** False if the list identifies projects only by their DNS names, which may be ambiguous. */
 export const hasExactNames = (text: string): boolean => !text.startsWith('projects')
 
 /** Parses the lines whose word passes `isWanted`. Skips malformed addresses. */
@@ -103,8 +103,8 @@ function textLines(
 }
 
 /**
- * Returns a word's sort rank. Exact spellings come before DNS spellings. If truncation dropped only the exact spelling,
- * the DNS spelling could match the wrong project.
+ * Returns a word's sort rank. Exact names come before DNS names, so that truncation never leaves only the ambiguous DNS
+ * name.
  */
 function rankOf(word: string): number {
   const isExact = word.startsWith('=')

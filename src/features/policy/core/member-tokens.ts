@@ -70,7 +70,9 @@ const partsOf = (word: string): string[] =>
       ),
     )
 
-/** Replaces each run of disallowed characters with a hyphen, or drops it next to a dot or at either end. */
+/**
+ * Replaces each run of disallowed characters with a hyphen. A run next to a dot, or at either end, is removed instead.
+ */
 const spelled = (text: string): string =>
   text
     .slice(0, 3 * nameLengthMax)

@@ -31,7 +31,7 @@ interface Spelling {
   isBinding: boolean
 }
 
-/** A container's use of a group. */
+/** A reference from one container's rules to an address group. */
 export interface AddressGroupReference {
   readonly group: AddressGroup
   /** The index keys under which the group's members are found in the member lists. */
@@ -44,7 +44,7 @@ export class ProjectAddressGroups {
   readonly #base: Base
   /** The addresses that each page has put into each group. */
   readonly #added = new Map<PageId, ReadonlyMap<AddressGroup, ReadonlySet<string>>>()
-  /** The subnets that each node held when its pages were read. */
+  /** The subnets that each node held when its member list was last read. */
   readonly #held = new Map<NodeId, readonly Prefix[]>()
   readonly #stale = new Set<PageId>()
   /** For each index key, the groups that use it and their reference counts. */

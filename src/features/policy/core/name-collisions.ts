@@ -21,7 +21,7 @@ export class NameCollisionDetector {
   readonly #stale = new Set<PageId>()
   /** For each DNS name, the local projects that use it and their container counts. */
   readonly #own = new Map<string, Map<string, number>>()
-  /** For each page, the other projects on it that use one of our DNS names. */
+  /** For each page of a member list, the remote projects whose DNS names collide with local names. */
   readonly #rivals = new Map<PageId, readonly Holding[]>()
 
   constructor(index: ListPageSearchIndex) {

@@ -34,7 +34,7 @@ export class ContainerBridgePortMatcher {
   readonly #portsByName = new Map<string, ObservedBridgePort>()
   /** The number of leases on each port, by port name. */
   readonly #leasesOnPort = new Map<string, number>()
-  /** The containers that admit callers by their addresses. */
+  /** The containers whose rules contain IP blocks. */
   readonly #withBlocks = new Set<LocalContainer>()
   #attached: readonly AttachedLeases[] = []
   #isolations: readonly ContainerIsolation[] = []

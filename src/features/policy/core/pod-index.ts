@@ -26,8 +26,7 @@ export class PodIndex {
   /** For each address, the newest Pod whose status has it. */
   readonly #reported = new Map<string, Pod>()
   /**
-   * For each address, the other Pods whose status has it, newest first. A dead Pod may remain listed while its node is
-   * down.
+   * Older Pods that still report the same address, newest first. A dead Pod may remain listed while its node is down.
    */
   readonly #rivals = new Map<string, Pod[]>()
   readonly #published = new Map<string, PodReference>()

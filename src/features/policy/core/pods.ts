@@ -100,8 +100,8 @@ export class PodPolicySource implements PolicySource {
     let isConcerned = !this.isKnown
     for (const change of event.changes) isConcerned = this.#apply(change) || isConcerned
     this.isKnown = true
-    // Changes to other nodes' Pods can make a policy exceed the size limit, or fit again. Checking whether an oversized
-    // policy fits again is slow, so it is done only every `recountChanges` changes.
+    // A policy's size depends on other nodes' Pods, so an oversized policy may come to fit again. That check is slow,
+    // and runs only once per `recountChanges` changes.
     if (this.#oversized.size > 0) this.#changes += event.changes.length
     const isResized =
       this.groups.size > policyLimits.members.most || this.#changes >= recountChanges

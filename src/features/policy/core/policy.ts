@@ -282,7 +282,8 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
     const { name: uplink } = this.#base.own.uplink
     const coversOtherNetworks = hasSideAddresses(containers)
     const reachable = coversOtherNetworks && this.#base.kernel.reachableRevision
-    // Take the subnets from our record, which has each claim before addresses are leased from it, even after a restart.
+    // Take the subnets from this node's published record. A subnet always appears there before any of its addresses is
+    // leased.
     const subnets =
       recordOfEntry(this.#base.own.state.entry)?.claims.map(({ prefix }) => prefix) ?? []
     const claimed = subnets.map(({ text }) => text).join()

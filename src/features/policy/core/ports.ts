@@ -18,7 +18,7 @@ export interface ObservedBridgePort {
   readonly isVeth: boolean
   /** The MAC address of the veth's container end. It may be up to a minute old if the port has a lease. */
   readonly mac?: string
-  /** For a link other than a veth: the addresses of this host's subnets that neighbours behind it use. */
+  /** For a port that is not a veth, the addresses that the machines behind it use in this host's subnets. */
   readonly addresses?: readonly string[]
   /** The host's other links into the same network namespace. */
   readonly siblings: readonly string[]

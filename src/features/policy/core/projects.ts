@@ -81,8 +81,8 @@ class Projects implements PolicySource {
   }
 
   /**
-   * True once new rules may be written after a restart. That is when the other nodes' lists have arrived, or when a
-   * local lease has changed. Until then the previous run's rules are more accurate than the stored lists.
+   * True once the rules may be rewritten after a restart: the other nodes' lists have arrived, or a local lease has
+   * changed. Until then, the previous run's rules stay in place.
    */
   get isKnown(): boolean {
     return this.#base.lists.isInSync || !this.#firstLeases
@@ -129,7 +129,7 @@ class Projects implements PolicySource {
   }
 
   problems(): Problem[] {
-    // While `isolate` is staged, the staging problem already names these nodes.
+    // While `isolate` is waiting for other nodes, a different problem already names those nodes.
     const nodes = this.#base.staged.isWaiting('isolate') ? [] : [...this.#differing.values()].sort()
     const hasDns = this.#base.offered.names !== undefined
     const { leftOut } = this.#list
@@ -204,8 +204,8 @@ function isolationOf(
     rules.unshift({ peers, ports: 'all', by: 'its project' })
     if (!dnsProjectToken(lease)) rules.push(...earlier.rules)
   }
-  // An image's `starling.allow` label is normally ignored, but it applies to a container without a project. That is
-  // safe, because such a container is open by default, so the label can only restrict access.
+  // Labels from the image are normally ignored. A container without a project is open by default, though, so there the
+  // image's `starling.allow` can only restrict access, and is safe to apply.
   const closing = project ? [] : imageLabels.filter(([key]) => key === 'starling.allow')
   const labels = parseLabels(
     own.some(([key]) => key === 'starling.allow') ? own : [...own, ...closing],

@@ -39,7 +39,7 @@ export class AddressReuseGuard {
   readonly #restored: string[]
   readonly #released = new Map<string, Holder & { readonly releasedAtMs: number }>()
   #inSyncAt: Millis | undefined
-  /** A wall-clock time at which the previous run was certainly still running. */
+  /** The last wall-clock time at which the agent is known to have been running before its restart. */
   #lastRunMs: number | undefined
 
   /** `identityOf` derives a container's identity from its lease alone. */
@@ -147,7 +147,7 @@ export class AddressReuseGuard {
     const { now, wallMs } = this.#context
     this.noticeSync()
     if (this.#inSyncAt === undefined) return now + recheckMs
-    // Allow 1 ms for rounding. A time further in the future was stored under a different clock, and is ignored.
+    // Allow 1 ms for rounding. A release time further in the future means that the clock was set back, so ignore it.
     const releasedAt = releasedAtMs > wallMs + 1 ? 0 : Math.floor(now - (wallMs - releasedAtMs))
     return Math.max(releasedAt, this.#inSyncAt) + this.#spreadMs
   }

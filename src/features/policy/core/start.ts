@@ -7,7 +7,7 @@ import { formatEnforcementObstacle } from './obstacles.ts'
 import type { PolicyView } from './policy.ts'
 
 export interface ContainerStartDecision {
-  /** False if waiting longer may change the decision, or save the container from losing packets. */
+  /** False if the caller should keep waiting, because the container's rules may not be ready yet. */
   readonly isFinal: boolean
   /** Why the container must not start. Absent if it may start. */
   readonly refusal?: string

@@ -96,8 +96,8 @@ export const randomDnatRules = (targets: readonly Address[]): string[] =>
   draw(targets.map(({ family, text }) => `dnat ${nftFamilyKeyword[family]} to ${text}`))
 
 /**
- * Builds rules that pick one of the statements with equal probability. The first statement serves as the fallback,
- * because its map has an entry for as long as the service has any backend.
+ * Builds rules that pick one of the statements with equal probability. The first statement is also the fallback,
+ * because every service with backends has a first backend.
  */
 const draw = (statements: readonly string[]): string[] =>
   statements

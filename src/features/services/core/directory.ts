@@ -232,9 +232,8 @@ export class ServiceDirectory {
 }
 
 /**
- * Returns the service that gets a contested address. Normally the oldest claim wins. However, a service without
- * containers loses to a service whose label requests the address, so that renaming a service does not change its
- * address.
+ * Returns the service that gets a contested address. Normally the oldest claim wins. However, a label that requests the
+ * address beats a service without containers, so that a renamed service can keep its address.
  */
 function winnerOf(rivals: readonly Rival[]): string | undefined {
   const pinning = new Set(rivals.filter(({ isPinned }) => isPinned).map(({ service }) => service))

@@ -49,8 +49,8 @@ export class ServiceEffectEmitter {
 
   followContainers(containers: readonly LocalServiceContainer[]): void {
     const { isPending, written } = this.#ruleset
-    // Postpone port checks while the nftables rules are being written. One of the rules keeps applications from seeing
-    // the checks.
+    // Postpone port checks until the nftables rules are written, because one of those rules hides the checks from
+    // applications.
     const checks = (isPending ? [] : containers)
       .filter(({ labels }) => labels.check > 0)
       .flatMap(({ leases, labels }) => leases.map((lease) => portCheckOf(lease, labels.check)))

@@ -19,8 +19,8 @@ export interface ServiceListing {
   /** When the node will drop the listing if it has no containers. 0 while it has containers. */
   readonly until: number
   /**
-   * Set by `starling services --forget`. All nodes then ignore this service's container-less listings that expire at or
-   * before this time.
+   * A cutoff time set by `starling services --forget`. All nodes ignore a listing of this service that has no
+   * containers and expires by then.
    */
   readonly forgets: number
 }
@@ -59,8 +59,8 @@ export interface LanAddressRequest {
   /** When the service first requested the address, on any node. */
   readonly since: number
   /**
-   * The request time of the oldest service that this service has competed with for the address. Equal to `since` if
-   * there was no older service.
+   * When the oldest competing service requested the address. Equal to `since` if this service has had no older
+   * competitor.
    */
   readonly behind: number
   readonly ports: readonly PortRange[]
@@ -73,7 +73,7 @@ export interface LanAddressRequest {
 }
 
 export interface LanAddressOwnership {
-  /** When the node's hold on the address was confirmed, or 0 while it is unconfirmed. */
+  /** When a LAN client first used the address on this node, or 0 if none has yet. */
   readonly since: number
   /** The holder's own address on that LAN. */
   readonly host: Address

@@ -18,7 +18,7 @@ export interface LocalBackendRule {
   readonly caller: Address | 'host'
   /** The service's address. */
   readonly address: Address
-  /** The ports on which the labels allow the caller, so that any backend may be used. */
+  /** Ports that are exempt from this rule, because all backends admit the caller there. */
   readonly except: readonly PortRange[]
   readonly targets: readonly Address[]
 }

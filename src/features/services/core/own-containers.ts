@@ -163,8 +163,8 @@ const otherAddressesOf = (
   { isolates }: ContainerSettings,
 ): SecondaryAddressMapping[] =>
   leases.flatMap(({ address, workload, former, port }) =>
-    // With network policy on, ignore the container's other addresses until its anti-spoofing rules are in place. That
-    // needs a known bridge port, and an address that is out of quarantine.
+    // With network policy on, a container's addresses on other networks count only once its anti-spoofing rules are in
+    // place.
     (isolates && (former || !port) ? [] : (workload?.sideAddresses ?? []))
       .flatMap((text) => parseAddress(text) ?? [])
       .filter(({ family }) => family === address.family)

@@ -198,8 +198,8 @@ export class LocalServicePublisher {
     if (!hadContainers && old.claims.length === 0)
       return forgets > now && forgets < now + 2 * keptSeconds ? old : undefined
     const { directory } = this.#deps
-    // The new expiry must be later than the cutoff of any `--forget` command, or the listing would be ignored. An
-    // expiry too far in the future is reset too, since the clock may have been set back.
+    // Choose an expiry later than the cutoff of `services --forget`, or other nodes would ignore the listing. Also
+    // replace an expiry that is too far ahead, because the clock may have been set back.
     const fresh = Math.max(now + keptSeconds, directory.forgetsOf(service) + 1)
     const until =
       hadContainers || old.until === 0 || old.until > fresh + serviceGraceSeconds
@@ -244,9 +244,8 @@ export class LocalServicePublisher {
   }
 
   /**
-   * True if the service must wait for the address that its label requests, because another service owns it. If the
-   * owner has no containers, a new service may take the address, since it is probably the owner renamed. A service that
-   * was already waiting may not, since the owner may just be restarting.
+   * True if the service must wait because another service owns the requested address. If the owner has no containers,
+   * only a brand-new service may take the address, since it is probably the owner under a new name.
    */
   #mustWait(service: string, address: Address): boolean {
     const { directory } = this.#deps

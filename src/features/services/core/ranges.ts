@@ -104,7 +104,8 @@ export class ServiceAddressRanges {
       let last = pool.prefix.last
       for (let count = 0; count < blocksMax && last >= pool.prefix.first; count += 1) {
         const block = prefix(family, last, length)
-        // Ignore exclusions in a block that already has services, because every node excludes such blocks.
+        // Every node excludes the blocks that hold service addresses from subnet claims. Those exclusions must not keep
+        // new services out.
         const others = reserved.some((each) => contains(each, block)) ? [] : excluded
         const obstacle =
           cluster.holder(block)?.claim.prefix ??

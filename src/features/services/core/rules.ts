@@ -137,8 +137,8 @@ function familyOf(layout: ServiceRuleInputs, v: Family): TableObjects & { rules:
     ],
     refusal: [`${to} @ranges${v} goto refuse`],
     source: [
-      // When the host connects to a LAN address that it holds, it uses that address as the source too, so masquerade
-      // it.
+      // Masquerade the host's connections to its own LAN address, because the kernel uses that same address as their
+      // source.
       ...ifLan(`iif 0 ${from} @lan${v} ct status dnat masquerade`),
       ...[`@ranges${v}`, ...ifLan(`@lan${v}`)].flatMap((called) => [
         `ct original ${to} ${called} ${from} . ${to} @hairpin${v} masquerade`,

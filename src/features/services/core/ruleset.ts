@@ -12,7 +12,7 @@ import { type ConntrackFlow, isFlowStale, type LocalServiceRuleInputs } from './
 import { type RevisionedTableState, servicesTable } from './table.ts'
 
 interface Written {
-  /** The revision of this host's own layout that the rules implement. */
+  /** The revision of the local rule inputs from which these rules were built. */
   readonly ownRevision: number
   /** Increases when translated connections may have become stale. */
   readonly removals: number
@@ -34,7 +34,7 @@ export class ServiceRuleset {
   #layout: LocalServiceRuleInputs | undefined
   #state: RevisionedTableState | undefined
   #revision = 0
-  /** Counts the changes of this host's own layout. */
+  /** Counts the changes to the local rule inputs, such as this host's containers. */
   #ownRevision = 0
   #coverage = 0
   #isStale = true
@@ -65,7 +65,7 @@ export class ServiceRuleset {
     return this.#isWanted && !this.written && !this.#hasFailed
   }
 
-  /** True while a change of this host's own layout is about to be written. */
+  /** True while a change to the local rule inputs is waiting to be written. */
   get isLayoutPending(): boolean {
     const canWrite = this.#isWanted && !this.#hasFailed && this.#base.lists.isInSync
     return canWrite && this.written?.ownRevision !== this.#ownRevision

@@ -1,4 +1,4 @@
-/** Decides which entries of the kernel's connection tracking lead to the wrong place. */
+/** Decides which conntrack entries point to a wrong or removed backend. */
 
 import type { Address, Family } from '../../../core/ip/address.ts'
 import { gatewayOf } from '../../../core/ip/pool.ts'
@@ -58,14 +58,14 @@ function mustMove(
   const isCaller = isAt(family, original.from)
   const [, own] =
     (isAnswered ? undefined : otherAddresses.find(([otherAddress]) => isCaller(otherAddress))) ?? []
-  // The flow began before the rules knew the container's address on its other network.
+  // The flow began before the rules knew the container's second address, so its source was not translated.
   if (own && own.value !== reply.to && own.value !== reply.from) return true
   return !targets.some(isAt(family, reply.from))
 }
 
 /**
- * Returns the local backends that this flow is restricted to, if any. An unanswered flow may have been sent to a remote
- * backend that rejects the caller, before a local backend existed.
+ * If the flow must go to a backend on this host, returns those backends. The flow may have begun before they existed,
+ * and be stuck at a remote backend that rejects it.
  */
 function localTargets(
   { family, original, isAnswered }: FamilyFlow,

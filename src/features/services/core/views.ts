@@ -1,4 +1,4 @@
-/** Describes services to people. */
+/** Builds the descriptions of services that the CLI and the web page show. */
 
 import type { Base } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'

@@ -68,8 +68,8 @@ export function runElections(
     const moves = election.step(candidacy, one.hasFailed ? undefined : observation, clock.now())
     if (moves.includes('release')) log.info(`released the LAN address ${address.text}`)
     if (moves.includes('hold') && !tenure) log.info(`took the LAN address ${address.text}`)
-    // Report the outcome before adding the address. Otherwise the core would take the new address for one of the host's
-    // own.
+    // Tell the core about the election result first. Otherwise it would mistake the new address for an address that the
+    // operator configured.
     report()
     one.hasFailed = true
     for (const move of moves) await kernel.perform(move, { address, ifindex: election.ifindex })
@@ -116,8 +116,8 @@ export function runElections(
     },
     async close() {
       await stepping?.stop()
-      // If the node has left, run a final step to release its addresses. In other cases they are kept across the
-      // restart.
+      // If the node has left the cluster, run a final step to release its addresses. After an ordinary stop, the host
+      // keeps them.
       if (operator.view().phase === 'left') await step()
     },
   }

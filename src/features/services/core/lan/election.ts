@@ -23,7 +23,7 @@ export interface LanAddressCandidacy {
   /** How many other hosts would take the address before this one. */
   readonly rank: number
   readonly rivals: readonly CompetingLanNode[]
-  /** True if another node has ready containers for more of the services that share the address. */
+  /** True if another node could serve more of the services that share the address, and should take it over. */
   readonly hasSuccessor: boolean
   /**
    * True if this host may take the address. That requires its firewall rules to be in place, and that no machine
@@ -49,10 +49,7 @@ export interface CompetingLanNode {
 export interface LanObservation {
   /** The MAC addresses of the machines that have answered for the address, or announced it. */
   readonly claims: readonly string[]
-  /**
-   * True if a machine has resolved the address or sent to it. Tracked only while this host's hold on the address is
-   * unconfirmed.
-   */
+  /** True if a client on the LAN has used the address. Tracked only until the first use. */
   readonly isCalled: boolean
 }
 
@@ -95,8 +92,8 @@ const vacatedMs = 5_000
  */
 const conflictMs = 2_000
 /**
- * How long a holder still counts as cut off after it reconnects. This leaves time to learn whether another node has
- * taken the address meanwhile.
+ * How long a holder is still treated as disconnected after it rejoins the cluster. It needs this time to learn whether
+ * another node has taken the address.
  */
 const rejoinedMs = 10_000
 /**
@@ -343,8 +340,8 @@ const holdersOf = ({ rivals }: LanAddressCandidacy): LanAddressOwnership[] =>
   rivals.flatMap(({ tenure, isAway }) => (tenure && !isAway ? tenure : []))
 
 /**
- * True if holder `a` beats holder `b`. A holder that was never cut off wins; otherwise the more recent holder wins.
- * Clients are most likely using the winner already.
+ * Decides between two hosts that hold the same address, in favour of the host that clients most likely use. That is a
+ * host that never lost contact with the cluster, or else the more recent holder. Returns true if `a` wins.
  */
 const isBetter = (a: LanAddressOwnership, b: LanAddressOwnership): boolean =>
   (Number(a.wasCutOff) - Number(b.wasCutOff) ||

@@ -23,7 +23,7 @@ export type LanEvent =
   /** The election outcomes, indexed by LAN address. */
   | { readonly type: 'lan-elected'; readonly outcomes: ReadonlyMap<string, LanElectionOutcome> }
   | ({ readonly type: 'lan-read' } & LanFacts)
-  /** The addresses of the containers whose answers do not reach the LAN. */
+  /** Lists the containers whose replies to LAN clients are dropped. */
   | { readonly type: 'lan-answers-checked'; readonly dropped: readonly Address[] }
 
 export interface LanFacts {
@@ -41,7 +41,7 @@ export interface LanElectionInput {
   readonly earlier: LanElectionOutcome & { readonly ifindex: number }
 }
 
-/** A connection that follows the same path as a LAN client's. */
+/** A test connection that takes the same path as a connection from a LAN client. */
 export interface LanReplyCheck {
   readonly address: Address
   readonly port: number
@@ -146,11 +146,10 @@ export class LanAddresses {
   }
 
   /**
-   * Returns the LAN addresses that need an election. `guarded` lists the addresses whose firewall rules are installed,
-   * or is undefined if no rules can be installed.
+   * Returns the LAN addresses that need an election. An election continues for a while after its service has stopped,
+   * so that address conflicts are not forgotten.
    *
-   * An election continues for a while after its service loses its containers, so that a conflict with an outside
-   * machine is not forgotten.
+   * `guarded` lists the addresses whose firewall rules are installed. It is undefined if no rules can be installed.
    */
   contests(guarded: readonly Address[] | undefined): LanElectionInput[] {
     const { liveness, cluster } = this.#base

@@ -82,7 +82,8 @@ export function planLanAddress(situation: LanPlanInput, deps: PlanDeps): LanAddr
   const contenders = contendersIn(published, deps)
   const present = contenders.filter(({ isAway }) => !isAway)
   const holders = situation.outcome?.tenure ? [] : present.filter(({ tenure }) => tenure)
-  // The services that the current holder serves or, without a holder, that the best candidate would serve.
+  // Find the services that are reachable at this address. If nobody holds the address, use the best candidate's
+  // services.
   const [best = []] = (holders.length > 0 ? holders : [...present, { served }])
     .map((each) => each.served)
     .sort((a, b) => compareHostsByServices(sharing, { a, b }))
@@ -138,7 +139,7 @@ function ownRequests(
     .map((each) => (each.node === self ? { ...each, isRunning: false } : each))
   for (const [service, own] of Map.groupBy(containers, (each) => each.service)) {
     const old = published.find((each) => each.node === self && each.service === service)
-    // Keep an existing request while the link is down, so that the service does not lose its seniority.
+    // Keep an existing request while the link is down. Older requests win, so a new request could lose the address.
     if (!place && !old) continue
     const ports = own
       .flatMap(({ labels }) => labels.lan)

@@ -72,7 +72,7 @@ export class LanRequestIndex {
     return isHostGone(this.#base.liveness.of(node)) || this.#isDownFor(node, lanAddressLifetimeMs)
   }
 
-  /** False once the node has been down for so long that its services lose their seniority. */
+  /** False once the node has been down for so long that its services' requests lose their priority. */
   keepsPlace(node: NodeId): boolean {
     return !this.#isDownFor(node, 1_000 * serviceGraceSeconds)
   }
@@ -98,8 +98,8 @@ export class LanRequestIndex {
 }
 
 /**
- * Builds a request on behalf of a version 0.2.0 agent, which publishes only offers. That version never shares an
- * address, so the request covers all ports. It has top priority if the agent holds the address.
+ * Agents of version 0.2.0 publish no requests, so this builds a request for them. It covers all ports, because that
+ * version never shares an address. It has top priority if the agent holds the address.
  */
 const impliedRequest = ({ address, tenure }: LanAddressOffer): LanAddressRequest => ({
   address,

@@ -22,9 +22,9 @@ export interface LanAddressSharing {
 }
 
 /**
- * Assigns the address's ports to services, oldest request first. A service that has temporarily lost its containers
- * keeps its ports against services that were already waiting. It gives them up only to a new service, which is probably
- * the same service under a new name.
+ * Assigns the address's ports to services, oldest request first. A service that has just lost its containers may be
+ * restarting, so it keeps its ports. Only a brand-new service can take them, since that is probably the same service
+ * renamed.
  */
 export function resolveLanAddressSharing(
   requests: readonly LanAddressRequester[],
@@ -59,8 +59,8 @@ export function requestSeniorityOf(
 }
 
 /**
- * Compares two hosts by the services that they run. The host that runs the oldest service wins, ignoring services that
- * both run. The result is negative if `a` wins.
+ * Compares two hosts by the services that only one of them runs. The host with the oldest such service wins. The result
+ * is negative if `a` wins.
  */
 export function compareHostsByServices(
   { admitted }: LanAddressSharing,
