@@ -12,7 +12,7 @@ import type { ReleasedAddress } from './lease.ts'
 import { endOfReservedRange, type ReservedRange } from './reserve.ts'
 
 /** Limit on remembered released addresses. In an IPv6 subnet the list could otherwise grow without bound. */
-const restsMax = 65_536
+const releasedAddressesMax = 65_536
 
 /** An address that was chosen for a new lease. If it was used before, its previous lease is included. */
 export interface AllocatedAddress {
@@ -34,10 +34,10 @@ export class FreeAddresses {
    */
   readonly #start: bigint
   /** How many addresses, counting from `#start`, the search for unused addresses has visited. */
-  #seen = 0n
+  #visitedCount = 0n
   /** Addresses that were taken, but returned before their lease was stored. */
   #returned: Address[] = []
-  #resting = new Map<string, ReleasedAddress>()
+  #released = new Map<string, ReleasedAddress>()
   /** Addresses in use by containers on other nodes. */
   readonly #withheld = new Map<string, Address>()
 
@@ -49,7 +49,7 @@ export class FreeAddresses {
   }
 
   get resting(): ReadonlyMap<string, ReleasedAddress> {
-    return this.#resting
+    return this.#released
   }
 
   /** True if a container can have the address. */
@@ -78,7 +78,7 @@ export class FreeAddresses {
     for (const [text, taken] of wanted) {
       if (this.#withheld.has(text)) continue
       this.#withheld.set(text, taken)
-      this.#resting.delete(text)
+      this.#released.delete(text)
       this.#returned = this.#returned.filter((each) => each.text !== text)
     }
   }
@@ -102,13 +102,13 @@ export class FreeAddresses {
   /** Returns the lowest unused address in `part` or, if there is none, the lowest released one. */
   takeWithin(part: Prefix, isHeld: (text: string) => boolean): AllocatedAddress | undefined {
     let rested: Address | undefined
-    const last = min(part.last, part.first + BigInt(restsMax))
+    const last = min(part.last, part.first + BigInt(releasedAddressesMax))
     for (let value = max(part.first, this.subnet.first + 2n); value <= last; value += 1n) {
       const candidate = address(this.subnet.family, value)
       const isOpen =
         this.isUsable(candidate) && !this.isReserved(candidate) && !this.isWithheld(candidate)
       if (!isOpen || isHeld(candidate.text)) continue
-      if (!this.#resting.has(candidate.text)) return this.claim(candidate)
+      if (!this.#released.has(candidate.text)) return this.claim(candidate)
       rested ??= candidate
     }
     return rested && this.claim(rested)
@@ -116,8 +116,8 @@ export class FreeAddresses {
 
   /** Takes a specific address, for a request or a stored lease. */
   claim(requested: Address): AllocatedAddress {
-    const rest = this.#resting.get(requested.text)
-    this.#resting.delete(requested.text)
+    const rest = this.#released.get(requested.text)
+    this.#released.delete(requested.text)
     this.#returned = this.#returned.filter(({ text }) => text !== requested.text)
     this.#used += 1
     if (this.isReserved(requested)) this.#usedReserved += 1
@@ -127,7 +127,7 @@ export class FreeAddresses {
   /** Undoes `take` and `claim`. */
   giveBack({ address: taken, rest }: AllocatedAddress): void {
     this.#end(taken)
-    if (rest) this.#resting = new Map([[taken.text, rest], ...this.#resting])
+    if (rest) this.#released = new Map([[taken.text, rest], ...this.#released])
     else if (!this.isReserved(taken)) this.#returned.push(taken)
   }
 
@@ -144,8 +144,8 @@ export class FreeAddresses {
   rest(rest: ReleasedAddress): Address | undefined {
     const { address: rested } = rest.lease
     if (this.isReserved(rested) || this.isWithheld(rested)) return rested
-    this.#resting.set(rested.text, rest)
-    return this.#resting.size > restsMax ? this.#longestRested()?.address : undefined
+    this.#released.set(rested.text, rest)
+    return this.#released.size > releasedAddressesMax ? this.#longestRested()?.address : undefined
   }
 
   view(): SubnetView {
@@ -153,7 +153,7 @@ export class FreeAddresses {
     const gateway = gatewayOf(prefix)
     const size = this.#size
     const used = this.#used
-    const resting = this.#resting.size
+    const resting = this.#released.size
     const withheld = [...this.#withheld.values()]
     const open = withheld.filter((each) => !this.isReserved(each)).length
     const free = size - BigInt(used - this.#usedReserved + resting + open) - this.#reserved()
@@ -161,26 +161,26 @@ export class FreeAddresses {
   }
 
   #fresh(isHeld: (text: string) => boolean): Address | undefined {
-    while (this.#seen < this.#size) {
-      const offset = (this.#start + this.#seen) % this.#size
+    while (this.#visitedCount < this.#size) {
+      const offset = (this.#start + this.#visitedCount) % this.#size
       const value = this.subnet.first + 2n + offset
       const until = endOfReservedRange(this.#reserve, this.subnet, value)
       if (until !== undefined) {
         const end = this.subnet.first + 2n + this.#size - 1n
-        this.#seen += (until < end ? until : end) - value + 1n
+        this.#visitedCount += (until < end ? until : end) - value + 1n
         continue
       }
-      this.#seen += 1n
+      this.#visitedCount += 1n
       const candidate = address(this.subnet.family, value)
       const isTaken = isHeld(candidate.text) || this.isWithheld(candidate)
-      if (!isTaken && !this.#resting.has(candidate.text)) return candidate
+      if (!isTaken && !this.#released.has(candidate.text)) return candidate
     }
     return undefined
   }
 
   #longestRested(): AllocatedAddress | undefined {
-    for (const [text, rest] of this.#resting) {
-      this.#resting.delete(text)
+    for (const [text, rest] of this.#released) {
+      this.#released.delete(text)
       return { address: rest.lease.address, rest }
     }
     return undefined

@@ -54,8 +54,8 @@ export class Ipam {
   readonly allocator: AddressAllocator
   readonly #context: Context
   /** Why the stored leases cannot be read. Undefined if they can. */
-  #unreadable: string | undefined
-  readonly #book = new LeaseIndex()
+  #readError: string | undefined
+  readonly #leaseIndex = new LeaseIndex()
   readonly #writes: LeaseWriteQueue
   readonly #retryTimer: Timer
   #granted: Lease[] = []
@@ -68,27 +68,27 @@ export class Ipam {
     this.#context = context
     this.#writes = new LeaseWriteQueue(context)
     this.#retryTimer = context.timer('leases-retry', () => this.#writes.add([]))
-    this.#unreadable = typeof stored === 'string' ? stored : undefined
+    this.#readError = typeof stored === 'string' ? stored : undefined
     const { leases, resting } = typeof stored === 'string' ? nothing : stored
-    this.allocator = new AddressAllocator(context, this.#book, this.#writes, resting)
+    this.allocator = new AddressAllocator(context, this.#leaseIndex, this.#writes, resting)
     this.#hasStored = leases.length > 0
-    for (const { lease } of resting) this.#book.remember(lease)
-    for (const lease of leases) this.#book.hold(lease)
+    for (const { lease } of resting) this.#leaseIndex.remember(lease)
+    for (const lease of leases) this.#leaseIndex.hold(lease)
   }
 
   start(): void {
-    const reason = this.#unreadable
+    const reason = this.#readError
     if (reason) this.#context.report('unreadable', { code: 'leases-unreadable', reason })
     this.#releaseLeasesOfEarlierBoots()
   }
 
   get revision(): number {
-    return this.#book.revision
+    return this.#leaseIndex.revision
   }
 
   /** True if the leases are unreadable, so that the containers' addresses are unknown. */
   get isUnreadable(): boolean {
-    return this.#unreadable !== undefined
+    return this.#readError !== undefined
   }
 
   get isWriting(): boolean {
@@ -97,16 +97,16 @@ export class Ipam {
 
   /** True if the address is leased, or is being granted or released. */
   isTaken({ text }: Address): boolean {
-    return this.#book.holder(text) !== undefined
+    return this.#leaseIndex.holder(text) !== undefined
   }
 
   strays(claimed: readonly Prefix[]): Lease[] {
-    return this.#book.strays(claimed)
+    return this.#leaseIndex.strays(claimed)
   }
 
   /** Returns the addresses in use in `subnet`, up to `bytesMax` when packed. */
   taken(subnet: Prefix, bytesMax: number): AddressList {
-    const addresses = this.#book
+    const addresses = this.#leaseIndex
       .taken()
       .sort(compareLeasesByAddress)
       .map(({ address }) => address)
@@ -127,10 +127,10 @@ export class Ipam {
    * write.
    */
   allocate(id: number, request: LeaseRequest): void {
-    if (this.#unreadable)
-      return this.#writes.answer(id, refusalResult('leases-unreadable', this.#unreadable))
+    if (this.#readError)
+      return this.#writes.answer(id, refusalResult('leases-unreadable', this.#readError))
     const earlier = this.#writes.last(attachmentKey(request.attachment))
-    const held = earlier?.holds ?? this.#book.of(request.attachment)
+    const held = earlier?.holds ?? this.#leaseIndex.of(request.attachment)
     const takes = this.allocator.plan(request, held)
     if ('code' in takes) return this.#writes.answer(id, takes)
     if (takes.length === 0) {
@@ -149,9 +149,9 @@ export class Ipam {
    */
   release(id: number, attachment: Attachment, only: Address | undefined): void {
     const writes = this.#writes
-    if (this.#unreadable)
-      return writes.answer(id, refusalResult('leases-unreadable', this.#unreadable))
-    const all = writes.last(attachmentKey(attachment))?.holds ?? this.#book.of(attachment)
+    if (this.#readError)
+      return writes.answer(id, refusalResult('leases-unreadable', this.#readError))
+    const all = writes.last(attachmentKey(attachment))?.holds ?? this.#leaseIndex.of(attachment)
     const held = only ? all.filter(({ address }) => address.text === only.text) : all
     if (held.length === 0 && all.length > 0) {
       const message = `it holds ${formatLeaseAddresses(all)}, not ${only?.text}`
@@ -181,13 +181,12 @@ export class Ipam {
       const witness = { ...found.witness, bootId: this.#context.config.bootId }
       const lease = { ...found, witness, subnet: free.subnet, sinceMs: this.#wallMs, seenBy: '' }
       leases.push(lease)
-      this.#book.beginGrant(lease)
+      this.#leaseIndex.beginGrant(lease)
     }
     const result = adoptedResult(leases)
-    if (leases.length === 0 && this.#unreadable === undefined)
-      return this.#writes.answer(id, result)
+    if (leases.length === 0 && this.#readError === undefined) return this.#writes.answer(id, result)
     const done = () => {
-      this.#unreadable = undefined
+      this.#readError = undefined
       this.#context.report('unreadable')
       this.#endGrant(leases)
     }
@@ -206,7 +205,7 @@ export class Ipam {
       this.allocator.free(address)?.claim(address)
       return [{ attachment: placeholderAttachment(address), address, subnet, ...facts }]
     })
-    for (const lease of leases) this.#book.beginGrant(lease)
+    for (const lease of leases) this.#leaseIndex.beginGrant(lease)
     const changes = leases.map((lease) => ({ type: 'grant', lease }) as const)
     // Keep the leases in memory even if the write fails. The next start scans the bridge again.
     const done = () => this.#endGrant(leases)
@@ -217,10 +216,10 @@ export class Ipam {
   persisted(error: string | undefined): void {
     this.#hasStored ||= error === undefined
     // Do not retry if the lease file is unreadable, because a write would replace that file.
-    if (error !== undefined && this.#unreadable === undefined) this.#retryTimer.dueIn(retryMs)
+    if (error !== undefined && this.#readError === undefined) this.#retryTimer.dueIn(retryMs)
     for (const { changes, holds: isGrant } of this.#writes.written(error)) {
       const leases = changes.flatMap((change) => (change.type === 'grant' ? change.lease : []))
-      const unwanted = leases.filter((lease) => this.#book.at(lease.address) === lease)
+      const unwanted = leases.filter((lease) => this.#leaseIndex.at(lease.address) === lease)
       if (isGrant && unwanted.length > 0) this.#release(unwanted, [])
     }
   }
@@ -230,7 +229,7 @@ export class Ipam {
   }
 
   lease(address: Address): Lease | undefined {
-    return this.#book.at(address)
+    return this.#leaseIndex.at(address)
   }
 
   /**
@@ -238,28 +237,30 @@ export class Ipam {
    * leases changes.
    */
   get containers(): readonly ContainerLeases[] {
-    return this.#book.containers()
+    return this.#leaseIndex.containers()
   }
 
   get size(): number {
-    return this.#book.size
+    return this.#leaseIndex.size
   }
 
   /** Stores that the container was seen alive, so that its disappearance is detected even after a restart. */
   seen(address: Address, by: string): void {
-    const lease = this.#book.at(address)
+    const lease = this.#leaseIndex.at(address)
     if (!lease || lease.seenBy === by) return
-    this.#book.replace(lease, { ...lease, seenBy: by })
+    this.#leaseIndex.replace(lease, { ...lease, seenBy: by })
     // A failed write is harmless, because a later check sees the container again.
     this.#writes.add([{ type: 'seen', address, by }])
   }
 
   /** Adds details to a lease. Does nothing if the address has since been granted to another container. */
   describe(attachment: Attachment, address: Address, details: LeaseDetails): void {
-    const before = this.#book.of(attachment).find((each) => each.address.text === address.text)
+    const before = this.#leaseIndex
+      .of(attachment)
+      .find((each) => each.address.text === address.text)
     const lease = before && { ...before, ...details }
     if (!lease || isEqual(before, lease)) return
-    this.#book.replace(before, lease)
+    this.#leaseIndex.replace(before, lease)
     // If the write fails, the agent rediscovers the details after its next start.
     this.#writes.add([{ type: 'details', lease }])
   }
@@ -269,16 +270,16 @@ export class Ipam {
   }
 
   held(subnet: Prefix): number {
-    return this.#book.taken().filter(({ address }) => containsAddress(subnet, address)).length
+    return this.#leaseIndex.taken().filter(({ address }) => containsAddress(subnet, address)).length
   }
 
   /** Releases all leases, because this node's subnets pass to other nodes. */
   abandon(): void {
-    if (this.#book.size > 0) this.#release(this.#book.all(), [])
+    if (this.#leaseIndex.size > 0) this.#release(this.#leaseIndex.all(), [])
   }
 
   flush(): void {
-    this.#writes.flush(this.#unreadable !== undefined)
+    this.#writes.flush(this.#readError !== undefined)
   }
 
   isReserved(address: Address): boolean {
@@ -295,7 +296,7 @@ export class Ipam {
   }
 
   #makeView(): IpamView {
-    const book = this.#book
+    const book = this.#leaseIndex
     const subnets = () => this.allocator.served.map((free) => free.view())
     const reusedEarly = () => this.#reusedEarly
     return {
@@ -336,7 +337,7 @@ export class Ipam {
         },
       ]
     })
-    for (const lease of leases) this.#book.beginGrant(lease)
+    for (const lease of leases) this.#leaseIndex.beginGrant(lease)
     const holds = [...held, ...leases].sort(compareLeasesByAddress)
     const key = attachmentKey(attachment)
     const isEarly = ({ rest }: AllocatedAddress) =>
@@ -355,7 +356,7 @@ export class Ipam {
   }
 
   #endGrant(leases: readonly Lease[]): void {
-    const held = leases.filter((lease) => this.#book.endGrant(lease))
+    const held = leases.filter((lease) => this.#leaseIndex.endGrant(lease))
     this.#granted.push(...held)
     const addresses = held.map(({ address }) => address)
     if (held.length > 0) this.#context.emit({ type: 'forget-neighbours', addresses })
@@ -366,7 +367,7 @@ export class Ipam {
   }
 
   #cancelGrant(takes: readonly AllocatedAddress[]): void {
-    for (const { address } of takes) this.#book.cancelGrant(address)
+    for (const { address } of takes) this.#leaseIndex.cancelGrant(address)
     this.allocator.giveBack(takes)
   }
 
@@ -376,7 +377,7 @@ export class Ipam {
    */
   #releaseAgain(id: number, attachment: Attachment, only: Address | undefined): void {
     const release = this.#writes.last(attachmentKey(attachment))
-    const leaving = this.#book
+    const leaving = this.#leaseIndex
       .leaving(attachment)
       .filter(({ address }) => !only || address.text === only.text)
     const waiting = { id, result: releasedResult(leaving) }
@@ -386,17 +387,17 @@ export class Ipam {
 
   #release(leases: readonly Lease[], waiting: readonly PendingReply[]): void {
     const releasedAtMs = this.#wallMs
-    for (const lease of leases) this.#book.beginRelease(lease)
+    for (const lease of leases) this.#leaseIndex.beginRelease(lease)
     const done = () => {
       for (const lease of leases) {
-        this.#book.endRelease(lease)
+        this.#leaseIndex.endRelease(lease)
         this.allocator.rest({ lease, releasedAtMs })
         this.#context.emitToFeatures({ type: 'lease-released', lease })
         this.#context.note({ code: 'lease-released', ...factsOf(lease) })
       }
     }
     const undo = () => {
-      for (const lease of leases) this.#book.cancelRelease(lease)
+      for (const lease of leases) this.#leaseIndex.cancelRelease(lease)
     }
     const attachments = leases.map(({ attachment }) => attachmentKey(attachment))
     const changes = leases.map(
@@ -413,7 +414,7 @@ export class Ipam {
     const { bootId } = this.#context.config
     const isVoid = ({ attachment, witness }: Lease) =>
       attachment.door === 'cni' && witness.bootId !== '' && witness.bootId !== bootId
-    const leases = bootId === '' ? [] : this.#book.all().filter(isVoid)
+    const leases = bootId === '' ? [] : this.#leaseIndex.all().filter(isVoid)
     if (leases.length === 0) return
     this.#context.note({ code: 'leases-void', leases: leases.length })
     this.#release(leases, [])

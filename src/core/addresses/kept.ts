@@ -44,7 +44,7 @@ interface Kept {
 }
 
 /** An address in this node's subnet that another node still uses. `owner` is the node that gets the address. */
-interface Owned {
+interface AssignedAddress {
   readonly address: Address
   readonly owner: NodeId
 }
@@ -64,13 +64,13 @@ export class KeptAddressTracker {
    * The kept addresses in this node's record before the restart. They are published again while the leases are
    * unreadable.
    */
-  readonly #before: readonly AddressList[]
+  readonly #keptBeforeRestart: readonly AddressList[]
   #kept: Kept = { leases: [], lists: [] }
   /** The owners of addresses in this node's subnets, as published. */
   #awarded: readonly AddressAward[]
   #leftTo: ReadonlySet<NodeId> = new Set()
   /** True if other nodes may have changed the `kept` or `awarded` addresses in their records. */
-  #isDue = true
+  #haveRecordsChanged = true
   /** The value of the leases' change counter at the last check. */
   #revision = -1
 
@@ -81,7 +81,7 @@ export class KeptAddressTracker {
   ) {
     this.#context = context
     this.#deps = deps
-    this.#before = former?.kept ?? []
+    this.#keptBeforeRestart = former?.kept ?? []
     this.#awarded = former?.awarded ?? []
   }
 
@@ -99,20 +99,20 @@ export class KeptAddressTracker {
   }
 
   changed(): void {
-    this.#isDue = true
+    this.#haveRecordsChanged = true
     this.#context.wake('keeping')
   }
 
   /** Updates kept and awarded addresses if anything may have changed. */
   flush(): void {
     const { ipam, kernel } = this.#deps
-    const isDue = this.#isDue
+    const isDue = this.#haveRecordsChanged
     if (!isDue && this.#revision === ipam.revision) return
     const kept = this.#kept
     const awarded = this.#awarded
-    this.#isDue = false
+    this.#haveRecordsChanged = false
     this.#revision = ipam.revision
-    this.#keep(isDue)
+    this.#updateKeptAddresses(isDue)
     this.#award()
     if (isDue || this.#kept !== kept || this.#awarded !== awarded) {
       kernel.resources.keep(subnetsOf(this.#kept), this.#answers())
@@ -123,12 +123,12 @@ export class KeptAddressTracker {
    * Recomputes the addresses that this node still uses in subnets that it has lost. `isDue` is true if other nodes'
    * records may have changed, and not just local leases.
    */
-  #keep(isDue: boolean): void {
+  #updateKeptAddresses(isDue: boolean): void {
     const { ipam } = this.#deps
     const before = this.#kept
     // The leases are unreadable, so keep publishing the addresses from before the restart.
     if (ipam.isUnreadable) {
-      this.#kept = { leases: [], lists: this.#before }
+      this.#kept = { leases: [], lists: this.#keptBeforeRestart }
       return
     }
     const strays = this.#context.isMet('membership') ? ipam.strays(this.#claimed) : []
@@ -192,7 +192,7 @@ export class KeptAddressTracker {
     // Keep the previous assignments until this node is in sync with the cluster and can read its leases.
     if (!isInSync || ipam.isUnreadable) return ipam.allocator.withhold(this.#leftBefore())
     const awards: AddressAward[] = []
-    const contested: Owned[] = []
+    const contested: AssignedAddress[] = []
     for (const prefix of this.#claimed) {
       const owned = this.#ownedIn(prefix, before)
       contested.push(...owned)
@@ -221,7 +221,7 @@ export class KeptAddressTracker {
    * Chooses the owner of each address in `prefix` that other nodes still use. This node's containers take precedence,
    * then the previous owner, then the lowest node id.
    */
-  #ownedIn(prefix: Prefix, before: ReadonlyMap<string, NodeId>): Owned[] {
+  #ownedIn(prefix: Prefix, before: ReadonlyMap<string, NodeId>): AssignedAddress[] {
     const { cluster, ipam, kernel } = this.#deps
     const { host } = kernel.router
     const { records, keepers } = cluster
@@ -241,7 +241,7 @@ export class KeptAddressTracker {
       if (known) known.nodes.push(node)
       else keeping.set(address.text, { address, nodes: [node] })
     }
-    return [...keeping.values()].flatMap(({ address, nodes }): Owned[] => {
+    return [...keeping.values()].flatMap(({ address, nodes }): AssignedAddress[] => {
       if (ipam.isTaken(address)) return [{ address, owner: self }]
       const former = before.get(address.text) ?? keepers.formerAwardee(address)
       const owner = former !== undefined && nodes.includes(former) ? former : nodes.sort()[0]
@@ -251,7 +251,7 @@ export class KeptAddressTracker {
 
   #awardsIn(
     prefix: Prefix,
-    owned: readonly Owned[],
+    owned: readonly AssignedAddress[],
     before: ReadonlyMap<string, NodeId>,
   ): AddressAward[] {
     if (owned.length === 0) return []
@@ -283,7 +283,7 @@ export class KeptAddressTracker {
   }
 
   /** Logs each node that has newly been assigned addresses in this node's subnets. */
-  #reportLeft(left: readonly Owned[]): void {
+  #reportLeft(left: readonly AssignedAddress[]): void {
     const before = this.#leftTo
     this.#leftTo = new Set(left.map(({ owner }) => owner))
     for (const node of this.#leftTo) {

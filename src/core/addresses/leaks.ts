@@ -12,7 +12,7 @@ import type { Ipam } from './ipam.ts'
 import { type ContainerLivenessResult, isPlaceholderLease, type Lease } from './lease.ts'
 
 /** Up to this many leaked leases are always freed automatically, even if they are a large share of all leases. */
-const fewLeases = 8
+const alwaysFreedMax = 8
 
 type Check =
   /** Looks for the containers of new leases, so that their disappearance can be detected later. */
@@ -26,7 +26,7 @@ export class LeaseLeakDetector {
   readonly #ipam: Ipam
   /** How long a container must be missing before its lease is freed. Also the interval between checks. */
   readonly #leakMs: Millis
-  readonly #wireCheck: NeighbourProbeCheck
+  readonly #neighbourCheck: NeighbourProbeCheck
   readonly #timer: Timer
   #check: Check | undefined
   #unseen: readonly Lease[] = []
@@ -38,7 +38,7 @@ export class LeaseLeakDetector {
   #silent: readonly Lease[] = []
   #checkAt: Millis
   /** Since when each container has been missing, by address. */
-  #missedSince = new Map<string, Millis>()
+  #missingSince = new Map<string, Millis>()
   /** Leases that were not freed because too many appeared leaked at once, which suggests a fault other than a leak. */
   readonly #heldBack = new Map<string, readonly Lease[]>()
 
@@ -47,7 +47,7 @@ export class LeaseLeakDetector {
     this.#context = context
     this.#ipam = ipam
     this.#leakMs = leakMs
-    this.#wireCheck = new NeighbourProbeCheck(leakMs, context.now)
+    this.#neighbourCheck = new NeighbourProbeCheck(leakMs, context.now)
     // Delay the first check, so that the agent has observed the host for a full interval.
     this.#checkAt = context.now + leakMs
     this.#timer = context.timer('leaks', () => context.wake('leases'))
@@ -55,7 +55,7 @@ export class LeaseLeakDetector {
 
   flush(): void {
     const granted = this.#ipam.takeGranted()
-    for (const { address } of granted) this.#missedSince.delete(address.text)
+    for (const { address } of granted) this.#missingSince.delete(address.text)
     this.#unseen = [...this.#unseen, ...granted.filter(hasKnownNamespace)]
     if (!this.#check) this.#checkWhereDue()
     const isBusy = this.#check !== undefined || this.#isEvaluating
@@ -81,11 +81,12 @@ export class LeaseLeakDetector {
     this.#isProbing = false
     this.#context.wake('leases')
     const isThere = (lease: Lease) => this.#ipam.lease(lease.address) === lease
-    const unanswered = this.#wireCheck.evaluate(silent)?.filter(isThere)
-    if (unanswered) for (const lease of this.#unlessMany('silent', unanswered)) this.#freeOne(lease)
+    const unanswered = this.#neighbourCheck.evaluate(silent)?.filter(isThere)
+    if (unanswered)
+      for (const lease of this.#unlessTooMany('silent', unanswered)) this.#freeOne(lease)
     const isSilent = ({ address }: Lease) => silent.some(({ text }) => text === address.text)
     for (const lease of this.#probing) {
-      if (!isSilent(lease)) this.#missedSince.delete(lease.address.text)
+      if (!isSilent(lease)) this.#missingSince.delete(lease.address.text)
     }
     this.#silent = this.#probing.filter(isSilent)
     this.#probing = []
@@ -152,16 +153,16 @@ export class LeaseLeakDetector {
 
   #evaluateMissing(missed: readonly Address[]): void {
     const { now } = this.#context
-    const before = this.#missedSince
-    this.#missedSince = new Map(missed.map(({ text }) => [text, before.get(text) ?? now]))
+    const before = this.#missingSince
+    this.#missingSince = new Map(missed.map(({ text }) => [text, before.get(text) ?? now]))
     const isLong = ({ text }: Address) => now - (before.get(text) ?? now) >= this.#leakMs
     const candidates = missed.filter(isLong).flatMap((address) => this.#ipam.lease(address) ?? [])
-    this.#probe(this.#unlessMany('missed', candidates))
+    this.#probe(this.#unlessTooMany('missed', candidates))
   }
 
   /** Returns the candidates, or an empty list if there are so many that a fault other than a leak is likely. */
-  #unlessMany(why: 'missed' | 'silent', candidates: readonly Lease[]): readonly Lease[] {
-    const most = Math.max(fewLeases, Math.floor(this.#ipam.size / 4))
+  #unlessTooMany(why: 'missed' | 'silent', candidates: readonly Lease[]): readonly Lease[] {
+    const most = Math.max(alwaysFreedMax, Math.floor(this.#ipam.size / 4))
     const wasHeldBack = this.#heldBackCount > 0
     const isMany = candidates.length > most
     this.#heldBack.set(why, isMany ? candidates : [])
@@ -173,7 +174,7 @@ export class LeaseLeakDetector {
   /** Probes the candidates by ARP or NDP, together with the leases that no other check covers. */
   #probe(candidates: readonly Lease[]): void {
     const held = this.#ipam.view().leases()
-    const all = [...candidates, ...this.#wireCheck.take(held, this.#context.now)]
+    const all = [...candidates, ...this.#neighbourCheck.take(held, this.#context.now)]
     if (all.length === 0) return
     this.#isProbing = true
     this.#probing = candidates
@@ -184,7 +185,7 @@ export class LeaseLeakDetector {
   #free(candidates: readonly Lease[], missed: readonly Address[]): void {
     for (const lease of candidates) {
       const { text } = lease.address
-      this.#missedSince.delete(text)
+      this.#missingSince.delete(text)
       // The address was released meanwhile, and perhaps granted again.
       if (this.#ipam.lease(lease.address) !== lease) continue
       if (missed.some((address) => address.text === text)) this.#freeOne(lease)
@@ -207,7 +208,7 @@ const interfaceOf = ({ attachment, witness }: Lease): string =>
  * The number of leak checks between two rounds of ARP or NDP probes. A round costs one packet per lease, but a longer
  * interval keeps leaked addresses unavailable for longer.
  */
-const everyChecks = 10
+const checksPerProbeRound = 10
 
 export class NeighbourProbeCheck {
   readonly #everyMs: Millis
@@ -216,7 +217,7 @@ export class NeighbourProbeCheck {
   #silent: readonly Lease[] = []
 
   constructor(pollMs: Millis, now: Millis) {
-    this.#everyMs = everyChecks * pollMs
+    this.#everyMs = checksPerProbeRound * pollMs
     this.#dueAt = now + pollMs
   }
 

@@ -99,7 +99,7 @@ export class LeaseIndex {
     this.#unlist(lease.address)
     this.#leases.set(lease.address.text, lease)
     this.#sorted.splice(
-      placeOf(lease, this.#sorted, (each) => each),
+      sortedPositionOf(lease, this.#sorted, (each) => each),
       0,
       lease,
     )
@@ -178,7 +178,7 @@ export class LeaseIndex {
     if (!lease) return
     this.#leases.delete(text)
     this.#sorted.splice(
-      placeOf(lease, this.#sorted, (each) => each),
+      sortedPositionOf(lease, this.#sorted, (each) => each),
       1,
     )
     this.#regroup(lease, (leases) => leases.filter((each) => each !== lease))
@@ -188,7 +188,7 @@ export class LeaseIndex {
     this.#listed = undefined
     const key = containerKey(lease)
     const before = this.#byContainer.get(key)
-    const placeFor = (first: Lease) => placeOf(first, this.#containers, ([each]) => each)
+    const placeFor = (first: Lease) => sortedPositionOf(first, this.#containers, ([each]) => each)
     if (before) this.#containers.splice(placeFor(before[0]), 1)
     const [first, ...others] = change(before ?? [])
     if (!first) return void this.#byContainer.delete(key)
@@ -199,7 +199,7 @@ export class LeaseIndex {
 }
 
 /** Returns the position of the lease's address in a sorted list, or where it would be inserted. */
-function placeOf<Item>(
+function sortedPositionOf<Item>(
   lease: Lease,
   items: readonly Item[],
   leaseOf: (item: Item) => Lease,

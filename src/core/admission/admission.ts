@@ -52,7 +52,7 @@ export class AdmissionControl {
   /** For each join token that was used twice, the two nodes that used it. */
   readonly #reusedTokens = new Map<NodeId, readonly NodeId[]>()
   /** The certificate that each connected peer showed in its handshake. */
-  readonly #shown = new Map<NodeId, Uint8Array>()
+  readonly #peerCertificates = new Map<NodeId, Uint8Array>()
 
   constructor(context: Context, trust: TrustStore, deps: AdmissionDeps) {
     this.#context = context
@@ -165,7 +165,7 @@ export class AdmissionControl {
 
   /** Called when a peer is admitted. Clears the refusals reported for the peer or for its address. */
   peerAdmitted(peer: NodeId, address: string, certificate: Uint8Array | undefined): void {
-    if (certificate) this.#shown.set(peer, certificate)
+    if (certificate) this.#peerCertificates.set(peer, certificate)
     // A revocation may have arrived during the handshake.
     this.#disconnectIfUnauthorized(peer)
     for (const [host, refused] of this.#refusedAt) {
@@ -176,7 +176,7 @@ export class AdmissionControl {
   }
 
   disconnected(peer: NodeId): void {
-    this.#shown.delete(peer)
+    this.#peerCertificates.delete(peer)
   }
 
   /** Explains why the node with this certificate is refused, or returns undefined. */
@@ -321,7 +321,7 @@ export class AdmissionControl {
     if (this.trust.mode !== 'signed') return
     const { records } = this.#deps
     const { config, now } = this.#context
-    for (const peer of this.#shown.keys()) this.#disconnectIfUnauthorized(peer)
+    for (const peer of this.#peerCertificates.keys()) this.#disconnectIfUnauthorized(peer)
     for (const { entry, remainMs } of records.allCarried(now)) {
       const { body } = entry
       const why = remainMs > 0 && body.origin !== config.self && this.refuses(body, remainMs)
@@ -339,7 +339,7 @@ export class AdmissionControl {
    * record may carry a newer certificate and is validated separately.
    */
   #disconnectIfUnauthorized(peer: NodeId): void {
-    const certificate = this.#shown.get(peer)
+    const certificate = this.#peerCertificates.get(peer)
     if (!certificate || this.#deps.records.record(peer)) return
     if (this.refusalOf(peer, certificate)) this.#context.emit({ type: 'disconnect', peer })
   }

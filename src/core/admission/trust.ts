@@ -27,13 +27,13 @@ export interface CredentialUpdate {
 /** Tolerance for wrong clocks before a certificate counts as expired. */
 const graceMs = 24 * 3_600_000
 /** The start of 2020. A clock that shows an earlier time was never set, and cannot be used to check expiry. */
-const setSinceMs = 1_577_836_800_000
+const earliestValidClockMs = 1_577_836_800_000
 
 export class TrustStore {
   readonly #config: CoreConfig
   readonly #revocations = new Map<NodeId, Credential<Revocation>>()
   /** For each used join token, the certificate of the node that it admits. */
-  readonly #uses = new Map<NodeId, Credential<Certificate>>()
+  readonly #tokenUses = new Map<NodeId, Credential<Certificate>>()
   readonly #digest = new Digest()
   /** The certificates of nodes with a pinned subnet. */
   readonly #pinning = new Map<NodeId, Credential<Certificate>>()
@@ -70,7 +70,7 @@ export class TrustStore {
 
   /** All kept credentials, in the same order on every node. */
   get credentials(): Uint8Array[] {
-    return [...this.#revocations.values(), ...this.#uses.values()]
+    return [...this.#revocations.values(), ...this.#tokenUses.values()]
       .sort((a, b) => (a.hash < b.hash ? -1 : 1))
       .map(({ bytes }) => bytes)
   }
@@ -164,7 +164,7 @@ export class TrustStore {
     if (typeof certificate === 'string') return certificate
     if (this.isRevoked(certificate)) return 'revoked'
     const { notAfterMs = Number.POSITIVE_INFINITY } = certificate
-    if (wallMs > setSinceMs && wallMs > notAfterMs + graceMs) return 'expired'
+    if (wallMs > earliestValidClockMs && wallMs > notAfterMs + graceMs) return 'expired'
     const holder = this.holderOf(certificate)
     return holder && precedes(holder, certificate) ? 'token-used' : undefined
   }
@@ -174,7 +174,7 @@ export class TrustStore {
     token,
     node,
   }: Pick<Certificate, 'token' | 'node'>): Credential<Certificate> | undefined {
-    const use = token && this.#uses.get(token)
+    const use = token && this.#tokenUses.get(token)
     return use && use.node !== node ? use : undefined
   }
 
@@ -201,13 +201,18 @@ export class TrustStore {
     if (typeof credential === 'string' || credential.cluster !== this.#config.cluster)
       return nothing
     if (credential.kind === 'revocation') {
-      const news = this.#keep(this.#revocations, credential.subject, credential, isNewer)
+      const news = this.#storeIfPreferred(
+        this.#revocations,
+        credential.subject,
+        credential,
+        isNewer,
+      )
       return news ? { news, revoked: credential.subject } : nothing
     }
     const { token } = credential
     if (!token) return nothing
-    const before = this.#uses.get(token)
-    const news = this.#keep(this.#uses, token, credential, precedes)
+    const before = this.#tokenUses.get(token)
+    const news = this.#storeIfPreferred(this.#tokenUses, token, credential, precedes)
     return { news, rival: news && before?.node !== credential.node ? before : undefined }
   }
 
@@ -236,7 +241,7 @@ export class TrustStore {
    * Stores the credential under `key` if it takes precedence over the stored credential. The outcome does not depend on
    * the order of arrival.
    */
-  #keep<P extends Credential>(
+  #storeIfPreferred<P extends Credential>(
     kept: Map<NodeId, P>,
     key: NodeId,
     credential: P,

@@ -59,13 +59,13 @@ export class SubnetClaimant {
    * When this node began to wait for its turn to choose a subnet. It waits if other nodes are about to take the last
    * free subnets.
    */
-  readonly #waitingFrom = new Map<Family, Millis>()
+  readonly #waitingSince = new Map<Family, Millis>()
   /** When this node's claim began to lose a vote on who held the subnet first. */
   readonly #outvotedAt = new Map<Family, Millis>()
   /** Families in which the operator has withdrawn this node's claim. */
-  readonly #resigned = new Set<Family>()
+  readonly #withdrawnFamilies = new Set<Family>()
   /** Families in which the last search found no subnet. */
-  readonly #full = new Set<Family>()
+  readonly #exhaustedFamilies = new Set<Family>()
   /** How far this host's clock is ahead of most peers' clocks. Timestamps in claims are corrected by this amount. */
   clockAheadMs = 0
   #exclusions: readonly Prefix[] = []
@@ -188,12 +188,12 @@ export class SubnetClaimant {
   /** Withdraws a claim. The node claims no replacement until `resume` is called. */
   giveUp({ family, text }: Prefix): void {
     this.#claims.delete(family)
-    this.#resigned.add(family)
+    this.#withdrawnFamilies.add(family)
     this.#context.note({ code: 'claim-given-up', prefix: text })
   }
 
   resume(): void {
-    this.#resigned.clear()
+    this.#withdrawnFamilies.clear()
     this.#context.wake('claims')
   }
 
@@ -220,10 +220,11 @@ export class SubnetClaimant {
   #reviewPool(pool: Pool, isDue: boolean): boolean {
     const { family } = pool.prefix
     const own = this.#claims.get(family)
-    if (!own && (this.#resigned.has(family) || this.#deps.inventory.isAwaited)) return false
+    if (!own && (this.#withdrawnFamilies.has(family) || this.#deps.inventory.isAwaited))
+      return false
     if (!own) {
       // Searching a full pool is slow, so search only once per burst of updates.
-      if (this.#full.has(family) && !isDue) return this.#rechooseSoon()
+      if (this.#exhaustedFamilies.has(family) && !isDue) return this.#rechooseSoon()
       return this.#choose(pool)
     }
     const { claim } = own
@@ -282,8 +283,8 @@ export class SubnetClaimant {
       this.#wait(pool, rank)
       return had
     }
-    this.#full.delete(family)
-    this.#waitingFrom.delete(family)
+    this.#exhaustedFamilies.delete(family)
+    this.#waitingSince.delete(family)
     const fence = this.#deps.cluster.records.fenceOf(prefix)
     this.#set({ prefix, fence, state: 'tentative', used: false, confirmedAtMs: 0 })
     this.#context.note({ code: 'claim-tentative', prefix: prefix.text, fence })
@@ -296,7 +297,7 @@ export class SubnetClaimant {
    */
   #rank(pool: Pool): number {
     const { now, config } = this.#context
-    const waitedMs = now - (this.#waitingFrom.get(pool.prefix.family) ?? now)
+    const waitedMs = now - (this.#waitingSince.get(pool.prefix.family) ?? now)
     if (waitedMs >= config.timing.settleMs) return 0
     return rankAmongLosingClaims(this.#deps.cluster.ownership.losers(pool.prefix), config.self)
   }
@@ -306,11 +307,11 @@ export class SubnetClaimant {
     const { family } = pool.prefix
     if (rank > 0 && this.#choice.free(pool, 0)) {
       this.#rechooseSoon()
-      if (!this.#waitingFrom.has(family)) this.#waitingFrom.set(family, this.#context.now)
+      if (!this.#waitingSince.has(family)) this.#waitingSince.set(family, this.#context.now)
       return
     }
-    this.#waitingFrom.delete(family)
-    this.#full.add(family)
+    this.#waitingSince.delete(family)
+    this.#exhaustedFamilies.add(family)
   }
 
   /** Sets the claim and restarts its settling time. */
@@ -382,7 +383,7 @@ export class SubnetClaimant {
       `claim/${family}`,
       isCovered && { code: 'exclusions-too-broad', pool: formatPool(pool) },
       !isCovered &&
-        this.#full.has(family) && {
+        this.#exhaustedFamilies.has(family) && {
           code: 'pool-full',
           pool: formatPool(pool),
           wider: doubleSizedPool(pool.prefix)?.text ?? '',

@@ -15,7 +15,7 @@ import { excludedFractionOfPool } from './subnets.ts'
  * How long a duplicate identity stays reported after it was last seen. Two agents with one identity detect each other,
  * and the younger agent stops within seconds.
  */
-const twiceMs = 60_000
+const duplicateReportMs = 60_000
 
 export class MembershipReporter {
   readonly #context: Context
@@ -23,13 +23,16 @@ export class MembershipReporter {
   readonly #peers: Peers
   readonly #twinTimer: Timer
   /** Node ids that are in use by two agents at once, with the hosts' addresses and the time of the last sighting. */
-  readonly #twins = new Map<NodeId, { readonly hops: readonly Address[]; readonly at: Millis }>()
+  readonly #duplicates = new Map<
+    NodeId,
+    { readonly hops: readonly Address[]; readonly at: Millis }
+  >()
 
   constructor(context: Context, records: RecordMap, peers: Peers) {
     this.#context = context
     this.#records = records
     this.#peers = peers
-    this.#twinTimer = context.timer('twice', () => this.#forgetTwins())
+    this.#twinTimer = context.timer('twice', () => this.#forgetDuplicates())
   }
 
   changed({ node, before, after }: RecordChange): void {
@@ -41,17 +44,17 @@ export class MembershipReporter {
   }
 
   /** Handles two different records of one node with the same version. */
-  handleTwin({ origin, nextHops }: NodeRecord, other: NodeRecord): void {
-    this.#twins.set(origin, { hops: [...nextHops, ...other.nextHops], at: this.#context.now })
-    this.#twinTimer.dueIn(twiceMs)
+  handleDuplicate({ origin, nextHops }: NodeRecord, other: NodeRecord): void {
+    this.#duplicates.set(origin, { hops: [...nextHops, ...other.nextHops], at: this.#context.now })
+    this.#twinTimer.dueIn(duplicateReportMs)
     this.#report(origin)
   }
 
   /** Clears the duplicate-identity reports that have not recurred recently. */
-  #forgetTwins(): void {
-    for (const [node, { at }] of this.#twins) {
-      if (this.#context.now < at + twiceMs) this.#twinTimer.dueBy(at + twiceMs)
-      else this.#twins.delete(node)
+  #forgetDuplicates(): void {
+    for (const [node, { at }] of this.#duplicates) {
+      if (this.#context.now < at + duplicateReportMs) this.#twinTimer.dueBy(at + duplicateReportMs)
+      else this.#duplicates.delete(node)
       this.#report(node)
     }
   }
@@ -79,7 +82,7 @@ export class MembershipReporter {
     const denied =
       exclusions.length > 0 && pools.find((pool) => excludedFractionOfPool(exclusions, pool) >= 1)
     const via = this.#peers.addressOf(node)
-    const hops = copies.length > 0 ? [...nextHops, ...copies] : this.#twins.get(node)?.hops
+    const hops = copies.length > 0 ? [...nextHops, ...copies] : this.#duplicates.get(node)?.hops
     this.#context.report(
       `node/${node}`,
       hops && { code: 'node-twice', node, name, at: listText(hops.map(({ text }) => text)) },

@@ -25,7 +25,7 @@ interface Holding {
   readonly isRestored: boolean
 }
 
-interface Testimony extends PrefixWitnessReport {
+interface OwnReport extends PrefixWitnessReport {
   /** When the report was published, or undefined if it is still pending. */
   readonly publishedAt: Millis | undefined
 }
@@ -58,7 +58,7 @@ export class PrefixTenureTracker {
   readonly #tenureMs: Millis
   readonly #deps: PrefixTenureTrackerDeps
   readonly #holdings = new Map<string, Holding>()
-  readonly #testimonies = new Map<string, Testimony>()
+  readonly #ownReports = new Map<string, OwnReport>()
   readonly #metAt = new Map<NodeId, Millis>()
 
   constructor(self: NodeId, tenureMs: Millis, deps: PrefixTenureTrackerDeps) {
@@ -68,7 +68,7 @@ export class PrefixTenureTracker {
   }
 
   get witnessed(): PrefixWitnessReport[] {
-    return [...this.#testimonies.values()]
+    return [...this.#ownReports.values()]
       .map(({ prefix, holder }) => ({ prefix, holder }))
       .sort((a, b) => (a.prefix.text < b.prefix.text ? -1 : 1))
   }
@@ -89,12 +89,12 @@ export class PrefixTenureTracker {
     const since = Number.NEGATIVE_INFINITY
     for (const node of this.#metAt.keys()) this.#metAt.set(node, since)
     for (const each of published) {
-      this.#testimonies.set(each.prefix.text, { ...each, publishedAt: now })
+      this.#ownReports.set(each.prefix.text, { ...each, publishedAt: now })
       this.#holdings.set(each.prefix.text, { holder: each.holder, since, isRestored: true })
     }
     for (const [text, { holder }] of this.#holdings) {
       // Skip contested prefixes. Only a stored vote can show which claimant was the holder.
-      if (this.#testimonies.has(text) || !this.#isAlone(text, holder)) continue
+      if (this.#ownReports.has(text) || !this.#isAlone(text, holder)) continue
       this.#holdings.set(text, { holder, since, isRestored: true })
     }
   }
@@ -106,8 +106,8 @@ export class PrefixTenureTracker {
     const holding = this.#holdings.get(prefix.text)
     if (holding?.holder !== origin || now - holding.since < this.#tenureMs) return false
     if (holding.isRestored && this.#deps.isEnded(owned)) return false
-    const { publishedAt = now } = this.#testimonies.get(prefix.text) ?? {}
-    const isOpen = now - publishedAt < this.#tenureMs || this.#areEnding(prefix, origin)
+    const { publishedAt = now } = this.#ownReports.get(prefix.text) ?? {}
+    const isOpen = now - publishedAt < this.#tenureMs || this.#areRivalsBeingEvicted(prefix, origin)
     return isOpen && !this.#isOverruled(prefix, origin, now)
   }
 
@@ -117,14 +117,14 @@ export class PrefixTenureTracker {
     const over: Prefix[] = []
     for (const prefix of prefixes) {
       this.#updateHolding(prefix, now)
-      const testimony = this.#testimonies.get(prefix.text)
+      const testimony = this.#ownReports.get(prefix.text)
       if (testimony && !this.#isContested(testimony)) {
-        this.#testimonies.delete(prefix.text)
+        this.#ownReports.delete(prefix.text)
         over.push(prefix)
       } else if (!testimony) {
         const contest = this.#contest(prefix, now)
         if (!contest) continue
-        this.#testimonies.set(prefix.text, {
+        this.#ownReports.set(prefix.text, {
           prefix,
           holder: contest.holder,
           publishedAt: undefined,
@@ -136,15 +136,15 @@ export class PrefixTenureTracker {
   }
 
   published(now: Millis): void {
-    for (const [text, testimony] of this.#testimonies) {
-      this.#testimonies.set(text, { ...testimony, publishedAt: testimony.publishedAt ?? now })
+    for (const [text, testimony] of this.#ownReports) {
+      this.#ownReports.set(text, { ...testimony, publishedAt: testimony.publishedAt ?? now })
     }
   }
 
   /** Returns when the next waiting period for reports ends, at which point contested prefixes must be re-evaluated. */
   nextDeadline(now: Millis): Millis {
     let next = Number.POSITIVE_INFINITY
-    for (const { publishedAt = Number.POSITIVE_INFINITY } of this.#testimonies.values()) {
+    for (const { publishedAt = Number.POSITIVE_INFINITY } of this.#ownReports.values()) {
       const at = publishedAt + this.#tenureMs
       if (at > now) next = Math.min(next, at)
     }
@@ -152,7 +152,7 @@ export class PrefixTenureTracker {
   }
 
   get contested(): Prefix[] {
-    return [...this.#testimonies.values()].map(({ prefix }) => prefix)
+    return [...this.#ownReports.values()].map(({ prefix }) => prefix)
   }
 
   #updateHolding(prefix: Prefix, now: Millis): void {
@@ -173,7 +173,7 @@ export class PrefixTenureTracker {
       (standings.some((owned) => this.#deps.isEnded(owned))
         ? standings.find(({ origin }) => origin === holding?.holder)
         : undefined)
-    if (!held || this.#testimonies.size >= recordLimits.witnessed) return undefined
+    if (!held || this.#ownReports.size >= recordLimits.witnessed) return undefined
     const [first] = resolveClaims(standings, {
       ...this.#deps.rules,
       isHeld: () => false,
@@ -190,7 +190,7 @@ export class PrefixTenureTracker {
    * True if all rivals are about to be evicted. Nodes withdraw their votes as they apply the eviction, so the holder
    * needs protection until the eviction is complete.
    */
-  #areEnding({ text }: Prefix, holder: NodeId): boolean {
+  #areRivalsBeingEvicted({ text }: Prefix, holder: NodeId): boolean {
     const rivals = this.#deps.ownership.claimants(text).filter((origin) => origin !== holder)
     return rivals.length > 0 && rivals.every((origin) => this.#deps.isEnding(origin))
   }

@@ -39,7 +39,7 @@ const spreadMs = 200
  * Digests rarely match while containers start and stop, so such changes are tolerated for a while. After a match, a
  * peer counts as in sync for `agreesMs`, and is compared again after `askMs`.
  */
-const despiteLists = { askMs: 20_000, agreesMs: 60_000 }
+const listChurnTolerance = { askMs: 20_000, agreesMs: 60_000 }
 
 export interface AntiEntropyDeps {
   readonly records: RecordMap
@@ -135,7 +135,7 @@ export class AntiEntropy {
     // Records are expected to differ during a key rotation, which is reported separately. Periodic anti-entropy repairs
     // any other difference.
     if (rotation.hasOtherKey(peer)) return true
-    return root === records.root || this.#differsByLists(peer, despiteLists.agreesMs)
+    return root === records.root || this.#differsByLists(peer, listChurnTolerance.agreesMs)
   }
 
   changed(what: 'lists' | 'more'): void {
@@ -191,7 +191,7 @@ export class AntiEntropy {
       .filter((peer) => !rotation.hasOtherKey(peer) || this.agrees(peer) === undefined)
     const areListsChanging = now - this.#listsChangedAt < agreementMs / 2
     for (const peer of open) {
-      if (areListsChanging && this.#differsByLists(peer, despiteLists.askMs)) continue
+      if (areListsChanging && this.#differsByLists(peer, listChurnTolerance.askMs)) continue
       if (self < peer || peers.waited(peer)) this.#context.send(peer, digestProbeMessage(records))
     }
     if (open.length === 0) return

@@ -27,7 +27,7 @@ interface ClockReading {
 export class PeerClocks {
   readonly #readings = new Map<NodeId, ClockReading>()
   /** The cached median, or undefined after a change. */
-  #middle: number | undefined
+  #cachedMedian: number | undefined
 
   /**
    * Records a peer's clock offset. Returns true if this node should send its own time, either to request a second
@@ -43,7 +43,7 @@ export class PeerClocks {
       counts,
       quietUntil: sends ? now + skewMsMax : (before?.quietUntil ?? now),
     })
-    this.#middle = undefined
+    this.#cachedMedian = undefined
     return sends
   }
 
@@ -58,7 +58,7 @@ export class PeerClocks {
 
   disconnected(peer: NodeId): void {
     this.#readings.delete(peer)
-    this.#middle = undefined
+    this.#cachedMedian = undefined
   }
 
   /** Milliseconds by which this host's clock is ahead of most known clocks, or 0 if the difference is small. */
@@ -75,8 +75,8 @@ export class PeerClocks {
   }
 
   get #most(): number {
-    this.#middle ??= this.#median()
-    return this.#middle
+    this.#cachedMedian ??= this.#median()
+    return this.#cachedMedian
   }
 
   /**

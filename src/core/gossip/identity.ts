@@ -28,7 +28,7 @@ const probesMin = { silent: 2, refused: 5, hung: 5, unknown: 1, displaced: 1 } a
  */
 const probesAfterwards = 6
 /** A clone keeps probing this host, so a clone that has been silent for this long is gone. */
-const metMs = 3 * laterMs
+const cloneTimeoutMs = 3 * laterMs
 /**
  * How long a host must run at new addresses before its move is complete, in multiples of `tenureMs`. Until then, the
  * host may be a clone, and yields to the original at the old addresses.
@@ -53,21 +53,21 @@ export class DuplicateIdentityGuard {
   /** The record of another host that may use this identity. */
   #rival: NodeRecord | undefined
   /** The host's last known addresses in this run. */
-  #place: readonly Address[] = []
+  #lastAddresses: readonly Address[] = []
   #probes = 0
   /** True while this host stays offline because another host has the same identity. */
   isYielding = false
   /** Undefined until the first `go-online` effect. */
   #isOnline: boolean | undefined
   /** Clones of this node by address, and when each was last seen. */
-  readonly #copies = new Map<string, { readonly address: Address; readonly at: Millis }>()
+  readonly #clones = new Map<string, { readonly address: Address; readonly at: Millis }>()
 
   constructor(context: Context, deps: DuplicateIdentityGuardDeps, former: NodeRecord | undefined) {
     this.#context = context
     this.#deps = deps
     this.#former = former?.nextHops.length ? former : undefined
     this.#probeTimer = context.timer('identity', () => this.#probeAgain())
-    this.#copyTimer = context.timer('copies', () => this.#forgetCopies())
+    this.#copyTimer = context.timer('copies', () => this.#forgetClones())
     this.#moveTimer = context.timer('move', () => this.#completeMove())
   }
 
@@ -83,12 +83,12 @@ export class DuplicateIdentityGuard {
     const { own, joining } = this.#deps
     const former = this.#former
     if (former && nextHops.length > 0) this.#former = undefined
-    if (former && areApart(former.nextHops, nextHops)) {
+    if (former && areDisjoint(former.nextHops, nextHops)) {
       own.formerly = former.nextHops
       this.#probeFor(former)
     } else if (former) this.#goOnline()
-    if (areApart(this.#place, nextHops)) this.#beginMove()
-    if (nextHops.length > 0) this.#place = nextHops
+    if (areDisjoint(this.#lastAddresses, nextHops)) this.#beginMove()
+    if (nextHops.length > 0) this.#lastAddresses = nextHops
     if (this.#isOnline) joining.discover(own.uplink)
   }
 
@@ -103,9 +103,9 @@ export class DuplicateIdentityGuard {
       this.#takeOverFrom(foreign.ended.body)
       return publisher.refute(foreign, 'eviction')
     }
-    if (areApart(foreign.nextHops, nextHops)) {
+    if (areDisjoint(foreign.nextHops, nextHops)) {
       // The other host is a clone of this host, and will yield once it receives this node's record.
-      if (this.#isCopyOf(foreign) === false) return publisher.refute(foreign, 'twin')
+      if (this.#isCloneOf(foreign) === false) return publisher.refute(foreign, 'twin')
       return this.#probeFor(foreign)
     }
     // The record has this host's addresses, so it comes from an earlier run or from a second agent on this host.
@@ -125,7 +125,7 @@ export class DuplicateIdentityGuard {
     const isKnown = this.isYielding
     if (type === 'connected') {
       this.#probes = 0
-      if (this.#isCopyOf(rival) ?? own.isYoungerThan(rival)) return this.#giveWay(rival)
+      if (this.#isCloneOf(rival) ?? own.isYoungerThan(rival)) return this.#giveWay(rival)
       this.#goOn()
       for (const hop of rival.nextHops) this.met(hop)
       return publisher.refute(rival, 'twin')
@@ -168,25 +168,25 @@ export class DuplicateIdentityGuard {
     const { now, config } = this.#context
     if (this.isYielding) return
     const { text: at } = address
-    this.#copies.set(at, { address, at: now })
+    this.#clones.set(at, { address, at: now })
     const facts = { name: config.name, at, here: this.#here, yielding: false }
     this.#context.report(`copy/${at}`, { code: 'duplicate-identity', ...facts })
-    this.#copyTimer.dueIn(metMs)
-    this.#publishCopies()
+    this.#copyTimer.dueIn(cloneTimeoutMs)
+    this.#publishClones()
   }
 
   /** Forgets clones that have stopped probing this host. */
-  #forgetCopies(): void {
+  #forgetClones(): void {
     const { now } = this.#context
-    for (const [text, { at }] of this.#copies) {
-      if (now - at < metMs) {
-        this.#copyTimer.dueIn(at + metMs - now)
+    for (const [text, { at }] of this.#clones) {
+      if (now - at < cloneTimeoutMs) {
+        this.#copyTimer.dueIn(at + cloneTimeoutMs - now)
         continue
       }
-      this.#copies.delete(text)
+      this.#clones.delete(text)
       this.#context.report(`copy/${text}`)
     }
-    this.#publishCopies()
+    this.#publishClones()
   }
 
   get #here(): string {
@@ -194,9 +194,9 @@ export class DuplicateIdentityGuard {
   }
 
   /** Publishes the addresses of the copies, so that other nodes know. */
-  #publishCopies(): void {
+  #publishClones(): void {
     const { own } = this.#deps
-    const copies = [...this.#copies.values()].map(({ address }) => address).sort(compareAddresses)
+    const copies = [...this.#clones.values()].map(({ address }) => address).sort(compareAddresses)
     if (formatAddresses(copies) !== formatAddresses(own.copies)) this.#context.wake('record')
     own.copies = copies.slice(0, recordLimits.copies)
   }
@@ -214,13 +214,13 @@ export class DuplicateIdentityGuard {
     const { own } = this.#deps
     if (moves <= own.moves) return
     own.moves = moves
-    if (!areApart(nextHops, own.uplink.nextHops)) return
+    if (!areDisjoint(nextHops, own.uplink.nextHops)) return
     own.formerly = nextHops
     this.#beginMove()
   }
 
   /** True if this host is the clone, and the rival is the original. Undefined if that is unknown. */
-  #isCopyOf(rival: NodeRecord): boolean | undefined {
+  #isCloneOf(rival: NodeRecord): boolean | undefined {
     const { moves, formerly, uplink } = this.#deps.own
     if (rival.moves !== undefined && rival.moves !== moves) return rival.moves > moves
     const wasThere = shareAddress(formerly, rival.nextHops)
@@ -278,5 +278,5 @@ const shareAddress = (a: readonly Address[], b: readonly Address[]): boolean =>
   a.some(({ text }) => b.some((other) => other.text === text))
 
 /** True if both address lists are non-empty and have no address in common. */
-const areApart = (a: readonly Address[], b: readonly Address[]): boolean =>
+const areDisjoint = (a: readonly Address[], b: readonly Address[]): boolean =>
   a.length > 0 && b.length > 0 && !shareAddress(a, b)

@@ -44,7 +44,7 @@ export class ClusterJoiner {
   readonly #entered: () => void
   #neighbours: readonly DiscoveredHost[] = []
   /** The neighbours and listed hosts that this node dials. */
-  #sought: readonly DiscoveredHost[] = []
+  #dialTargets: readonly DiscoveredHost[] = []
   #discoversAt: Millis | undefined
   /** True if this node knew other nodes in its previous run. */
   #remembersOthers = false
@@ -66,7 +66,7 @@ export class ClusterJoiner {
     this.#deps = deps
     this.#entered = entered
     this.#joinTimer = context.timer('join', () => this.#timeout())
-    this.#seekTimer = context.timer('seek', () => this.#seek())
+    this.#seekTimer = context.timer('seek', () => this.#dialNonMembers())
   }
 
   get neighbourCount(): number {
@@ -172,7 +172,7 @@ export class ClusterJoiner {
    */
   waitAgain(): void {
     const { config, now, isInSync } = this.#context
-    if (!isInSync && (config.seeded || this.#sought.length > 0))
+    if (!isInSync && (config.seeded || this.#dialTargets.length > 0))
       this.#joinTimer.dueAt(now + config.timing.joinTimeoutMs)
   }
 
@@ -192,7 +192,7 @@ export class ClusterJoiner {
    * Dials the discovered hosts that are not cluster members. A host that is known only by its IPv6 link-local address
    * cannot be matched against the members' records, so it is dialled once to learn its identity.
    */
-  #seek(): void {
+  #dialNonMembers(): void {
     const members = new Set(this.#deps.records.records().flatMap(({ addresses }) => addresses))
     const strangers = this.#servingNonMembers()
     this.#dial([...this.#neighbours.filter((each) => !members.has(dialable(each))), ...strangers])
@@ -204,7 +204,7 @@ export class ClusterJoiner {
       return this.#dial([...this.#neighbours, ...this.#deps.inventory.seeds()])
     // Stop dialling hosts that have disappeared. New hosts are not dialled yet, because they may join by themselves.
     const places = new Set([...this.#neighbours, ...this.#servingNonMembers()].map(dialable))
-    this.#dial(this.#sought.filter((each) => places.has(dialable(each))))
+    this.#dial(this.#dialTargets.filter((each) => places.has(dialable(each))))
     this.#seekSoon()
   }
 
@@ -238,8 +238,8 @@ export class ClusterJoiner {
   }
 
   #dial(neighbours: readonly DiscoveredHost[]): void {
-    const before = this.#sought.map(dialable)
-    this.#sought = neighbours
+    const before = this.#dialTargets.map(dialable)
+    this.#dialTargets = neighbours
     if (neighbours.map(dialable).join() === before.join()) return
     this.#context.emit({ type: 'seek', neighbours })
   }
@@ -275,7 +275,7 @@ export class ClusterJoiner {
       : []
     const seeds = [...new Set([...answering, ...serving])].sort()
     if (seeds.length === 0) {
-      const isFirst = !config.seeded && this.#sought.length === 0
+      const isFirst = !config.seeded && this.#dialTargets.length === 0
       return this.enter(isFirst ? 'nobody-heard' : 'timeout')
     }
     this.progress = { state: 'held' }

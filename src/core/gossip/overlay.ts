@@ -14,7 +14,7 @@ import { mixedHash } from '../text/fnv1a.ts'
 import type { ClusterJoiner } from './joining.ts'
 
 /** Expected number of additional random neighbours. They keep the network's diameter small. */
-const chords = 6
+const randomNeighbourCount = 6
 /**
  * In a cluster too large for a full mesh, membership changes are batched for this long before the overlay is
  * recomputed.
@@ -34,7 +34,7 @@ export function selectOverlayNeighbours(
 ): NodeId[] {
   const ring = [...new Set([...members, self])].sort()
   const nearest = ringNeighbours(self, ring, () => true)
-  const bound = (2 ** 32 * chords) / 2 ** Math.ceil(Math.log2(ring.length))
+  const bound = (2 ** 32 * randomNeighbourCount) / 2 ** Math.ceil(Math.log2(ring.length))
   const isWanted = (other: NodeId): boolean =>
     ring.length <= meshMax || nearest.has(other) || hashOf(other) < bound
   return ring.filter((other) => other !== self && isWanted(other))
@@ -133,7 +133,7 @@ export class PeerOverlay {
     const living = this.#deps.records.members.filter((node) => !isNodeDown(liveness.of(node)))
     const { sites } = liveness
     const wanted = this.#wanted(living)
-    const mayBeHidden = this.#mayBeHidden
+    const mayBeHidden = this.#mayBeBehindNat
     this.#selected = new Set(this.#withoutWaiting(wanted))
     const peers = [...this.#selected].map(
       (id): WantedPeer => ({
@@ -199,7 +199,7 @@ export class PeerOverlay {
   }
 
   /** True if this node is or may be behind NAT. The latter applies if a peer on the same LAN is behind NAT. */
-  get #mayBeHidden(): boolean {
+  get #mayBeBehindNat(): boolean {
     const { self, publicAddresses = [] } = this.#context.config
     const isHiddenNeighbour = (peer: NodeId) => {
       const record = this.#deps.records.record(peer)

@@ -136,7 +136,7 @@ export class EntryReceiver {
       { entry, remainMs: isRecord ? Number.POSITIVE_INFINITY : remainMs },
       this.#context.now,
     )
-    if (isRecord && merged.isTwin && known) members.handleTwin(body, known)
+    if (isRecord && merged.isTwin && known) members.handleDuplicate(body, known)
     if (isRecord && merged.isNews && this.#context.isSigned) admission.tokenUsed(body)
     const isNews = merged.isNews || merged.isFencing
     // Forward urgently if the node has just recovered. It has few connections yet, so gossip alone may not spread the

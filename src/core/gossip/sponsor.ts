@@ -21,9 +21,9 @@ import { buildDeltaMessages, digestProbeMessage } from './anti-entropy-messages.
  */
 const sponsorMs = 10_000
 /** Minimum interval between rounds of messages, so that a burst of updates is relayed as one batch. */
-const passMs = 20
+const relayIntervalMs = 20
 /** Limit on the updates queued for one peer. Anti-entropy delivers the rest. */
-const newsMax = 2 * fullMeshNodeLimit
+const queuedUpdatesMax = 2 * fullMeshNodeLimit
 
 export interface JoinSponsorDeps {
   readonly records: RecordMap
@@ -41,7 +41,7 @@ export class JoinSponsor {
   /** The subnets offered to connected newcomers that have claimed none yet. */
   readonly #offers = new Map<NodeId, readonly Prefix[]>()
   /** For each peer, the nodes whose entries still have to be sent to that peer. */
-  readonly #news = new Map<NodeId, Set<NodeId>>()
+  readonly #queuedUpdates = new Map<NodeId, Set<NodeId>>()
   /** Peers that have yet to answer a probe. */
   readonly #awaitedPeers = new Set<NodeId>()
   /**
@@ -91,16 +91,16 @@ export class JoinSponsor {
     // Stop relaying for a node that already has a confirmed claim. It is not new, but comes from another partition and
     // has its own connections.
     if (!before && claims.some(({ state }) => state === 'confirmed')) this.#end(node)
-    this.#timer.dueBy(Math.max(now, this.#passedAt + passMs))
+    this.#timer.dueBy(Math.max(now, this.#passedAt + relayIntervalMs))
     // This node's own record needs no relaying, because gossip delivers it to all peers. The same goes for newcomers'
     // records in a cluster too large for a full mesh.
     if (node === config.self) return
     const { records, peers } = this.#deps
     const isForAll = from && this.#newcomers.has(from) && records.size <= fullMeshNodeLimit
     for (const peer of isForAll ? peers.ids() : this.#newcomers.keys()) {
-      const news = this.#news.get(peer) ?? new Set()
-      if (peer !== node && peer !== from && news.size < newsMax)
-        this.#news.set(peer, news.add(node))
+      const news = this.#queuedUpdates.get(peer) ?? new Set()
+      if (peer !== node && peer !== from && news.size < queuedUpdatesMax)
+        this.#queuedUpdates.set(peer, news.add(node))
     }
   }
 
@@ -112,7 +112,7 @@ export class JoinSponsor {
   #flush(): void {
     const { now } = this.#context
     const { records } = this.#deps
-    for (const [peer, news] of this.#news) {
+    for (const [peer, news] of this.#queuedUpdates) {
       // Skip a newcomer that has not published a record yet, because it is still in its initial synchronization.
       if (this.#newcomers.has(peer) && !records.record(peer)) continue
       for (const delta of buildDeltaMessages(
@@ -121,7 +121,7 @@ export class JoinSponsor {
         now,
       ))
         this.#context.send(peer, { ...delta, isSponsored: true })
-      this.#news.delete(peer)
+      this.#queuedUpdates.delete(peer)
       this.#passedAt = now
     }
     for (const [peer, until] of this.#newcomers) {
@@ -134,7 +134,7 @@ export class JoinSponsor {
   #end(peer: NodeId): void {
     if (!this.#newcomers.delete(peer)) return
     this.#offers.delete(peer)
-    this.#news.delete(peer)
+    this.#queuedUpdates.delete(peer)
   }
 
   /**

@@ -21,7 +21,7 @@ import type { Timer } from '../step/timer.ts'
 import type { KernelResource } from './reconciler.ts'
 
 /** Delay before a removed port is reattached, in case another program is moving it to a different bridge. */
-const strayMs = 1_000
+const reattachDelayMs = 1_000
 /** Limit on remembered gateway addresses, which would otherwise accumulate if their bridge never reappears. */
 const gatewaysMax = 16
 
@@ -44,7 +44,7 @@ export class BridgeResource implements KernelResource<BridgeState> {
   #wanted: readonly LinkAddress[] = []
   #answers = noNeighbourProxy
   /** The proxy ARP and NDP state last applied to the bridge. Undefined if unknown. */
-  #answered: NeighbourProxyConfig | undefined
+  #appliedProxyConfig: NeighbourProxyConfig | undefined
   /**
    * Whether bridged packets should traverse the firewall. `isPending` is true until the setting is written, because it
    * cannot be read back from a kernel dump.
@@ -64,7 +64,7 @@ export class BridgeResource implements KernelResource<BridgeState> {
     this.#context = context
     this.#deps = deps
     this.gateways = gateways
-    this.#answered = kept.length + awarded.length > 0 ? undefined : noNeighbourProxy
+    this.#appliedProxyConfig = kept.length + awarded.length > 0 ? undefined : noNeighbourProxy
   }
 
   /**
@@ -97,13 +97,13 @@ export class BridgeResource implements KernelResource<BridgeState> {
     if (change.type !== 'port-left') return
     this.#detachedPorts.set(change.ifindex, {
       name: change.name,
-      dueAt: this.#context.now + strayMs,
+      dueAt: this.#context.now + reattachDelayMs,
     })
   }
 
   /** The kernel does not report removed proxy entries, so they are set again after each dump. */
   dumped(): void {
-    if (this.#answers.neighbours.length > 0) this.#answered = undefined
+    if (this.#answers.neighbours.length > 0) this.#appliedProxyConfig = undefined
   }
 
   desired(): BridgeState | 'undecided' {
@@ -118,7 +118,7 @@ export class BridgeResource implements KernelResource<BridgeState> {
       name: config.bridge,
       addresses: this.#wanted.map(({ address, length }) => ({ address, length })),
       former: this.gateways.filter((held) => !isAmong(this.#wanted, held)),
-      answers: { ...this.#answers, afresh: this.#answered === undefined },
+      answers: { ...this.#answers, afresh: this.#appliedProxyConfig === undefined },
       strays: [...this.#detachedPorts.keys()],
       ...(this.#filter && { isFiltered: this.#filter.isFiltered }),
     }
@@ -129,7 +129,7 @@ export class BridgeResource implements KernelResource<BridgeState> {
     if (addresses.length > 0 && (!link?.up || link.ifindex !== this.#configuredIfindex))
       return false
     if (link && this.#filter?.isPending) return false
-    if (name && !isEqual({ arp, neighbours }, this.#answered)) return false
+    if (name && !isEqual({ arp, neighbours }, this.#appliedProxyConfig)) return false
     if ([...this.#detachedPorts.values()].some(({ dueAt }) => dueAt <= this.#context.now))
       return false
     const wanted = addresses.map((each) => ({ ...each, link: name }))
@@ -145,7 +145,7 @@ export class BridgeResource implements KernelResource<BridgeState> {
   applied(state: BridgeState, { error }: ResourceOutcome): void {
     if (error) return
     const { name, former, answers, strays = [] } = state
-    this.#answered = { arp: answers.arp, neighbours: answers.neighbours }
+    this.#appliedProxyConfig = { arp: answers.arp, neighbours: answers.neighbours }
     if (this.#filter && this.#filter.isFiltered === state.isFiltered) this.#filter.isPending = false
     this.#configuredIfindex = this.#deps.host.linkNamed(name)?.ifindex ?? 0
     const ports = strays.flatMap((ifindex) => this.#detachedPorts.get(ifindex)?.name ?? [])

@@ -163,7 +163,7 @@ export class HostResources {
     const { claimant, own, staleness, router } = this.#deps
     const hasPrefixes = claimant.confirmed.length > 0 || own.extras.length > 0
     if (this.withholdsAddresses || !hasPrefixes) return
-    staleness.settle('forwarding')
+    staleness.markFresh('forwarding')
     this.#forwarding.links = router.forwardingInterfaces
     this.reconciler.markDirty('forwarding')
   }

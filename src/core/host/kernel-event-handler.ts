@@ -47,10 +47,10 @@ export class KernelEventHandler {
    * Schedules a refresh of one kind of cached kernel state. Does nothing if another component is responsible for that
    * kind.
    */
-  ask(belief: KernelCacheName): void {
+  refresh(cache: KernelCacheName): void {
     const { kernel, nextHops, writer, checks } = this.#router
-    if (belief === 'fib') kernel.needDump()
-    if (belief === 'next-hops') {
+    if (cache === 'fib') kernel.needDump()
+    if (cache === 'next-hops') {
       nextHops.markStale()
       for (const { key, outcome } of kernel.failures) {
         if (outcome === 'alien') continue
@@ -59,7 +59,7 @@ export class KernelEventHandler {
       }
       if (this.#isOutdated) this.#reselectAll()
     }
-    if (belief === 'usage') checks.markAllStale()
+    if (cache === 'usage') checks.markAllStale()
   }
 
   /**

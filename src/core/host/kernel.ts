@@ -93,7 +93,7 @@ export class HostKernel {
   resync(): void {
     this.#follower.wantDump()
     this.#markAllStale(1)
-    this.#staleness.settle('fib')
+    this.#staleness.markFresh('fib')
     this.#resyncTimer.dueIn(this.#context.config.timing.resyncMs)
   }
 
@@ -226,14 +226,14 @@ export class HostKernel {
     const isFirst = !this.#isKnown
     this.#context.markMet('kernel')
     this.#follower.dumped(dump, isFirst ? 'first' : 'later')
-    this.#staleness.settle('fib')
+    this.#staleness.markFresh('fib')
     this.#staleness.raise('dumped')
     this.resources.dumped()
     this.#context.report('kernel')
     if (isFirst) {
       this.#context.wake('features')
       // Do the work that had to wait for the first dump.
-      this.#follower.ask('next-hops')
+      this.#follower.refresh('next-hops')
       if (this.router.mode === 'active') this.allowRemovals()
     }
     this.exclusions.update()
@@ -260,7 +260,7 @@ export class HostKernel {
     for (const belief of stale) {
       if (belief === 'uplink') this.locateUplink()
       else if (belief === 'forwarding') this.resources.checkForwarding()
-      else this.#follower.ask(belief)
+      else this.#follower.refresh(belief)
       if (belief === 'usage' || belief === 'marked-usage') this.router.checks.ask()
     }
   }

@@ -56,7 +56,7 @@ export class RouteStateTracker {
 
   get problems(): Problem[] {
     const full = this.#router.rib.problem
-    const ofRoutes = this.#open.flatMap((selected) => this.#problem(selected) ?? [])
+    const ofRoutes = this.#possiblyFaulty.flatMap((selected) => this.#problem(selected) ?? [])
     return full ? [full, ...ofRoutes] : ofRoutes
   }
 
@@ -71,14 +71,14 @@ export class RouteStateTracker {
   }
 
   /** The routes that may have a problem, so that a status query can skip the thousands of healthy routes. */
-  get #open(): SelectedRoute[] {
+  get #possiblyFaulty(): SelectedRoute[] {
     const texts = new Set([...this.#unused, ...this.#changed])
     return [...texts].flatMap((text) => this.#router.rib.get({ text }) ?? [])
   }
 
   /** True if the kernel uses every route that is not refused, and has no stale routes of ours. */
   get areInUse(): boolean {
-    const areUsed = this.#open.every((selected) => {
+    const areUsed = this.#possiblyFaulty.every((selected) => {
       const state = this.of(selected)
       if (state === 'refused') return true
       if (!this.#isChecked(selected)) return false

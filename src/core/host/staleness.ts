@@ -105,10 +105,10 @@ export class StalenessTracker {
    * Marks all cached state that depends on `cause` as stale. `changes` is the number of kernel changes with that cause.
    */
   raise(cause: StalenessCause, changes = 1): void {
-    for (const belief of cachesInvalidatedBy[cause]) {
-      const stale = this.#stale.get(belief)
+    for (const cache of cachesInvalidatedBy[cause]) {
+      const stale = this.#stale.get(cache)
       if (stale) stale.changes += changes
-      else this.#stale.set(belief, { changes, since: this.#context.now })
+      else this.#stale.set(cache, { changes, since: this.#context.now })
     }
     this.#schedule()
   }
@@ -116,29 +116,29 @@ export class StalenessTracker {
   /** Returns the caches that are due for a refresh, and marks them as fresh. */
   take(): KernelCacheName[] {
     const { now } = this.#context
-    const due = [...this.#stale.keys()].filter((belief) => this.#dueAt(belief) <= now).sort()
-    for (const belief of due) this.settle(belief)
+    const due = [...this.#stale.keys()].filter((cache) => this.#dueAt(cache) <= now).sort()
+    for (const cache of due) this.markFresh(cache)
     return due
   }
 
   /** Marks the cached state as fresh. Also called when it is refreshed for an unrelated reason. */
-  settle(belief: KernelCacheName): void {
-    this.#stale.delete(belief)
-    this.#checkedAt.set(belief, this.#context.now)
+  markFresh(cache: KernelCacheName): void {
+    this.#stale.delete(cache)
+    this.#checkedAt.set(cache, this.#context.now)
     this.#schedule()
   }
 
   #schedule(): void {
     let next = Number.POSITIVE_INFINITY
-    for (const belief of this.#stale.keys()) next = Math.min(next, this.#dueAt(belief))
+    for (const cache of this.#stale.keys()) next = Math.min(next, this.#dueAt(cache))
     this.#timer.dueAt(next)
   }
 
-  #dueAt(belief: KernelCacheName): Millis {
-    const stale = this.#stale.get(belief)
+  #dueAt(cache: KernelCacheName): Millis {
+    const stale = this.#stale.get(cache)
     if (!stale) return Number.POSITIVE_INFINITY
     const spacing = stale.changes > calmChangesMax ? spacingMs.churn : spacingMs.calm
-    const askedAt = this.#checkedAt.get(belief) ?? Number.NEGATIVE_INFINITY
+    const askedAt = this.#checkedAt.get(cache) ?? Number.NEGATIVE_INFINITY
     return Math.max(stale.since + coalesceMs, askedAt + spacing)
   }
 }

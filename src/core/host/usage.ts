@@ -40,7 +40,7 @@ interface RouteUsageDeps {
 }
 
 /** Limit on the routes inside one prefix that are checked individually. */
-const insidersMax = 4
+const innerRoutesMax = 4
 
 export class EffectiveRouteCache {
   readonly #surroundings: RouteUsageDeps
@@ -105,7 +105,7 @@ export class EffectiveRouteCache {
     const part = taken.length === answers.length ? 'all' : 'some'
     const { poolOf, table } = this.#surroundings
     const pool = poolOf(key.prefix)
-    const taker = this.#takerOf(key.prefix, first)
+    const taker = this.#describeOverridingRoute(key.prefix, first)
     return { type: 'shadowed', ...taker, part, ...(pool && { pool }), ...(table && { table }) }
   }
 
@@ -117,7 +117,7 @@ export class EffectiveRouteCache {
     const { aliensWithin, isApart, poolOf } = this.#surroundings
     const insiders: Prefix[] = []
     for (const alien of aliensWithin(prefix)) {
-      if (insiders.length >= insidersMax) break
+      if (insiders.length >= innerRoutesMax) break
       insiders.push(alien.prefix)
     }
     const found: Address[] = []
@@ -141,7 +141,7 @@ export class EffectiveRouteCache {
    * Describes the route that captures `destination`. If that route rejects packets, the kernel's reply is only an error
    * code, so the route is looked up in our cache.
    */
-  #takerOf(
+  #describeOverridingRoute(
     prefix: Prefix,
     [destination, use]: [string, EffectiveRouteResult['use'] | undefined],
   ): { by: string; isInPool: boolean } {

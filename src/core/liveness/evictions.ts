@@ -37,9 +37,9 @@ const postponeMs = 5_000
 /** Delay before evicting a node whose host was reinstalled, in case the reports are wrong. */
 const replacedMs = 5_000
 /** The minimum time that a node gets to refute its eviction, as a share of `tenureMs`. */
-const answerShare = 1 / 6
+const refutationShareMin = 1 / 6
 /** Interval at which overdue evictions are reconsidered, for example while this node is in a minority. */
-const againMs = 10_000
+const retryMs = 10_000
 
 export interface EvictionTrackerDeps {
   readonly records: RecordMap
@@ -86,7 +86,7 @@ export class EvictionTracker {
     const { config, now, isInSync } = this.#context
     if (!isInSync || !records.record(node)) return 0
     const { tenureMs } = config.timing
-    const answerMs = tenureMs * answerShare
+    const answerMs = tenureMs * refutationShareMin
     // The host was reinstalled, so the old node cannot refute anything.
     if (this.#isReplaced(node)) return answerMs
     const missedAt = isNodeDown(liveness.of(node)) ? liveness.missed.get(node)?.since : undefined
@@ -153,7 +153,7 @@ export class EvictionTracker {
       const { carried, from, dueAt } = pending
       if (dueAt > now) continue
       const distrust = trust.refuses(carried.entry.body, carried.remainMs, wallMs)
-      if (from && !distrust && !peers.isResponsive(node) && !this.#isMissed(node)) {
+      if (from && !distrust && !peers.isResponsive(node) && !this.#seemsDown(node)) {
         // The node is not reported as down yet, so postpone. Evictions issued on this host skip this check.
         this.#set(node, { ...pending, dueAt: now + postponeMs })
         continue
@@ -217,8 +217,8 @@ export class EvictionTracker {
     }
     let nextMs = Number.POSITIVE_INFINITY
     for (const missed of liveness.missed) {
-      const leftMs = this.#leftMs(missed)
-      nextMs = Math.min(nextMs, leftMs > 0 ? leftMs : againMs)
+      const leftMs = this.#timeUntilEvictionMs(missed)
+      nextMs = Math.min(nextMs, leftMs > 0 ? leftMs : retryMs)
     }
     if (Number.isFinite(nextMs)) this.#reclaimTimer.dueIn(nextMs)
   }
@@ -227,7 +227,7 @@ export class EvictionTracker {
   #overdue(): Entry<NodeRecord>[] {
     const { records, peers, liveness } = this.#deps
     return [...liveness.missed]
-      .filter((missed) => this.#leftMs(missed) <= 0)
+      .filter((missed) => this.#timeUntilEvictionMs(missed) <= 0)
       .filter(([node]) => !peers.has(node) && !this.#pending.has(node))
       .flatMap(([node]) => records.get(node) ?? [])
       .filter(isRecord)
@@ -238,14 +238,14 @@ export class EvictionTracker {
    * responds, because it may be running containers. Uses the monotonic clock, so that a clock change cannot trigger an
    * eviction.
    */
-  #leftMs([node, { state, since }]: readonly [NodeId, NodeOutage]): Millis {
+  #timeUntilEvictionMs([node, { state, since }]: readonly [NodeId, NodeOutage]): Millis {
     const { config, now } = this.#context
     const { displacedMs, reclaimMs } = config.timing
     const deletedAt = this.#deps.inventory.deletedAt(node)
     if (deletedAt !== undefined && isNodeDown(state)) {
       // Live nodes take turns in ring order, so that the host is evicted even if the first node has missed its
       // deletion.
-      return Math.max(since, deletedAt) + this.#turnAfter(node) * againMs - now
+      return Math.max(since, deletedAt) + this.#turnAfter(node) * retryMs - now
     }
     if (state === 'displaced') {
       return (
@@ -296,7 +296,7 @@ export class EvictionTracker {
    * True if `node` is reported as down, or fails our own probes. Also true if its state cannot be checked, for example
    * before the local agent is in sync.
    */
-  #isMissed(node: NodeId): boolean {
+  #seemsDown(node: NodeId): boolean {
     const { records, liveness } = this.#deps
     if (!this.#context.isInSync || !records.record(node)) return true
     // We can neither dial nor monitor this node, so trust the eviction and assume that the node is down.

@@ -36,7 +36,7 @@ import { type PeerProbeResult, RingFailureDetector } from './watch.ts'
 /** If a timer fires this late, the process is assumed to have been suspended. */
 const pauseMs = 1_000
 /** The minimum silence before a node can be reported as down, in multiples of `watchMs`. */
-const freshShare = 2
+const silenceFactorMin = 2
 /**
  * Delay before records are written to disk after a node's failure or recovery has changed routes. It is short, so that
  * the change survives even if all agents are killed at once.
@@ -90,13 +90,13 @@ export class LivenessTracker {
   readonly #missed = new Map<NodeId, NodeOutage>()
   /** Nodes that are reported as down although they recently sent this node a message. */
   readonly #suspects = new Set<NodeId>()
-  readonly #doubts: StaleReportTracker
+  readonly #staleReports: StaleReportTracker
   /** Nodes whose failure reports may be outdated. They keep their routes while this node checks them by dialling. */
   readonly #doubted = new Set<NodeId>()
   /** When this node last refuted failure reports about itself. */
-  #answeredAt: Millis = Number.NEGATIVE_INFINITY
+  #refutedAt: Millis = Number.NEGATIVE_INFINITY
   /** The number of recent refutations. It is reset after a minute without any. */
-  #answers = 0
+  #recentRefutations = 0
 
   constructor(context: Context, deps: LivenessTrackerDeps) {
     const { records, peers, own, ending, unreachable } = deps
@@ -125,7 +125,7 @@ export class LivenessTracker {
       },
       context.rng,
     )
-    this.#doubts = new StaleReportTracker(context, (node) => this.#evaluate(node))
+    this.#staleReports = new StaleReportTracker(context, (node) => this.#evaluate(node))
     this.#watchTimer = context.timer('watch', () => context.wake('liveness'))
     this.#suspectTimer = context.timer('suspects', () => this.#reevaluateSuspects())
     this.#refuteTimer = context.timer('refute', () => this.#refute())
@@ -189,7 +189,7 @@ export class LivenessTracker {
     const isSilent = observed.length + publishedBefore.length === 0
     if (isSilent && !isRestarted && !isMoved && before?.body.kind === after?.body.kind) return
     if (isRestarted && this.#missed.has(node)) this.#watch.refuted(this.#context.now)
-    this.#doubts.changed(change)
+    this.#staleReports.changed(change)
     this.#evaluateAll(this.#observations.update(node, observed))
     if (isMoved) {
       this.#evaluateAll(this.#observations.subjects)
@@ -201,7 +201,7 @@ export class LivenessTracker {
   connected(peer: NodeId, address: string): void {
     const { peers, records } = this.#deps
     const { now } = this.#context
-    if (peers.size === 0) this.#doubts.returned(records.members)
+    if (peers.size === 0) this.#staleReports.returned(records.members)
     peers.connected(peer, address, now)
     this.#watch.received()
     // This is the first connection after being cut off. The other nodes have probably reported this node as down, so
@@ -236,7 +236,7 @@ export class LivenessTracker {
       this.#context.now,
     )
     if (answer.type === 'connected') this.received(peer)
-    if (answer.type === 'silent' || answer.type === 'displaced') this.#doubts.end(peer)
+    if (answer.type === 'silent' || answer.type === 'displaced') this.#staleReports.end(peer)
     this.#context.wake('liveness')
   }
 
@@ -312,9 +312,9 @@ export class LivenessTracker {
   #answer(): void {
     const { now, config } = this.#context
     if (!this.#context.isReady) return
-    const isCalm = now - this.#answeredAt > refuteBackoff.maxMs
-    this.#answers = isCalm ? 1 : this.#answers + 1
-    this.#answeredAt = now
+    const isCalm = now - this.#refutedAt > refuteBackoff.maxMs
+    this.#recentRefutations = isCalm ? 1 : this.#recentRefutations + 1
+    this.#refutedAt = now
     this.#watch.probeAgain(now)
     this.#context.wake('liveness')
     this.#deps.refuteAbsence(this.reportersOf(config.self))
@@ -368,7 +368,7 @@ export class LivenessTracker {
   #isFresh(node: NodeId): boolean {
     const { peers } = this.#deps
     const { config, now } = this.#context
-    const untilMs = peers.receivedAt(node) + freshShare * config.timing.watchMs
+    const untilMs = peers.receivedAt(node) + silenceFactorMin * config.timing.watchMs
     if (!peers.isResponsive(node) || untilMs <= now) return false
     this.#suspects.add(node)
     this.#suspectTimer.dueIn(untilMs - now)
@@ -377,7 +377,7 @@ export class LivenessTracker {
 
   #mayBeBack({ origin, version, addresses }: NodeRecord): boolean {
     const canDial = addresses.length > 0 && this.sites.canDial(origin)
-    return canDial && this.#doubts.has(origin, version.incarnation)
+    return canDial && this.#staleReports.has(origin, version.incarnation)
   }
 
   /**
@@ -390,8 +390,8 @@ export class LivenessTracker {
     if (words === 0) return
     // Refute quickly if there are two or more reports, because other nodes then stop routing to us. A single report
     // affects no route.
-    const spacingMs = backoffMs(refuteBackoff, words > 1 ? 1 : this.#answers)
-    this.#refuteTimer.dueIn(Math.max(0, this.#answeredAt + spacingMs - now))
+    const spacingMs = backoffMs(refuteBackoff, words > 1 ? 1 : this.#recentRefutations)
+    this.#refuteTimer.dueIn(Math.max(0, this.#refutedAt + spacingMs - now))
   }
 
   #report(record: NodeRecord, is: Liveness, was: Liveness): void {

@@ -93,7 +93,7 @@ const restartMs = 1_000
 /**
  * The grace period for a node behind NAT, which cannot be dialled. It is long enough for that node to redial us once.
  */
-const hiddenMs = dialBackoff.maxMs + 2_000
+const natGraceMs = dialBackoff.maxMs + 2_000
 const silentAgainMs = 100
 const probesMax = 16
 /** How long a recovered node has to refute our failure report. After that, we withdraw the report ourselves. */
@@ -109,7 +109,7 @@ const reportBackoff: Backoff = { minMs: 5_000, maxMs: 600_000 }
  * Once this many other nodes report a node as down, our own report is redundant. We then withdraw it, unless we still
  * monitor the node.
  */
-const successors = 3
+const sufficientReports = 3
 /**
  * An overloaded cluster produces false failure reports, which add to its load. Overload is assumed if two reports are
  * refuted within about `eachMs`. A hung agent is then reported only after `hungTimeoutMs`.
@@ -128,8 +128,8 @@ export class RingFailureDetector {
   #nearest: ReadonlySet<NodeId> = new Set()
   readonly #earlyProbes = new TokenBucket(earlyProbeRate)
   /** Nothing has been received since the process started or was suspended. Silence may then be this node's own fault. */
-  #isDeaf = true
-  #unrestUntil: Millis = 0
+  #hasReceivedNothing = true
+  #overloadedUntil: Millis = 0
   #news: 'reported' | 'retracted' | undefined
   #spanChanged = false
 
@@ -177,13 +177,13 @@ export class RingFailureDetector {
   }
 
   received(): void {
-    this.#isDeaf = false
+    this.#hasReceivedNothing = false
   }
 
   /** Called when any node has refuted reports about itself. */
   refuted(now: Millis): void {
-    const until = Math.max(now, this.#unrestUntil) + reportDamping.eachMs
-    this.#unrestUntil = Math.min(until, now + reportDamping.hungTimeoutMs)
+    const until = Math.max(now, this.#overloadedUntil) + reportDamping.eachMs
+    this.#overloadedUntil = Math.min(until, now + reportDamping.hungTimeoutMs)
   }
 
   /**
@@ -201,9 +201,9 @@ export class RingFailureDetector {
    * own fault.
    */
   paused(now: Millis): void {
-    this.#isDeaf = true
+    this.#hasReceivedNothing = true
     for (const [node, target] of this.#targets) {
-      if (!this.#deps.sites.canDial(node)) target.dueAt = now + hiddenMs
+      if (!this.#deps.sites.canDial(node)) target.dueAt = now + natGraceMs
       target.evidence = 0
       target.failing = undefined
     }
@@ -280,7 +280,7 @@ export class RingFailureDetector {
   }
 
   #waitMs(node: NodeId): Millis {
-    return this.#deps.sites.canDial(node) ? 0 : hiddenMs
+    return this.#deps.sites.canDial(node) ? 0 : natGraceMs
   }
 
   #delayMs(node: NodeId, isBehindGap: boolean, now: Millis): Millis {
@@ -313,13 +313,13 @@ export class RingFailureDetector {
     target.failures += 1
     target.dueAt = now + backoffMs(dialBackoff, target.failures, this.#rng)
     if (target.canDial && answer.type !== 'silent' && answer.type !== 'unknown')
-      this.#isDeaf = false
+      this.#hasReceivedNothing = false
     // A node that has lost its uplink has no address to dial. Count that as a probe without an answer, because a
     // healthy node would connect to us by itself.
     const { isDialable, isLost, hasNextHop } = this.#deps
     const isNowhere = answer.type === 'unknown' && !isDialable(node)
     const type = isNowhere && (isLost(node) || !hasNextHop(node)) ? 'silent' : answer.type
-    if (type === 'connected' || type === 'unknown' || this.#isDeaf) return
+    if (type === 'connected' || type === 'unknown' || this.#hasReceivedNothing) return
     if (type === 'hung' && this.#isSpared(target, now)) {
       target.dueAt = now + dialBackoff.maxMs
       return
@@ -335,7 +335,7 @@ export class RingFailureDetector {
   }
 
   #isSpared({ canDial, failing, since }: Target, now: Millis): boolean {
-    const isUnrest = this.#unrestUntil > now + reportDamping.eachMs
+    const isUnrest = this.#overloadedUntil > now + reportDamping.eachMs
     return (
       isUnrest && canDial && failing !== 'host-down' && now < since + reportDamping.hungTimeoutMs
     )
@@ -371,7 +371,7 @@ export class RingFailureDetector {
     const isSame = before?.state === state && before.incarnation === incarnation
     if (isSame && before.observer === observer) return
     // The node is outside our watched range, and enough other nodes already report it.
-    if (!before && !this.#span.has(node) && this.#deps.missedBy(node) >= successors) return
+    if (!before && !this.#span.has(node) && this.#deps.missedBy(node) >= sufficientReports) return
     if (!before && this.#observed.size >= recordLimits.observed) return
     const detour = this.#reportBackoffs.get(node)
     if (detour && detour.until > now && this.#deps.missedBy(node) === 0) return
@@ -385,7 +385,8 @@ export class RingFailureDetector {
     const current = incarnationOf(node)
     const isRefuted = current !== undefined && current > incarnation
     const isHandedOver =
-      !this.#span.has(node) && (missedBy(node) >= successors || !this.#deps.sites.canConnect(node))
+      !this.#span.has(node) &&
+      (missedBy(node) >= sufficientReports || !this.#deps.sites.canConnect(node))
     if (current === undefined) {
       if (this.#isTooSoon(node, now, endedMs)) return
     } else if (isResponsive(node)) {

@@ -75,7 +75,7 @@ export class PathTable {
   readonly #byPrefix = new Map<string, Path>()
   /** Paths that need the tunnel device. */
   readonly #tunnelled = new Set<Path>()
-  readonly #fars = new PrefixTrie<Set<Path>>()
+  readonly #byRemoteEndpoint = new PrefixTrie<Set<Path>>()
   /** Routes to single addresses, which exist only during a test. */
   readonly #testRoutes = new Map<string, Path>()
 
@@ -168,7 +168,7 @@ export class PathTable {
    */
   get deviceMtu(): number {
     const isOverIpv6 = [...this.#tunnelled].some(
-      (path) => !this.isTestable(path) && farOf(path)?.family === 6,
+      (path) => !this.isTestable(path) && remoteEndpointOf(path)?.family === 6,
     )
     return (this.here?.paths?.mtu || 1_500) - tunnelOverhead[isOverIpv6 ? 6 : 4]
   }
@@ -187,12 +187,17 @@ export class PathTable {
 
   /** All endpoints of the hosts that are reached through the tunnel. */
   get wrappedHosts(): Address[] {
-    return [...this.#tunnelled].flatMap((path) => (farOf(path) ? endpointsOf(path.record) : []))
+    return [...this.#tunnelled].flatMap((path) =>
+      remoteEndpointOf(path) ? endpointsOf(path.record) : [],
+    )
   }
 
   /** True if `prefix` contains a tunnel endpoint, so that a route to it would divert the tunnel's own packets. */
   capturesTunnelEndpoint(prefix: Prefix): boolean {
-    return (this.needsDevice || this.encrypted.size > 0) && !this.#fars.covered(prefix).next().done
+    return (
+      (this.needsDevice || this.encrypted.size > 0) &&
+      !this.#byRemoteEndpoint.covered(prefix).next().done
+    )
   }
 
   /** Sets where `prefix` leads, and reviews the candidates of its path. */
@@ -332,11 +337,11 @@ export class PathTable {
   #moveFar(path: Path, from: Address | undefined, to: Address | undefined): void {
     const fars = [from, to].filter((far) => far !== undefined)
     for (const far of fars) {
-      const users = this.#fars.get(hostPrefix(far)) ?? new Set()
+      const users = this.#byRemoteEndpoint.get(hostPrefix(far)) ?? new Set()
       if (far === to) users.add(path)
       else users.delete(path)
-      if (users.size > 0) this.#fars.set(hostPrefix(far), users)
-      else this.#fars.delete(hostPrefix(far))
+      if (users.size > 0) this.#byRemoteEndpoint.set(hostPrefix(far), users)
+      else this.#byRemoteEndpoint.delete(hostPrefix(far))
     }
     for (const far of fars) this.#around.endpointChanged(far)
   }
@@ -346,7 +351,7 @@ export class PathTable {
 function consequencesOf(path: Path) {
   const { current, trial, subnet, prefixes, measuredMtu, state, silence, lack, isUndecided } = path
   const admitted = admittedBy(path)
-  const far = farOf(path)
+  const far = remoteEndpointOf(path)
   const isTunnelled =
     prefixes.size > 0 &&
     ((path.usesTrialAddresses && !isEncrypted(trial ?? current)) || admitted.length > 0)
@@ -402,7 +407,7 @@ const admittedBy = ({ current, trial, former }: Path): Address[] =>
  * Returns the remote tunnel endpoint, or undefined if no route uses it. A prefix that contains the endpoint itself is
  * never routed into the tunnel.
  */
-function farOf({ current, prefixes }: Path): Address | undefined {
+function remoteEndpointOf({ current, prefixes }: Path): Address | undefined {
   if (!current || current.kind === 'direct') return undefined
   for (const prefix of prefixes.values())
     if (!containsAddress(prefix, current.far)) return current.far

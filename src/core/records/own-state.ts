@@ -7,7 +7,7 @@ import type { Timer } from '../step/timer.ts'
 
 const writeTimeoutMs = 2_000
 /** Delay between attempts, because nothing signals that the disk is writable again. */
-const againMs = 5_000
+const retryMs = 5_000
 
 interface Held {
   readonly revision: number
@@ -70,7 +70,7 @@ export class OwnStateStore {
     if (error !== undefined) {
       this.#report(error)
       this.#failReplies(error, this.#context.now)
-      return this.#timer.dueIn(againMs)
+      return this.#timer.dueIn(retryMs)
     }
     this.#context.report('own-state')
     this.#stored = written.own

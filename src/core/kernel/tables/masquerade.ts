@@ -28,7 +28,7 @@ function contentsOf(masquerade: MasqueradeState): TableContents {
       {
         name: 'postrouting',
         base: 'type nat hook postrouting priority srcnat',
-        rules: [sparingProbes(masquerade.probePort), ...rulesOf(masquerade)],
+        rules: [probeExemptionRule(masquerade.probePort), ...rulesOf(masquerade)],
       },
     ],
     marker: / masquerade$/m,
@@ -40,10 +40,10 @@ function contentsOf(masquerade: MasqueradeState): TableContents {
  * Exempts this host's probes from masquerading; `iif 0` matches locally generated packets. The rule avoids sets,
  * because they lag behind cluster changes.
  */
-const sparingProbes = (port: number): string => `iif 0 udp sport ${port} return`
+const probeExemptionRule = (port: number): string => `iif 0 udp sport ${port} return`
 
 /** Link-local, multicast and broadcast destinations, which are never masqueraded. */
-const nowhere = {
+const neverMasqueraded = {
   4: '169.254.0.0/16, 224.0.0.0/4, 255.255.255.255',
   6: 'fe80::/10, ff00::/8',
 } as const
@@ -55,7 +55,7 @@ function rulesOf({ bridge }: MasqueradeState): string[] {
     return [
       `${word} saddr @sources${family}`,
       `${word} daddr != @inside${family}`,
-      `${word} daddr != { ${nowhere[family]} }`,
+      `${word} daddr != { ${neverMasqueraded[family]} }`,
       `oifname != { ${staying} }`,
       'masquerade',
     ].join(' ')

@@ -26,8 +26,8 @@ export interface DialBackDeps {
  * Delay between the first retries. It is short, so that a new node learns that it is behind NAT before other nodes
  * start probing it 5 s later.
  */
-const againMs = 1_000
-const hastyMax = 4
+const quickRetryMs = 1_000
+const quickRetriesMax = 4
 /** Backoff after a failed dial-back. */
 const failedBackoff: Backoff = { minMs: 15_000, maxMs: 300_000 }
 /**
@@ -116,11 +116,11 @@ export class DialBackProber {
    */
   #next(peer: NodeId, { answeredAt, misses, passes }: Dials): { at: Millis; isHasty: boolean } {
     const isHidden = !!this.#deps.records.record(peer)?.nat
-    const isHasty = misses > 0 && misses < hastyMax && !isHidden
+    const isHasty = misses > 0 && misses < quickRetriesMax && !isHidden
     const passedMs = isHidden ? backoffMs(passedBackoff, passes) : passedBackoff.maxMs
     const failedMs = isHasty
-      ? againMs
-      : backoffMs(failedBackoff, Math.max(1, misses - hastyMax + 1))
+      ? quickRetryMs
+      : backoffMs(failedBackoff, Math.max(1, misses - quickRetriesMax + 1))
     return { at: answeredAt + (misses === 0 ? passedMs : failedMs), isHasty }
   }
 

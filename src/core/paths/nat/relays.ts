@@ -76,7 +76,7 @@ export class RelaySelector {
     const { records, paths, liveness } = this.#deps
     const offered = records.members.filter((node) => {
       const { wireguard, nat } = records.record(node) ?? {}
-      return wireguard?.isRelay && !nat && paths.to(node).some(isLeg)
+      return wireguard?.isRelay && !nat && paths.to(node).some(isUnrelayed)
     })
     const sound = offered.filter((node) => {
       if (paths.to(node).every(({ isSilent }) => isSilent)) return false
@@ -105,5 +105,5 @@ export class RelaySelector {
 }
 
 /** True if the path reaches its host without a relay, or is still undecided. */
-const isLeg = ({ refusal, lack, current }: Path): boolean =>
+const isUnrelayed = ({ refusal, lack, current }: Path): boolean =>
   !refusal && !lack && current?.kind !== 'relay'

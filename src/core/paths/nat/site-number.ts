@@ -31,7 +31,7 @@ export type ExternalAddress = Omit<NatLocation, 'site' | 'former'>
 
 /** How long the live hosts of a site get to adopt a new site number. */
 const followMs = 10_000
-const leftMax = 16
+const abandonedNumbersMax = 16
 /** The range of site numbers. New numbers start high, because a site that splits moves to a lower number. */
 const numbers = { min: 2 ** 30, max: 2 ** 52, count: 2 ** 31, step: 2 ** 16 }
 
@@ -40,7 +40,7 @@ export class NatSiteNumberChooser {
   readonly #deps: NatDetectionDeps
   readonly #timer: Timer
   /** Site numbers that this host has given up since the timer last ran. */
-  #left: number[] = []
+  #abandonedNumbers: number[] = []
   /**
    * Rate-limits site splits. Without a limit, two hosts that cannot reach each other but share a neighbour would split
    * and merge forever.
@@ -60,14 +60,14 @@ export class NatSiteNumberChooser {
   place(view: ExternalAddress | undefined, isBehindNat: (peer: NodeId) => boolean): void {
     const { own, peers, records } = this.#deps
     const before = own.nat?.outside.text === view?.outside.text ? own.nat : undefined
-    if (!before) this.#left = []
+    if (!before) this.#abandonedNumbers = []
     if (!view) return this.#settle(undefined)
     const sites = peers.ids().flatMap((peer) => {
       const record = records.record(peer)
       return record?.nat && this.#isDirect(record) && !isBehindNat(peer) ? record.nat.site : []
     })
     if (before) sites.push(before.site)
-    const site = sites.length > 0 ? Math.min(...sites) : this.#drawNew()
+    const site = sites.length > 0 ? Math.min(...sites) : this.#chooseNewNumber()
     if (before?.former) this.#timer.dueIn(followMs)
     this.#settle({ ...view, site, ...(before?.former && { former: before.former }) })
   }
@@ -99,8 +99,8 @@ export class NatSiteNumberChooser {
     const { own, moved } = this.#deps
     if (isEqual(nat, own.nat)) return
     const isRenumbered = own.nat?.outside.text === nat?.outside.text && own.nat?.site !== nat?.site
-    if (own.nat && isRenumbered && this.#left.length < leftMax) {
-      this.#left.unshift(own.nat.site)
+    if (own.nat && isRenumbered && this.#abandonedNumbers.length < abandonedNumbersMax) {
+      this.#abandonedNumbers.unshift(own.nat.site)
       this.#timer.dueAt(this.#context.now + followMs)
     }
     own.nat = nat
@@ -117,7 +117,7 @@ export class NatSiteNumberChooser {
     const { former = [], ...nat } = own.nat
     const holders = Map.groupBy(records.records(), (record) => record.nat?.site)
     const isDead = ({ origin }: NodeRecord) => isNodeDown(liveness.of(origin))
-    const kept = [...new Set([...this.#left.splice(0), ...former])]
+    const kept = [...new Set([...this.#abandonedNumbers.splice(0), ...former])]
       .filter((site) => (holders.get(site) ?? []).every(isDead))
       .sort((a, b) => Number(holders.has(b)) - Number(holders.has(a)))
       .slice(0, recordLimits.formerSites)
@@ -140,7 +140,7 @@ export class NatSiteNumberChooser {
    * Picks a random site number above all known numbers. The lowest number in a site wins, so a high number leaves
    * existing neighbours unaffected.
    */
-  #drawNew(): number {
+  #chooseNewNumber(): number {
     const known = this.#deps.records.records().map(({ nat }) => nat?.site ?? 0)
     return this.#draw(1 + Math.min(Math.max(numbers.min, ...known), numbers.max), numbers.count)
   }

@@ -67,7 +67,7 @@ export function buildPolicyTable(given: PolicyRuleInputs): TableContents {
   const isIsolated = (direction: DirectionName) =>
     direction === 'ingress' || given.containers.some(({ egress }) => egress.rules)
   const filters = directions.filter(isIsolated).flatMap((direction) => filter(layout, direction))
-  const translation = sideTranslation(layout)
+  const translation = secondaryAddressSnat(layout)
   const gateways = layout.gateways.map(({ gateway }) => gateway)
   const addressSets = served.flatMap((v) => [
     {
@@ -259,7 +259,7 @@ function filter(layout: PolicyRuleInputs, direction: DirectionName): TableChain[
     ],
   }
   const rules = [
-    ...(direction === 'ingress' ? heldDrops(layout) : []),
+    ...(direction === 'ingress' ? reusedAddressDrops(layout) : []),
     ...served.map((v) => `${own(v)} vmap @${direction}${v}`),
     ...(direction === 'ingress' ? unleasedDrops(layout) : []),
     'ct state related accept',
@@ -289,7 +289,7 @@ function unleasedDrops({ bridge, subnets, containers }: PolicyRuleInputs): strin
  * Drops traffic between other hosts and containers whose addresses were just reused. Project mode blocks only the pool.
  * Kubernetes mode blocks all remote addresses, because Pods can also be reached through host ports.
  */
-function heldDrops({ mode, bridge, pools, containers }: PolicyRuleInputs): string[] {
+function reusedAddressDrops({ mode, bridge, pools, containers }: PolicyRuleInputs): string[] {
   const held = containers.flatMap(({ isHeld, addresses }) => (isHeld ? addresses : []))
   return pools.flatMap(({ family, text: pool }) => {
     const texts = addressStringsOfFamily(family, held)
@@ -308,7 +308,7 @@ function heldDrops({ mode, bridge, pools, containers }: PolicyRuleInputs): strin
  * network get their starling address as the source. Otherwise the packets would be masqueraded, and rejected by the
  * receiver's policy.
  */
-function sideTranslation({ containers, remote }: PolicyRuleInputs): TableObjects {
+function secondaryAddressSnat({ containers, remote }: PolicyRuleInputs): TableObjects {
   const sets = families.map((v) => {
     const pairs = containers.flatMap(({ otherNetworks, addresses }) => {
       const own = addresses.find(({ family }) => family === v)

@@ -8,12 +8,12 @@ import type { ContainerBridgePortMatcher } from './placement.ts'
 import type { ObservedBridgePort } from './ports.ts'
 
 /** How long a container may remain undescribed before it is reported. Docker describes it only once it has started. */
-const describedMs = 10_000
+const missingDescriptionGraceMs = 10_000
 /**
  * How long a port may lack a lease before it is reported. This exceeds the interval between link reads, because the
  * port may already have been removed.
  */
-const leasedMs = 15_000
+const missingLeaseGraceMs = 15_000
 
 export class ContainerProblemReporter {
   readonly #context: Context
@@ -68,7 +68,7 @@ export class ContainerProblemReporter {
     const unknown = containers.filter(({ identity, port }) => identity === undefined && port)
     return unknown.flatMap(({ name, leases }) => {
       const since = Math.max(startedAt, now - (wallMs - leases[0].sinceMs))
-      return this.#hasPassed(since + describedMs) ? name : []
+      return this.#hasPassed(since + missingDescriptionGraceMs) ? name : []
     })
   }
 
@@ -83,7 +83,7 @@ export class ContainerProblemReporter {
       names.map((name) => [name, this.#unleasedSince.get(name) ?? this.#context.now]),
     )
     return [...this.#unleasedSince].flatMap(([name, since]) =>
-      this.#hasPassed(since + leasedMs) ? name : [],
+      this.#hasPassed(since + missingLeaseGraceMs) ? name : [],
     )
   }
 

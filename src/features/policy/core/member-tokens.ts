@@ -6,8 +6,8 @@ import { fnv1a } from '../../../core/text/fnv1a.ts'
 import { toPrintable } from '../../../core/text/printable.ts'
 
 /** Matches a character that is not allowed in a name in a label. */
-const foreign = /[^\p{L}\p{N}\p{M}_.-]/gu
-const foreignRun = new RegExp(`(?:-*${foreign.source})+-*`, 'u')
+const disallowedCharacter = /[^\p{L}\p{N}\p{M}_.-]/gu
+const foreignRun = new RegExp(`(?:-*${disallowedCharacter.source})+-*`, 'u')
 
 /**
  * Encodes a project as a unique word, such as `@shop`, `@shop/prod` or `@my%20;job`. Undefined if there is no project.
@@ -41,7 +41,7 @@ export function nameTokens(workload: Workload): string[] {
  * name.
  */
 export const tokenToLabelName = (word: string): string =>
-  isPlain(word) ? word.replace(/^@/, '') : spelled(partsOf(word).join('.'))
+  isPlain(word) ? word.replace(/^@/, '') : replaceDisallowed(partsOf(word).join('.'))
 
 /** Whether a word needs no decoding. Nearly all qualify, and decoding them would dominate the time to read a list. */
 const isPlain = (word: string): boolean => !/^@|%/.test(word) || /^@[\w-]{1,200}$/.test(word)
@@ -55,10 +55,12 @@ export const formatProject = (word: string): string =>
   toPrintable(partsOf(word).join(' in the namespace '))
 
 export const isValidLabelName = (name: string): boolean =>
-  name.length <= nameLengthMax && name.search(foreign) < 0 && !name.split('.').includes('')
+  name.length <= nameLengthMax &&
+  name.search(disallowedCharacter) < 0 &&
+  !name.split('.').includes('')
 
 const escaped = (text: string): string =>
-  text.replace(foreign, (each) => `%${each.codePointAt(0)?.toString(16)};`)
+  text.replace(disallowedCharacter, (each) => `%${each.codePointAt(0)?.toString(16)};`)
 
 const partsOf = (word: string): string[] =>
   word
@@ -73,7 +75,7 @@ const partsOf = (word: string): string[] =>
 /**
  * Replaces each run of disallowed characters with a hyphen. A run next to a dot, or at either end, is removed instead.
  */
-const spelled = (text: string): string =>
+const replaceDisallowed = (text: string): string =>
   text
     .slice(0, 3 * nameLengthMax)
     .split('.')

@@ -28,7 +28,7 @@ export const podListDefinition = definePlainList({ name: 'pods', bytesMax: 16_38
  */
 const lingerMs = 30_000
 /** How long other nodes usually take to update their rules after we publish a line. */
-const admittedMs = 100
+const propagationMs = 100
 
 interface Line {
   readonly text: string
@@ -71,7 +71,7 @@ export class PodAddressPublisher {
   admittedAt(address: string): Millis {
     const line = this.#own.get(address)
     if (!line || line.agreedAt !== undefined || this.#base.cluster.records.size < 2) return 0
-    return (line.sentAt ?? Number.POSITIVE_INFINITY) + admittedMs
+    return (line.sentAt ?? Number.POSITIVE_INFINITY) + propagationMs
   }
 
   /**

@@ -108,7 +108,7 @@ export class LanElection {
   ifindex: number
   /** When the next step is needed, unless the candidacy changes. */
   dueAt: Millis = never
-  readonly #strangers: ForeignMachineTracker
+  readonly #foreignMachines: ForeignMachineTracker
   readonly #wallOffsetMs: number
   #tenure: LanAddressOwnership | undefined
   #takenAt: number
@@ -133,13 +133,17 @@ export class LanElection {
     this.#tenure = earlier.tenure
     this.#takenAt = earlier.takenAt
     this.#wallOffsetMs = earlier.wallMs - now
-    this.#strangers = new ForeignMachineTracker(earlier.stranger?.mac, now)
+    this.#foreignMachines = new ForeignMachineTracker(earlier.stranger?.mac, now)
     this.#cutOffAt = now
     this.#renewedAt = now - renewMs
   }
 
   outcome(now: Millis): LanElectionOutcome {
-    return { tenure: this.#tenure, takenAt: this.#takenAt, stranger: this.#strangers.reported(now) }
+    return {
+      tenure: this.#tenure,
+      takenAt: this.#takenAt,
+      stranger: this.#foreignMachines.reported(now),
+    }
   }
 
   /**
@@ -187,9 +191,9 @@ export class LanElection {
     { claims }: LanObservation,
     now: Millis,
   ): LanElectionAction[] {
-    const stranger = this.#strangers.among(claims, candidacy, now)
-    if (stranger) this.#strangers.heard(stranger, now)
-    const isBarred = !candidacy.mayTake || this.#strangers.hasOne(now)
+    const stranger = this.#foreignMachines.among(claims, candidacy, now)
+    if (stranger) this.#foreignMachines.heard(stranger, now)
+    const isBarred = !candidacy.mayTake || this.#foreignMachines.hasOne(now)
     // The wait starts once this host may take the address.
     if (isBarred) this.#silentSince = now
     if (claims.length > 0) this.#silentSince = undefined
@@ -251,7 +255,7 @@ export class LanElection {
     const { count, againAt } = this.#handovers
     const handsOver = hasSuccessor && now >= againAt
     if (handsOver) this.#handovers = { count: count + 1, againAt: now + handoverMs * 4 ** count }
-    if (handsOver || (observation && this.#givesWay(candidacy, { tenure, observation }, now)))
+    if (handsOver || (observation && this.#mustYield(candidacy, { tenure, observation }, now)))
       return this.#release()
     const moves = observation ? this.#defend(candidacy, now) : []
     if (now < this.#renewedAt + renewMs) return moves
@@ -263,14 +267,14 @@ export class LanElection {
    * True if this host must release the address to another holder. It does so only if that holder answers on the LAN. If
    * the LAN is split, each part keeps its own holder.
    */
-  #givesWay(
+  #mustYield(
     candidacy: LanAddressCandidacy,
     { tenure, observation }: { tenure: LanAddressOwnership; observation: LanObservation },
     now: Millis,
   ): boolean {
     // Some switches send a host's broadcasts back to it.
     const claims = observation.claims.filter((mac) => mac !== candidacy.mac)
-    const stranger = this.#strangers.among(claims, candidacy, now)
+    const stranger = this.#foreignMachines.among(claims, candidacy, now)
     if (observation.isCalled && !isOwnershipConfirmed(tenure) && !this.#isCalled) {
       this.#isCalled = true
       this.#burstProbes = 0
@@ -284,7 +288,7 @@ export class LanElection {
       return (
         !isOwnershipConfirmed(tenure) || holdersOf(candidacy).some((each) => isBetter(each, tenure))
       )
-    for (const at of [this.#conflictSince, now]) this.#strangers.heard(stranger, at)
+    for (const at of [this.#conflictSince, now]) this.#foreignMachines.heard(stranger, at)
     return true
   }
 
