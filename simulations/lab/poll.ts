@@ -25,7 +25,7 @@ export async function poll<T>(
     if (answer !== undefined && answer !== false) return answer
     const waitedMs = performance.now() - fromMs
     if (waitedMs > timeoutMs) return undefined
-    // Do not let a grown pause run past the timeout, or a late result would be accepted.
+    // Cap the pause at the remaining time. Otherwise a result that arrives after the timeout would be accepted.
     const nextMs = Math.max(pauseMs, Math.min(waitedMs / 10, pauseMsMax, timeoutMs - waitedMs))
     await (nextMs > 0 ? sleep(nextMs) : nextTurn())
   }

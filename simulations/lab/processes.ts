@@ -40,7 +40,10 @@ export function residentBytes(pid: number): number {
 
 export const descriptorCount = (pid: number): number => readdirSync(`/proc/${pid}/fd`).length
 
-/** Calls `read` for the process. Returns 0 if the process does not exist, for example because it has just exited. */
+/**
+ * Measures a process with the function `read`. Returns 0 if the process does not exist, for example because it has just
+ * exited.
+ */
 export function measureProcessOrZero(
   pid: number | undefined,
   read: (pid: number) => number,

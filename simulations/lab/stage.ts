@@ -21,7 +21,10 @@ export interface ExcludedHosts {
   readonly silent?: readonly LabHost[]
 }
 
-/** Long enough to evict a node whose address another node has taken over. The old node has a minute to respond. */
+/**
+ * The time limit for convergence. It allows for the slowest case, an eviction, which the evicted node may refute for a
+ * minute.
+ */
 const settledWithinMs = 120_000
 /** The interval between echo requests. */
 const intervalMs = 20
@@ -62,7 +65,10 @@ export class ScenarioCluster {
     return this.#at(0)
   }
 
-  /** The host that failures affect. It is never one of the first two, whose containers exchange traffic. */
+  /**
+   * The host into which failures are injected. The first two hosts are never chosen, because they carry the test
+   * traffic.
+   */
   get victim(): LabHost {
     return this.#at(this.hosts.length - 1)
   }
@@ -126,7 +132,7 @@ export class ScenarioCluster {
     await this.settle(`${what}, the other side`, { gone: one })
   }
 
-  /** Checks that no echo between two unaffected hosts is lost during `story`. */
+  /** Runs the callback, and checks that the test traffic between two unaffected hosts loses no packets. */
   async undisturbed(story: () => Promise<void>): Promise<void> {
     const [here, there] = this.#containers ?? []
     if (!here || !there) throw new Error('the stage is not set')
@@ -139,7 +145,7 @@ export class ScenarioCluster {
     this.screen?.good(`${received} of ${sent} echoes between unaffected hosts arrived`)
   }
 
-  /** Checks that no kernel's routes change during `story`. */
+  /** Runs the callback, and checks that no host's routes change meanwhile. */
   async unchanged(story: () => Promise<void>): Promise<void> {
     const monitors = await Promise.all(this.hosts.map((host) => RouteMonitor.start(host.namespace)))
     await story()

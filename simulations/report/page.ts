@@ -1,4 +1,4 @@
-/** The self-contained HTML page on which the simulator and chaos report a run. */
+/** The self-contained HTML page for reports of simulator runs and chaos runs. */
 
 import { escapeHtml } from './chart.ts'
 

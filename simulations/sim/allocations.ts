@@ -35,7 +35,7 @@ const keyOf = (host: SimulatedHost, id: number): string => `${host.name} ${id}`
 export const leaseRequest = (id: string, addresses: readonly Address[] = []): LeaseRequest => ({
   attachment: { door: 'grpc', network: '', id, ifname: '' },
   name: '',
-  // Many containers share the second name.
+  // Give each container a unique name, and a service name that it shares with other containers.
   naming: toDnsNames([id, `service${id.at(-1)}`]),
   addresses,
   families: 'served',

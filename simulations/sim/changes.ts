@@ -262,7 +262,7 @@ function copiedIdentity(swarm: SimulatedCluster): void {
   before.expectNoFlap()
   swarm.endCopy(copy)
   swarm.settle('the copy is gone', 60_000)
-  // The original's record lists the clone until the clone has been silent for a while.
+  // Wait until the original host has forgotten its clone, because that changes its record once more.
   swarm.world.runFor(twinMs)
   swarm.referee.stayQuiet('the copy is gone')
   before.expectSubnets()

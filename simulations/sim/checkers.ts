@@ -117,8 +117,8 @@ export const checkEncryptedDelivery = ({ hosts }: ConnectedHostGroup): Violation
   )
 
 /**
- * True for an unreachable route to a stopped node behind NAT. That is acceptable, because the relays in the node's last
- * record may no longer be in use.
+ * True for an unreachable route to a stopped node behind NAT. Such a route is allowed, because the node's relays may
+ * have changed since it stopped.
  */
 const isStranded = (
   { records, hosts }: ConnectedHostGroup,
@@ -192,7 +192,7 @@ export function checkConnectionLimit(hosts: readonly HostSnapshot[]): Violation[
   })
 }
 
-/** Enough for the full mesh of a small cluster, and for the most connections that the overlay assigns to one node. */
+/** The limit covers both a full mesh in a small cluster, and a node's overlay neighbours in a large cluster. */
 const connectionsMax = 32
 
 /** Checks that a node loses a confirmed claim only if it leaves or another claim has precedence. */
@@ -237,7 +237,7 @@ export function checkSubnetsUnchanged(
   hosts: readonly HostSnapshot[],
   held: ReadonlyMap<NodeId, Prefix>,
 ): Violation[] {
-  // Addresses that a host has awarded to other nodes may be routed elsewhere.
+  // A single address in a host's subnet may belong to a container on another node, and is then routed there.
   const left = new Map(hosts.map((host) => [host.id, awardedBy(host)]))
   return hosts.flatMap((host) => {
     const own = held.get(host.id)
@@ -330,7 +330,7 @@ export class VersionChecker {
   published(host: Pick<HostSnapshot, 'name'>, { body, hash }: Entry): Violation[] {
     const { origin, kind, version } = body
     if (this.#exempt.has(origin)) return []
-    // Skip evictions. Several nodes may evict the same node, and each may do so again for a later version.
+    // Skip evictions, which other nodes write. Several evictions may legitimately have the same version.
     if (body.kind === 'tombstone' && body.author !== origin) return []
     const key = `${origin} ${kind} ${version.incarnation}.${version.seqno}`
     const before = this.#hashes.get(key)

@@ -70,11 +70,11 @@ export class SimulatedCluster {
    */
   isRough = false
   /**
-   * True if the checkers accept any working route, not only the best. Agents retry one degraded path a minute, which is
-   * too slow to improve them all.
+   * True if the checkers accept any working route, not only the best. Agents retry only one degraded path a minute, so
+   * a scenario cannot wait for all paths to improve.
    */
   acceptsDetours = false
-  /** An extra check that runs after every port call on a host's kernel. */
+  /** An extra check that runs after each of an agent's calls to its kernel. */
   checkKernel: (host: SimulatedHost) => Violation[] = () => []
   onNote: (note: Note) => void = () => undefined
   readonly #make: (index: number, likeness?: HostOverrides) => SimulatedHost
@@ -323,7 +323,7 @@ export class SimulatedCluster {
   readdress(host: SimulatedHost, lan = 0): void {
     this.mark(`${host.name} has other addresses`)
     this.#moves += 1
-    // A host behind NAT stays there, so it uses a separate range of LAN numbers.
+    // Hosts behind NAT use a separate range of LAN numbers, so that the new address is behind NAT too.
     this.place(
       host,
       uplinkAddressesOf(

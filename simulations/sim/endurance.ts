@@ -76,7 +76,7 @@ function comeAndGo(swarm: SimulatedCluster, times: number): void {
       'only survivors are known',
       host.name,
     )
-    // Each short-lived node frees one subnet, which adds at most one fence (reclaim counter).
+    // Each departed node frees one subnet, so at most that many freed prefixes may be remembered.
     swarm.expect(fences <= comings, `${fences} fences`, host.name)
   }
 }

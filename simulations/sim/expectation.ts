@@ -34,7 +34,7 @@ export class ExpectedRoutes {
     }
   }
 
-  /** True if the host's routes are as expected. False means that they are wrong or that the full check must decide. */
+  /** True if the host's routes are as expected. False is not conclusive, so the caller must then run the full check. */
   isMet({ id, routes, config, uplink, own }: HostSnapshot): boolean {
     if (!this.#isPlain) return false
     const held = own?.claims ?? []

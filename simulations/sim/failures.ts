@@ -131,8 +131,8 @@ function setUpAnew(swarm: SimulatedCluster): void {
 }
 
 /**
- * Reinstalls hosts that had lost their address, so that their old nodes cannot be dialled. The cluster must still
- * detect that the old nodes are gone, and connect to the new ones.
+ * Removes some hosts' addresses, and then reinstalls those hosts. Their old nodes cannot be dialled, but the cluster
+ * must still detect that they are gone.
  */
 function setUpAnewWithoutAddress(swarm: SimulatedCluster): void {
   swarm.start(swarm.hosts, 500)
@@ -185,8 +185,8 @@ function leasesOutlive(swarm: SimulatedCluster): void {
   const holders = swarm.hosts.filter((host) => swarm.subnetOf(host) === '172.16.0.0/22')
   for (const host of holders) swarm.allocateAt(host, doubled)
   swarm.heal()
-  // A host that is killed at this point has not yet stored the other half's records, but grants addresses as soon as it
-  // restarts.
+  // Crash hosts soon after the merge, before they have stored the other half's records. After their restart, they grant
+  // addresses without that knowledge.
   swarm.world.runFor(random.between(300, 2_500))
   const killed = random.sample(swarm.hosts, swarm.hosts.length >> 1)
   for (const host of killed) swarm.crash(host)

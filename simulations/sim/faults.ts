@@ -22,8 +22,8 @@ const restartsMs = [0, 10_000, 20_000, 30_000]
 /** How long a malicious member takes to connect to most nodes. */
 const connectedMs = 2_000
 /**
- * The attacks that must fail even while other faults are active. The excluded attacks can legitimately succeed then,
- * for example by evicting a node that is down.
+ * The attacks that must fail even while other faults are active. Some attacks are left out because they may then
+ * succeed, such as evicting a node that is down.
  */
 const forbiddenAttacks = Object.entries(recordAttacks).flatMap(([name, publish]) =>
   /^(eviction|backdated|fenced|addresses)/.test(name) ? [] : [publish],
@@ -88,8 +88,8 @@ export const faults = {
     for (const host of hosts) swarm.revoke(host)
     return () => certifyAnew(swarm, hosts)
   },
-  // Issues the host a certificate that pins another host's subnet to it. The previous holder gives the subnet up. The
-  // repair issues a certificate without the pin.
+  // Issues a certificate that assigns another host's subnet to this host, so the other host must give the subnet up.
+  // The repair issues a normal certificate again.
   pin: (swarm, [host]) => {
     const other = swarm.running.find((each) => each !== host)
     const subnet = other && swarm.subnetOf(other)
@@ -231,8 +231,8 @@ export const faults = {
 } as const satisfies Record<string, Fault>
 
 /**
- * Creates a fault that affects a random selection of ports. Half of the agents also restart, so that they have no
- * cached results to rely on.
+ * Creates a fault that affects randomly chosen kinds of adapter calls. Half of the agents also restart, so that they
+ * have no cached results to rely on.
  */
 function somePorts(fault: AdapterFault): Fault {
   return (swarm, hosts) => {

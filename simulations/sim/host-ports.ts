@@ -27,7 +27,8 @@ export const adapterCallKinds = [
 export type AdapterCallKind = (typeof adapterCallKinds)[number]
 
 /**
- * Wraps a port call, and decides when and whether `act` runs. `items` is the number of routes or lookups in the call.
+ * Wraps an adapter call, and decides when and whether `act` runs. `items` is the number of routes or lookups in the
+ * call.
  */
 export type AdapterCallWrapper = <T>(
   port: AdapterCallKind,

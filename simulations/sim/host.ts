@@ -42,7 +42,7 @@ export interface HostObserver {
   published(host: SimulatedHost, entry: Entry): void
   /** Called with the effects of one event, in order. */
   decided(host: SimulatedHost, effects: readonly Effect[]): void
-  /** Called when a port has acted on the kernel. */
+  /** Called after each of the agent's calls to the kernel. */
   called(host: SimulatedHost, port: AdapterCallKind): void
   /** Called with the result of each command. */
   replied(host: SimulatedHost, id: number, result: CommandResult): void
@@ -346,7 +346,7 @@ export class SimulatedHost {
     this.#process?.loop.push(event)
   }
 
-  /** Builds the daemon's real event loop and effect runner on top of simulated ports. */
+  /** Builds the daemon's real event loop and effect runner on top of simulated adapters. */
   #loopOf({ agent, station, probes }: Omit<Process, 'loop'>, hostClock: HostClock): EventLoop {
     const { watcher } = this.#options
     const { isDowngraded } = this
@@ -411,8 +411,8 @@ export class SimulatedHost {
   }
 
   /**
-   * The WireGuard device's public key. Empty if the host only copied another host's public key, because it then cannot
-   * complete a handshake.
+   * The WireGuard device's public key. Empty if the host advertises a stolen public key, because it cannot complete a
+   * handshake without the private key.
    */
   get #deviceKey(): string {
     const { offer, isProven } = this.encryption ?? {}
@@ -506,8 +506,8 @@ export class SimulatedHost {
   }
 
   /**
-   * Runs a port call after a simulated delay and applies any injected fault. The call takes effect and returns at the
-   * same instant, so later notifications arrive after its result.
+   * Runs an adapter call after a simulated delay, and applies any injected fault. The result is returned at the instant
+   * at which the call takes effect, before any later notification.
    */
   readonly #call: AdapterCallWrapper = (port, act, items = 0) => {
     const fault = this.portFaults.get(port)

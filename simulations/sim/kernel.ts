@@ -76,8 +76,8 @@ export class FakeKernel {
   readonly #links = new Map<number, Interface>()
   #addresses: HostAddress[] = []
   /**
-   * The route keys at which `apply` collided with another program's route. Changes to these are reported even outside
-   * the watched prefixes.
+   * The keys of other programs' routes that have blocked one of the agent's writes. Changes to those routes are always
+   * reported.
    */
   readonly #inTheWay = new Set<string>()
   #deliver: ((event: KernelEvent) => void) | undefined
@@ -403,7 +403,8 @@ export class FakeKernel {
       if (!found?.owned) return ['absent', 'ESRCH']
       if (leadsElsewhere(found.target, change.nextHop)) return ['absent', 'ESRCH']
       this.#routes.delete(key)
-      // Restore any connected route that the removed route was shadowing. Linux keeps both under the same key.
+      // The removed route may have hidden a connected route with the same key. Restore that route, because Linux would
+      // have kept it.
       for (const held of this.#addresses)
         if (held.length === key.prefix.length && containsAddress(key.prefix, held.address))
           this.#connect(held)
@@ -482,8 +483,8 @@ export class FakeKernel {
   }
 
   /**
-   * Adds the connected route for an address. The kernel creates this route itself, so it is reported even to the
-   * program that added the address.
+   * Adds the connected route for an address, and reports it. Linux reports this route even to the program that added
+   * the address.
    */
   #connect(held: HostAddress): void {
     // A /32 or /128 address has no connected route.

@@ -52,7 +52,7 @@ export class PublishedEntryLog {
     }
   }
 
-  /** Returns the ledger that remains if only these entries are still known. */
+  /** Returns a copy of the ledger that contains only the given entries. */
   reducedTo(entries: Iterable<Entry>): PublishedEntryLog {
     const reduced = new PublishedEntryLog(this.#isOut)
     for (const owned of this.#past.values()) reduced.#past.set(pastKey(owned), owned)

@@ -35,7 +35,7 @@ export interface HostSnapshot {
   readonly behindWireguard?: (to: Address) => NodeId | undefined
   /** The container bridge. */
   readonly bridge: number | undefined
-  /** Stored leases. */
+  /** The leases on the host's disk. */
   readonly leases: readonly Lease[]
   /** Routes that the scenario added on behalf of other programs. */
   readonly planted: readonly KernelRoute[]

@@ -109,8 +109,8 @@ export class InvariantMonitor implements HostObserver {
   /** Called before an agent starts. */
   booting(host: SimulatedHost): void {
     this.#inSync.delete(host)
-    // Make sure that the host's partition has a ledger. Otherwise `islands` would skip the host, and it would count as
-    // settled.
+    // Create the ledger for the host's partition now. The checks skip partitions without a ledger, so the host would
+    // wrongly count as converged.
     this.#ledgerOf(host)
     const { entry } = host.store.load().own
     if (entry) this.#bootedWith.set(host, entry)
@@ -156,7 +156,7 @@ export class InvariantMonitor implements HostObserver {
     this.#phase = this.#newPhase()
   }
 
-  /** Runs `play`, and checks after every port call that all containers can still reach one another. */
+  /** Runs the callback. After each kernel call by any agent, checks that all containers can still reach one another. */
   keepTraffic(play: () => void): void {
     for (const host of this.#swarm.hosts) {
       const { name, kernel, wireguard } = host
@@ -275,8 +275,8 @@ export class InvariantMonitor implements HostObserver {
   }
 
   /**
-   * Returns the record that the agent had on disk when it restarted, if this is its first publication since. That
-   * record is the baseline, because any later record was lost in the crash.
+   * For an agent's first publication after a restart, returns the record that it had on disk. Checks compare against
+   * that record, because anything newer was lost in the crash.
    */
   #durablyBefore(host: SimulatedHost, { body }: Entry): Entry | undefined {
     if (body.origin !== host.config.self) return undefined
@@ -348,7 +348,8 @@ export class InvariantMonitor implements HostObserver {
           },
           isGone: (origin: NodeId) =>
             this.#swarm.network.isGone(origin, group) &&
-            // A host behind NAT need not be seen as down, because only hosts at its own site can detect that.
+            // Only hosts at the same site can detect that a host behind NAT is down, so do not require the cluster to
+            // notice.
             !(recordOfEntry(ledger.get(origin))?.nat && isOnlyMissed(hosts[0], origin)),
           isStrange: ({ text }: Prefix) => this.insiders.some(({ wanted }) => wanted.has(text)),
         },

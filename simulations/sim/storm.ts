@@ -169,8 +169,8 @@ function play(
 }
 
 /**
- * Evicts nodes that have reappeared after their removal, as an operator would. A long-isolated host can bring such
- * nodes back. Agents cannot evict them automatically if an attacker's fake nodes make the live hosts a minority.
+ * Evicts removed nodes that have reappeared, as an operator would. A host that was isolated for long can bring their
+ * records back. Automatic eviction needs a majority of live nodes, which an attacker's fake nodes can prevent.
  */
 function evictRevived(swarm: SimulatedCluster): void {
   const seed = swarm.host(0)

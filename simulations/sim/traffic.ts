@@ -48,8 +48,7 @@ export function checkNoPlaintext(
     )
     return (type === 'via' || type === 'tunnel') && !isCovered(kernel, to) && (!isInPool || isAlien)
   }
-  // If the kill switch covers whole pools, it forwards decrypted packets only to the prefixes that it lists as the
-  // host's own.
+  // With `encrypt=required`, the firewall forwards decrypted packets only to the host's own prefixes.
   const isForwarded = (subnet: Prefix) => {
     const { pools = [], own: listed = [] } = kernel.firewall.killSwitch ?? {}
     return pools.length === 0 || listed.some((prefix) => overlaps(prefix, subnet))

@@ -31,8 +31,8 @@ export const networkFaults = {
       }
     }
   },
-  // Adds an interface on a private network, from which the hosts then connect. The repair removes it from only half of
-  // them.
+  // Gives each host a second interface on a private network, and makes it connect from there. Half of the hosts keep
+  // the interface after the repair.
   'second-interface': (swarm, hosts) => {
     for (const host of hosts)
       swarm.connectPrivately(host, addressOf(`10.77.0.${1 + swarm.hosts.indexOf(host)}`))
@@ -65,7 +65,7 @@ export const networkFaults = {
 
 export const hostMoveFaults = {
   travel: (swarm, hosts) => visit(swarm, hosts, () => home),
-  // Moves a host to a home network, then brings it back and reinstalls it. The old node's record still shows the home
+  // Moves a host to a home network, then brings it back and reinstalls it. Its old node appears to stay on the home
   // network until the operator evicts it.
   'return-set-up-anew': (swarm, hosts) => {
     const host = hosts.findLast(({ location }) => location.outside)

@@ -80,8 +80,8 @@ export class FakeWireguard {
   }
 
   /**
-   * Follows a packet through WireGuard, including a relay, and returns the kernel that finally receives it. With
-   * `look`, no NAT state, endpoints or counters are updated.
+   * Follows a packet through WireGuard, including a relay, and returns the kernel that finally receives it. In the mode
+   * `look`, the packet leaves no trace in NAT state, endpoints or counters.
    */
   carry(packet: Packet, how: 'send' | 'look', relaysLeft = 1): FakeKernel | undefined {
     const peer = this.#peerFor(packet.to)

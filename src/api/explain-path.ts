@@ -95,8 +95,8 @@ async function answerOf(
 }
 
 /**
- * Collects each host's steps for one direction. Both hosts check whether the container replies, and one success is
- * enough. The other check may fail only because the container has no route to that host's address.
+ * Collects each host's steps for one direction. Both hosts probe the container, and one reply is enough, since the
+ * container may simply lack a route to the other host's address.
  */
 function hopsOf(hosts: readonly HostAnswer[], direction: 'there' | 'back') {
   const all = hosts.flatMap((host) => host[direction])

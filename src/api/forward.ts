@@ -22,8 +22,8 @@ import {
   type UnaryHandler,
 } from './service.ts'
 
-// A request is the call's name, a line feed and the message. An answer is `+` and the
-// message, or `-` and the failure as JSON: [status, code, text].
+// A request consists of the call's name, a line feed and the gRPC message. A successful response is `+` followed by the
+// gRPC message. A failure is `-` followed by the JSON array [status, code, text].
 
 const operatorService = buildOperatorService([])
 

@@ -38,7 +38,7 @@ export const toGrpcHandlers = (
     Object.entries(handlers).map(([name, handle]) => [
       name,
       (call: ServerUnaryCall<unknown, object>, reply: sendUnaryData<object>): void => {
-        // The callers' types pair each request with its call, but `Object.entries` loses that.
+        // The casts are needed because `Object.entries` loses the link between each call and its request type.
         handle(call.request as never, call as never).then(
           (response) => reply(null, response),
           (thrown: unknown) => reply(toServiceError(thrown)),

@@ -52,8 +52,8 @@ export async function inspectHost(
 }
 
 /**
- * Returns the packet's source address as this host sees it. The sending host rewrites the source of tunnelled packets
- * that come from or go to a host's own address.
+ * Returns the packet's source address as this host sees it. For tunnelled traffic to or from a host itself, the sender
+ * has rewritten that address.
  */
 function arrivingSource(view: AgentView, { from, to }: Ends): Address {
   const sender = findAddressOwner(view, from)

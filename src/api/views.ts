@@ -19,13 +19,13 @@ import { formatTimestamp, lostSubnetMessages, subnetUsageMessage } from './lease
 export type LinkNames = ReadonlyMap<number, string>
 
 /**
- * Takes a snapshot of the view for a status response. Only the long lists are collected asynchronously. Everything else
- * is read at once, so that a caller that waited for convergence sees the converged state.
+ * Takes a snapshot of the view for a status response. Everything except the long lists is read synchronously, so that a
+ * caller that waited for convergence sees the converged state.
  */
 export async function snapshotForStatus(view: AgentView): Promise<AgentView> {
   const names = Object.keys(view).filter((name) => !['claims', 'routes', 'nodes'].includes(name))
   const rest = Object.fromEntries(names.map((name) => [name, Reflect.get(view, name)]))
-  // A status needs claims only to name the holders of lost subnets.
+  // The status uses claims only to show who took over this node's lost subnets, so skip them if there are none.
   const claims = view.kept.length > 0 ? view.claims : []
   const lists = view.lazily?.() ?? view
   const [routes, nodes] = await Promise.all([

@@ -41,7 +41,7 @@ export const listPeers = (shared: CommonOptions): Promise<number> =>
     ),
   )
 
-/** Joins the lines of a table, or returns `none` if the table has only its header. */
+/** Joins the lines of a table. If the table has only its header, returns the placeholder text `none` instead. */
 export const formatTableOrPlaceholder = (lines: readonly string[], none: string): string =>
   lines.length > 1 ? lines.join('\n') : none
 

@@ -88,8 +88,8 @@ export function loadConfig(input: {
   const config = freeze({
     ...complete,
     ...deriveConfig(complete, { ...history, accepted }, isDefault, former),
-    // A setting is staged only if it comes from the same source as the `staged` list. A flag that overrides the
-    // settings file therefore takes effect immediately.
+    // Stage a setting only if it is set in the same place as the `staged` list. A flag that overrides the settings file
+    // therefore takes effect immediately.
     staged: complete.staged.filter(
       (key) =>
         parsed.get(key) === schema.fieldOf(key).stagedValue &&
@@ -118,8 +118,8 @@ export function loadConfig(input: {
 export const kubernetesSettingsFile = 'kubernetes.yaml'
 
 /**
- * Reads the Kubernetes installation's settings, which have the lowest precedence. Its key and prefix length are dropped
- * if the operator has set a key file or a different pool.
+ * Reads the settings that Kubernetes nodes share, which have the lowest precedence. The shared key is ignored if the
+ * operator has set a key file. The shared prefix length is ignored if the operator has set a different pool.
  */
 function readInstallation(
   schema: SettingsSchema,

@@ -69,8 +69,8 @@ interface Spec extends ParserHelp {
   /** `starling up` writes this value for a new host, unless the other settings forbid it. */
   readonly suggested?: string
   /**
-   * The value that `starling up` assumes if the flag is given without one. Only security settings have this, and a
-   * joining host may not override the invitation's value for them.
+   * The value that `starling up` uses for the bare flag, such as `required` for `--encrypt`. Only security settings
+   * have one. A joining host may not override the invitation for these settings.
    */
   readonly bare?: string
   /** The value that `starling set` rolls out in stages: it takes full effect only once all hosts are ready. */
@@ -82,7 +82,7 @@ interface Spec extends ParserHelp {
    * clean up.
    */
   readonly isPlace?: true
-  /** The address of a listener that the `web` settings protect. */
+  /** Set if the value is an HTTP listen address, to which the `web…` TLS and host name settings apply. */
   readonly isWeb?: true
 }
 

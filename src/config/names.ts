@@ -1,4 +1,4 @@
-/** Converts between the three names of a setting: `settleMs` in the file, `--settle-ms`, `STARLING_SETTLE_MS`. */
+/** Converts between the three names of a setting, such as `settleMs`, `--settle-ms` and `STARLING_SETTLE_MS`. */
 
 import { closest, distance } from 'fastest-levenshtein'
 

@@ -71,7 +71,7 @@ export interface DockerContainers {
   readonly revision: number
   /** Returns the running container that has this address on any of its networks. */
   at(address: string): DockerContainer | undefined
-  /** For containers that use the cluster-wide resolver address, their addresses on networks other than starling's. */
+  /** The addresses on other Docker networks from which containers may send DNS queries to the agent. */
   otherAddresses(): readonly Address[]
   /** True while Docker may be about to report who has this address. */
   isPending(address: string): boolean

@@ -9,6 +9,8 @@ export type ProbeEvent = Extract<
 >
 
 export interface ProbeSender {
-  /** Sends probes, and never throws. An echo is delivered only if it proves that its sender saw the probe. */
+  /**
+   * Sends probes, and never throws. Echoes are authenticated, so only a host that has received the probe can answer it.
+   */
   send(probes: ProbeBatch): void
 }

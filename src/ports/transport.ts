@@ -35,8 +35,8 @@ export interface Transport {
   /** While online, the transport keeps dialling the seeds. Going offline closes all connections and stops dialling. */
   goOnline(isOnline: boolean): void
   /**
-   * Publishes the entry to all peers. A peer that gossip does not reach yet is sent a record directly, as a delta.
-   * Failures are ignored, because anti-entropy repairs them.
+   * Publishes the entry to all peers. New peers that gossip does not cover yet get records directly. Failures are
+   * ignored, because anti-entropy repairs them.
    */
   publish(entry: Entry): void
   /** Reports the result of validating a gossip message. Only accepted messages are forwarded. */

@@ -59,7 +59,8 @@ export async function readKernelModules(): Promise<KernelModules> {
     loaded: await tryReadText('/proc/modules'),
     installed: await tryReadText(`${directory}/modules.dep`),
     builtIn: await tryReadText(`${directory}/modules.builtin`),
-    // Only meaningful on the host: a container image may contain the modules of an unrelated kernel.
+    // Check for other kernels only when running directly on the host. A container image may contain the modules of an
+    // unrelated kernel.
     hasOtherKernel: others.length > 0 && (await canSeeHostProcesses()),
   }
   return {
@@ -84,7 +85,7 @@ export function moduleAvailabilityOf(
   const file = new RegExp(`/${module.replaceAll('_', '[_-]')}[.]ko`)
   const isLoaded = new RegExp(`^${module} `, 'm').test(loaded)
   if (value === 'y' || isLoaded || file.test(`${installed}\n${builtIn}`)) return 'there'
-  // Some kernels support the nftables `bridge` family without this module. They have the option NF_TABLES_BRIDGE.
+  // Kernels with the option NF_TABLES_BRIDGE support the nftables `bridge` family even without this module.
   if (module === 'nft_meta_bridge' && value === 'n' && config?.has('NF_TABLES_BRIDGE'))
     return 'there'
   if (value === 'n') return 'not-built'

@@ -86,7 +86,7 @@ function parentsIn(filter: Filter, ours: OwnIptablesRules): string[] {
   const isAsked = forward.includes('-j DOCKER-USER') && filter.chains.has('DOCKER-USER')
   if (!isAsked || forward.some((rule) => /-j KUBE-/.test(rule))) return ['FORWARD']
   const user = rulesIn(filter, 'DOCKER-USER').filter((rule) => !leadsTo(ours, rule))
-  // If some packets leave DOCKER-USER before our rule, as with the common ufw rules, jump from FORWARD as well.
+  // The common ufw rules return from DOCKER-USER before our rule is reached. In that case, jump from FORWARD as well.
   const isLeftEarly = user
     .slice(0, lastPlaceAmong(user))
     .some((rule) => /-j RETURN$|-g \S+$/.test(rule))

@@ -25,8 +25,8 @@ export const ruleListingLengthMax = 1_000_000
 const listings = new Map<Family, Promise<readonly BaseChain[]>>()
 
 /**
- * Evaluates a forwarded packet against the host's firewall. `unopened` names the bridge if `--open-forward` is off, so
- * that the result can say whether that option would help. Otherwise it is an empty string.
+ * Evaluates a forwarded packet against the host's firewall. If `--open-forward` is off, pass the bridge's name as
+ * `unopened`. The result then says whether that flag would help.
  */
 export async function evaluateForwardedPacket(
   packet: Packet,

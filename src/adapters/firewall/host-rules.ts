@@ -33,7 +33,7 @@ export class HostRulesCache {
     this.#changed = changed
   }
 
-  /** True if the cache is up to date, and the kernel would report a change. */
+  /** True if the cache is up to date, and any future rule change will be noticed without polling. */
   get isCurrent(): boolean {
     return !this.#isDirty && !this.#legacy.includes('filter')
   }
@@ -113,8 +113,8 @@ function list(command: string): Promise<string | ProgramError> {
 }
 
 /**
- * True if a listed table has flags. Such a table must be polled, because the `owner` flag makes it disappear without a
- * notification when its program exits.
+ * True if a listed table has flags. A table with the `owner` flag silently disappears when its program exits, so such
+ * tables must be polled.
  */
 const hasFlags = (listing: string): boolean => /"table": \{[^}]*"flags"/.test(listing)
 

@@ -29,7 +29,8 @@ export async function findFirewallLeftovers(
 ): Promise<FirewallLeftovers> {
   const lines = await listChains()
   const chains = [ownIptablesRulesFor(name).chain, acceptChainName(name)]
-  // Without nft the chains cannot be listed, but iptables may still have added ours, so assume that it exists.
+  // Without nft, we cannot check whether our chain exists. Assume that it does, because it may have been added through
+  // iptables.
   const isInNftables = !lines || chains.some((chain) => lines.has(`chain ${chain} {`))
   const hasOpening = isInNftables || (await isInLegacy())
   const hasTable = (table: TableDefinition): boolean =>

@@ -28,8 +28,7 @@ interface Entry {
   /** True while a write is in progress whose transaction has not been reported. */
   isExpecting: boolean
   /**
-   * The sets changed by the first transaction that arrived during the current write. That transaction is presumed to be
-   * ours.
+   * The first transaction that arrives during our write is presumed to be our own. These are the sets that it changed.
    */
   presumedOwn: readonly string[]
   /** The current streak of repairs. The count resets after a quiet period. */
@@ -99,7 +98,8 @@ export class ManagedTables {
         entry.presumedOwn = sets
         continue
       }
-      // This transaction is foreign, unless the one that we took for our own was. Mark the sets of both as altered.
+      // Two transactions arrived during our write, and we cannot tell which was ours. Treat the sets of both as
+      // altered.
       entry.table.markAltered([...sets, ...entry.presumedOwn])
       this.#deps.changed()
     }
@@ -134,8 +134,8 @@ export class ManagedTables {
     entry.isExpecting = true
     const [outcome] = await Promise.allSettled([write(...words)])
     await catchUp()
-    // Our write succeeded but was never reported, so it is one of the missed transactions. A large write can overflow
-    // the socket.
+    // Our write succeeded, but its notification was lost, perhaps because it overflowed the socket. That accounts for
+    // one missed transaction.
     if (outcome.status === 'fulfilled' && entry.isExpecting && this.#unexplained > 0)
       this.#unexplained -= 1
     // Our write failed, yet a transaction arrived. It may have been another program's, so the table's contents are

@@ -125,8 +125,8 @@ export class NftAcceptRuleInstaller {
   /**
    * Removes our chains. Rejects with a ProgramError.
    *
-   * `shown` lists the tables that iptables can read. In all other tables, the chains that we created through iptables
-   * are removed here too, because iptables cannot do so any more.
+   * `shown` lists the tables that iptables can still read. If a table has become unreadable to iptables, our iptables
+   * chains in it are removed here too.
    */
   async remove(shown: IptablesTableNames): Promise<void> {
     this.#opened.clear()

@@ -70,9 +70,9 @@ export function findInboundBlockage(
 }
 
 /**
- * Finds a chain that drops all new connections to or from containers. The chain is not reported if it filters by port
- * or address in the opposite direction, because the operator then evidently configured it on purpose. ICMP is ignored,
- * because ufw forwards pings by default.
+ * Finds a chain that drops all new connections to or from containers. A chain with specific port or address rules for
+ * the other direction is assumed to be deliberate, and is not reported. ICMP is ignored, because ufw forwards pings by
+ * default.
  */
 export function findForwardBlockage(
   chains: readonly BaseChain[],

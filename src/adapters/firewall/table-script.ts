@@ -14,10 +14,8 @@ export const replaceTableScript = (table: string, contents: TableObjects): strin
   `table ${table}\ndelete table ${table}\n${declaration(table, contents)}`
 
 /**
- * Returns a script that rewrites an existing table in place. Sets are flushed rather than recreated, because a packet
- * that is still traversing the old rules would see a deleted set as empty and get the wrong verdict.
- *
- * `intact` lists the sets whose contents are known. They are not rewritten if they are unchanged.
+ * Returns a script that rewrites an existing table in place. It flushes sets instead of recreating them, because
+ * packets in flight would see a deleted set as empty. Sets listed in `intact` are rewritten only if they have changed.
  */
 export function rewriteTableInPlaceScript(
   table: string,

@@ -164,9 +164,8 @@ export class ManagedTable {
 const intervalsMax = 10_000
 
 /**
- * True if rewriting the table would be faster than running this incremental script. Before any `element` command, nft
- * 1.0.6 reads all interval sets from the kernel, which takes 60 ms for `intervalsMax` elements. A rewrite uses no such
- * commands.
+ * True if rewriting the table would be faster than running this incremental script. Scripts with `element` commands are
+ * slow on large tables, because nft 1.0.6 first reads all interval sets (60 ms for `intervalsMax` elements).
  */
 const readsManyIntervals = (script: string, tables: readonly TableObjects[]): boolean =>
   /^\w+ element /m.test(script) && intervalsInAll(tables) > intervalsMax

@@ -32,7 +32,7 @@ async function answer(
   const by = await sight.nameOf(place)
   if ((await inodeOf(path)) === inode) return { address, life: 'alive', by }
   const view = await sight.view(place)
-  // A process may use a namespace whose name was removed, and a namespace may have several names.
+  // The name is gone, but the namespace may still exist under another name, or in use by a process.
   const isThere = view.inodes.has(inode) || (await sight.view(processes)).inodes.has(inode)
   if (isThere) return { address, life: 'elsewhere', by }
   return { address, life: view.isWhole ? 'gone' : 'unknown', by }
@@ -55,7 +55,9 @@ const blind: View = { inodes: new Set(), isWhole: false }
 
 /** A lazy snapshot of the host's namespaces. Each directory is read at most once. */
 interface NamespaceSnapshot {
-  /** Returns an identifier for the agent's view of a directory, or an empty string if the directory is inaccessible. */
+  /**
+   * Returns an id for a directory as it is mounted for the agent, or an empty string if the directory is inaccessible.
+   */
   nameOf(place: string): Promise<string>
   view(place: string): Promise<View>
 }

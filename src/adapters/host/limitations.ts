@@ -18,8 +18,8 @@ const named = '/run/netns'
 const firstPidNamespace = 'pid:[4026531836]'
 
 /**
- * True once the agent has been able to inspect all processes. Success is cached, because the check is slow and
- * privileges do not change. Failure is not, because an exiting process can cause it.
+ * Caches a successful inspection of all processes, because the check is slow. A failure is not cached, since it may be
+ * caused by a process that is just exiting.
  */
 let seesAll = false
 

@@ -11,7 +11,10 @@ import type { ProbeEvent, ProbeSender } from '../../ports/probes.ts'
 const kind = { probe: 1, echo: 2 } as const
 const at = { size: 2, test: 4, sentAt: 8, tag: 16, end: 32 } as const
 const ipAndUdpBytes = { 4: 28, 6: 48 } as const
-/** Enough for two probe source addresses per subnet, with a current and a previous subnet in each address family. */
+/**
+ * Each subnet has two source addresses for probes. This allows for a current and a previous subnet in both address
+ * families.
+ */
 const socketsMax = 8
 /** How many datagrams libuv reads from a socket in one turn of the event loop. */
 const turnMax = 32

@@ -31,9 +31,9 @@ export const peerRateLimits: PeerRateLimits = {
 /**
  * Returns the higher limits that apply while this node joins.
  *
- * A joining node treats the first response as the state of the whole cluster: it claims a subnet that appears free, and
- * removes routes to missing nodes. The limits must therefore let the largest possible response through. That response
- * has `nodesMax` records, plus entries for removed nodes and freed prefixes, which carry two signatures each.
+ * A joining node must receive the whole cluster state in its first response, or it could claim a subnet that is taken.
+ * The limits therefore allow for `nodesMax` records. They also allow for the entries of removed nodes and freed
+ * prefixes, which have two signatures each.
  */
 export const rateLimitsWhileJoining = (nodesMax: number): PeerRateLimits => ({
   ...peerRateLimits,

@@ -37,8 +37,8 @@ export function seedDiallerFactory(
       clock,
       resolver,
       dialler,
-      // Skip a seed that is a known member, unless this node has no connections at all. Otherwise every node of a large
-      // cluster would stay connected to the seed.
+      // Do not dial a seed that is already a known member, or the whole cluster would stay connected to it. A node
+      // without any connections dials it anyway.
       needs: (peer) => !links.has(peer) && !(hasMember(peer) && links.any),
       isOwn: (ip, at) => at === port && (publicAddresses.includes(ip) || isListening(ip, listen)),
       report: (report) => deliver({ type: 'problem-reported', report }),
@@ -71,7 +71,7 @@ export function createSeedDiallers(
   return seekers
 }
 
-/** Dials a discovered host like a seed, but does not add the host's network to the networks that may be dialled. */
+/** Dials a discovered host like a seed. Unlike a seed, the host does not extend the allowlist of networks. */
 export function createNeighbourDialler(
   { address, port, isListed }: DiscoveredHost,
   { networks, deliver }: DiallingDeps,

@@ -165,8 +165,8 @@ export class ConnectionGate {
   }
 
   /**
-   * Enforces the byte limits by pausing the socket, which applies backpressure to the sender. The upper layers do not
-   * interfere: they resume a socket only if they paused it themselves.
+   * Enforces the byte limits by pausing the socket, which applies backpressure to the sender. libp2p does not undo
+   * this, because it resumes only sockets that it has paused itself.
    */
   #limitBytes(visitor: InboundConnection): void {
     const { connection, bytes } = visitor

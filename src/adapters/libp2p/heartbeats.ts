@@ -37,7 +37,9 @@ const factors = {
   slack: 0.1,
   /** An overdue peer is pinged less often: TCP retransmits earlier pings, and a slow peer would have to read them all. */
   overduePing: 5,
-  /** When a peer becomes overdue, all peers are watched for this long, because this host itself may be cut off. */
+  /**
+   * When one peer becomes overdue, this host may itself be cut off. It then monitors all peers closely for this long.
+   */
   alarm: 4,
   /**
    * After a false alarm, alarms are suppressed for this long. Otherwise, among overloaded hosts, each alarm would cause

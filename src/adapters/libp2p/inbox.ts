@@ -16,10 +16,7 @@ export type IncrementalMessageReader = Iterator<number, void>
  * check.
  */
 export const entriesPerEventLoopTurn = 4
-/**
- * A turn of the event loop that comes late gets a larger budget: one entry for every this many ms since the previous
- * turn.
- */
+/** If the event loop is running late, the budget grows by one entry for each such interval since the previous turn. */
 const pauseMsPerEntry = 2
 /** When more bytes than this are queued, messages are processed without yielding, which makes the senders wait. */
 const waitingBytesMax = 8 * 2 ** 20

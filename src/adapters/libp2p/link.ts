@@ -1,4 +1,4 @@
-/** The state of a connected peer. A link consists of one lane for each TCP connection to the peer. */
+/** The state of a connected peer, and of each TCP connection (lane) to it. */
 
 import type { Connection } from '@libp2p/interface'
 import type { NodeId } from '../../core/records/record.ts'
@@ -15,7 +15,10 @@ export interface PeerLink {
    */
   replyLane: PeerConnection | undefined
   readonly openedAt: Millis
-  /** Resolves with undefined once the peer has used a protocol of this cluster, or else with why it was disconnected. */
+  /**
+   * Resolves with undefined once the peer has proved that it belongs to this cluster. If the peer is disconnected
+   * first, resolves with the reason.
+   */
   readonly proof: PromiseWithResolvers<string | undefined>
   /** True once the peer has used a protocol of this cluster, and has been reported to the core. */
   met: boolean

@@ -207,9 +207,8 @@ export class PeerLinks {
   }
 
   /**
-   * Handles a lost connection. gossipsub and the sync protocol cannot move their streams to another connection, so all
-   * connections to the peer are closed and the peer is redialled. The exception is an additional connection that never
-   * carried data, which the peer has refused as a duplicate.
+   * Handles a lost connection. Streams cannot move to another connection, so all connections to the peer are closed and
+   * the peer is redialled. If the lost connection was an unused duplicate, the other connections stay.
    */
   #lose(link: PeerLink, lane: PeerConnection, reason: string): void {
     const [first] = link.lanes.values()

@@ -43,7 +43,7 @@ export function createListenOnlyTransport(transport: Transport, self: NodeId): T
   }
 }
 
-/** A digest that matches no node's records, so that a joining peer does not mistake our query for agreement. */
+/** A digest that never matches. A joining peer would otherwise take a match as proof that it is in sync. */
 const nobodysRoot = 'f'.repeat(16)
 
 /** Returns the message to send in a dry run, or undefined to drop it. Only queries may be sent. */

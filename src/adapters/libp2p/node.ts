@@ -70,8 +70,7 @@ export function createNode(options: NodeOptions) {
         // A connection normally has two gossip and two sync streams.
         maxInboundStreams: 32,
         maxOutboundStreams: 32,
-        // Smaller than the buffer of `readFrames`, so that the buffer can hold a burst between two turns of the event
-        // loop.
+        // Keep the window smaller than the buffer of `readFrames`, so that a burst cannot overflow that buffer.
         streamOptions: { maxStreamWindowSize: 2 ** 20 },
       }),
     ],

@@ -24,8 +24,8 @@ const header = Buffer.from('\x13/multistream/1.0.0\n')
 const refusalMsMax = 3_000
 
 /**
- * How long a fallback key is remembered for an address. Afterwards the first key is tried again, because a peer may
- * accept the older key and still refuse this node.
+ * How long to keep using an older key for an address. The newest key is then tried again, because the peer may require
+ * it from this node.
  */
 const offerMs = 10_000
 
@@ -112,7 +112,8 @@ async function accept(
 }
 
 async function exchangeNonces(connection: MultiaddrConnection, options?: AbortOptions) {
-  // An agent without a key reads the first two bytes as an oversized length prefix, and disconnects immediately.
+  // Start the nonce with two bytes that look like an oversized length prefix. An agent without a key then disconnects
+  // immediately.
   const local = Buffer.concat([Uint8Array.of(0xff, 0x7f), randomBytes(nonceBytes - 2)])
   const stream = byteStream(connection)
   const [remote] = await Promise.all([

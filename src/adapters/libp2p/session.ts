@@ -243,9 +243,8 @@ export async function openTransportSession(
       const hadLink = links.has(peer)
       const before = links.connection(peer)
       void dialler.probe(peer, targets, setting.watchMs * connectTimeoutFactor).then((answer) => {
-        // Close the old connection if the probe shows that the peer is gone. A hung agent may just be slow, so its
-        // connection stays. A connection that was opened during the probe stays too, because it may use an address that
-        // was not probed.
+        // Close the old connection if the probe shows that the peer is gone. Keep it for a hung agent, which may just
+        // be slow. Also keep a connection that was opened during the probe, perhaps to another address.
         const isGone = ['refused', 'silent', 'displaced'].includes(answer.type)
         if (isGone && links.connection(peer) === before) links.disconnect(peer)
         // If both nodes dialled at once, both connections stay. The peer might drop the link if we closed one.

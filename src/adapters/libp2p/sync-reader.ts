@@ -39,8 +39,8 @@ export function* readSyncFrame(
   const { link, lane } = source
   const { peer } = link
   const { verified, traffic, deliver } = deps
-  // A joining node processes the whole frame without pausing for other work. If it paused, it would request the
-  // remaining entries again from other peers.
+  // A joining node processes the whole frame without pausing. During a pause, it would ask other peers for entries that
+  // it has already received.
   const pauses = !deps.joins()
   for (const [at, part] of (pauses
     ? splitDelta(frame, entriesPerEventLoopTurn)

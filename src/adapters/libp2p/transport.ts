@@ -25,9 +25,8 @@ export function libp2pTransport(options: Libp2pOptions): Transport & PeerRpc {
     publish(entry) {
       session?.gossip.publish(entry)
       if (entry.body.kind !== 'record') return
-      // Send the record directly to peers that gossip does not reach yet. Otherwise a new node could confirm its claim
-      // before anyone has seen the claim. `last` is false, so that a joining peer does not mistake the message for the
-      // end of a response.
+      // Send the record directly to peers that gossip does not reach yet, so that they see a new claim before it is
+      // confirmed. The message is not marked as `last`, because that would end a joining peer's synchronization early.
       const carried = [{ entry, remainMs: Number.POSITIVE_INFINITY }]
       for (const peer of session?.links.awaitingGossip() ?? [])
         send(peer, { type: 'delta', carried, want: [], last: false })

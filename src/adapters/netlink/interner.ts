@@ -55,7 +55,7 @@ export class AddressInterner {
       return { type: 'via', nextHop, ifindex: oif, ...limit }
     }
     if (owned && plain && type === routeType.unicast && gatewayAt === 0 && oif !== 0) {
-      // One of our routes without a next hop is a WireGuard route if it has an MTU, and an on-link route otherwise.
+      // Our routes without a next hop are either WireGuard routes or on-link routes. Only WireGuard routes have an MTU.
       return limit
         ? { type: 'encrypted', ifindex: oif, source: this.#source(facts), mtu }
         : { type: 'on-link', ifindex: oif }

@@ -67,7 +67,7 @@ export class NetlinkKernel implements Kernel {
   readonly #turns = new KernelAccessQueue()
   readonly #ledger = new OwnRouteWriteLog()
   readonly #links = new KnownLinks()
-  /** Newly watched routes that must be read once more. */
+  /** Routes that were just added to the watch list, and may have changed before the watch began. */
   readonly #unread = new Map<string, RouteKey>()
   readonly #staleNeighbours = new Map<string, Address>()
   #deliver: ((event: KernelEvent) => void) | undefined
@@ -244,8 +244,8 @@ export class NetlinkKernel implements Kernel {
   }
 
   /**
-   * Called when the monitor is receiving notifications again. Any notification from before our write number `seq` may
-   * have been lost.
+   * Called when the monitor is receiving notifications again. `seq` is the sequence number of our last write;
+   * notifications from before that write may have been lost.
    */
   #onMonitorReady(seq: number, missed: string | undefined): void {
     this.#ledger.seen(seq)

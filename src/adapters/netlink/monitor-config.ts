@@ -15,7 +15,7 @@ export interface MonitorConfig {
   /** False while the agent writes more routes than the receive buffer can hold. */
   readonly readsRoutes: boolean
   readonly scope: SerializedKernelScope
-  /** Additional prefixes to report, as keys of `ScopeFilter.watch`. */
+  /** Additional prefixes to report, in the format of `watchedPrefixKey`. */
   readonly watched: readonly string[]
 }
 

@@ -21,7 +21,7 @@ export interface KernelNotification {
 export interface NotificationBatch {
   /** Some notifications before these were lost. */
   readonly lost: boolean
-  /** The sequence number of the latest of our writes that the monitor has seen. */
+  /** The sequence number of our latest write that the monitor has seen. */
   readonly seq: number
   /** The number of unrelated routes that changed. */
   readonly foreign: number
@@ -109,8 +109,8 @@ export class MonitorQueue {
     const textAt = (at: number) => (at === 0 ? '' : message.data.toString('latin1', at, at + bytes))
     const identity = `${family}/${length}/${table}/${metric}/${protocol}/${type}/${oif}/${textAt(destinationAt)}/${textAt(gatewayAt)}`
     if ((message.flags & messageFlag.replace) === 0) return this.#keep(identity, message)
-    // A route has replaced another. Queue this under a separate key, so that a later removal of the new route does not
-    // hide the fact that the old route is gone.
+    // A route has replaced another. Use a separate key, so that a later notification about the new route cannot
+    // overwrite this news.
     this.#waiting.delete(identity)
     this.#keep(`${identity}=`, message)
   }

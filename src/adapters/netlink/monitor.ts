@@ -16,8 +16,8 @@ export interface MonitorHandlers {
   /** Called when notifications are pending. It is not called again until `take` has been called. */
   readonly news: (take: () => NotificationBatch) => void
   /**
-   * Called once the monitor reports all changes after our write `seq`. If earlier notifications may have been lost,
-   * `missed` gives the reason.
+   * Called once the monitor is running. It reports every change after our write with the sequence number `seq`. If
+   * earlier notifications may have been lost, `missed` gives the reason.
    */
   readonly ready: (seq: number, missed: string | undefined) => void
   readonly report: (report: ProblemReport) => void
@@ -32,8 +32,8 @@ export function nativeMonitorPath(): string {
 }
 
 /**
- * The receive buffer space to budget per route notification: twice the actual 0.8 KiB, which leaves half for other
- * programs' changes.
+ * The receive buffer space to budget per route notification. A notification takes 0.8 KiB, and as much again is left
+ * for other programs' changes.
  */
 const bytesPerNotification = 1_664
 

@@ -48,8 +48,8 @@ export class NftablesListener implements NftListener {
   /** The generation number of the last transaction that was reported. */
   #generation: number | 'none yet' | 'unknown' = 'none yet'
   /**
-   * Set from when notifications are lost until the missed transactions have been counted. Each loss creates a new
-   * object, so that a second loss during the count is noticed.
+   * Set while missed transactions are being counted after a loss of notifications. Each loss creates a new object, so
+   * that a second loss during the count is noticed.
    */
   #loss: object | undefined = {}
   #hasAnswered = false

@@ -7,8 +7,8 @@ import { headerBytes, messageType } from './rtnetlink.ts'
 import { RouteScopeFilter } from './scope.ts'
 
 /**
- * Notifications of our own writes are merged into a single marker. The marker is sent after this many writes, or before
- * any other notification.
+ * Notifications of our own writes are not forwarded individually, but summarized in one short message. At most this
+ * many are held back.
  */
 const ownHeldMax = 64
 
@@ -36,8 +36,8 @@ export class NotificationFilter {
   }
 
   /**
-   * Returns the messages to send to the agent for `message`, preceded by the marker for any of our own writes that were
-   * held back.
+   * Returns the messages to send to the agent for this notification. If notifications of our own writes were held back,
+   * their summary comes first.
    */
   offer(message: NetlinkMessage): readonly Buffer[] {
     const { data, type, start, end } = message

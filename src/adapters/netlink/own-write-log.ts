@@ -53,8 +53,8 @@ export class OwnRouteWriteLog {
   }
 
   /**
-   * True if a notification about `route` is obsolete, because we wrote the same route key after write number `seq`. A
-   * successful add proves that any earlier route was gone. A removal proves that only for our own routes.
+   * True if a notification about `route` is obsolete, because we have written the same route key since then. An add
+   * makes any earlier notification obsolete. A removal does so only for our own routes.
    */
   supersedes(route: KernelRoute, seq: number): boolean {
     for (const entry of this.#entries) {

@@ -77,7 +77,7 @@ export const ignoredRouteTypes: ReadonlySet<number> = new Set([0, 2, 3, 4, 5])
 export const routeFlagCloned = 0x200
 /** Makes a lookup return the matching table entry. */
 export const routeFlagFibMatch = 0x2000
-/** Makes a lookup return the route's table, which is otherwise given as main. */
+/** Makes a lookup report which routing table it used. Without this flag, the kernel always reports the main table. */
 export const routeFlagLookupTable = 0x1000
 export const nextHopFlag = { dead: 0x1, linkDown: 0x10 } as const
 export const routeScope = { universe: 0, link: 253, nowhere: 255 } as const

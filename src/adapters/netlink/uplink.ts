@@ -108,8 +108,8 @@ export async function locateUplink(
 }
 
 /**
- * Returns further addresses at which peers may reach this host. Addresses on container networks are excluded. So are
- * /32 and /128 addresses, which usually move between hosts, unless they are an interface's only address.
+ * Returns further addresses at which peers may reach this host. Skips addresses on container networks. Also skips
+ * secondary /32 and /128 addresses, which usually move between hosts.
  */
 function alternatesOf({ links, addresses }: HostNetwork, nextHops: readonly Address[]): Address[] {
   const usable = addresses.filter(({ ifindex, address: own, length, scope, lasting }) => {

@@ -23,8 +23,8 @@ export async function loadOrCreateIdentity(
   random: () => Uint8Array,
 ): Promise<KeyPair> {
   const place: FileLocation = { directory, name: 'identity' }
-  // List the state files before reading the identity. In the opposite order, a concurrent first start could create both
-  // in between, and the identity would appear to be missing.
+  // List the state files before reading the identity. Otherwise another starting process could create both in between,
+  // and we would see state without an identity.
   const state = (await listDirectory(directory)).filter(
     (name) => name === 'own' || name === 'known',
   )

@@ -103,7 +103,10 @@ export class LeaseDatabase {
     return this.#batch
   }
 
-  /** Writes all changes. If this throws, the batch number in the file shows whether they were written. */
+  /**
+   * Writes all changes. If this throws, the changes may still have been written. The batch number stored in the file
+   * then shows whether they were.
+   */
   commit(changes: readonly LeaseChange[], batch: number): void {
     this.#database.exec('BEGIN IMMEDIATE')
     for (const change of changes) this.#apply(change)

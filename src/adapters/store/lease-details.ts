@@ -22,8 +22,8 @@ export type SerializedLeaseDetails = Readonly<
 >
 
 /**
- * Serializes a lease's details, prefixed with the lease's start time. An older version does not update these details
- * when it reassigns the address, and the start time reveals that they are stale.
+ * Serializes a lease's details, prefixed with the lease's start time. After a downgrade, an older version may reassign
+ * the address but leave the details behind. A mismatching start time reveals that.
  */
 export function serializeLeaseDetails({
   sinceMs,

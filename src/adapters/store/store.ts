@@ -70,14 +70,17 @@ export async function readStoredState(
   }
 }
 
-/** Returns the pools of the node's last record, if containers or other nodes may depend on their subnet lengths. */
+/**
+ * Returns the pools from the node's last run, so that their subnet lengths can be kept. Returns none if the node never
+ * had containers or peers.
+ */
 export function readStoredPools(directory: string): readonly Pool[] {
   try {
     const bytes = readFileSync(pathOf({ directory, name: 'own' }))
     const unframed = decodeStateFile(bytes, { kind: 'own', owner: 'any' })
     const record = unframed.ok ? recordOfEntry(decodeOwnState(unframed.contents).entry) : undefined
-    // The `used` flag is reliable only if the agent manages a bridge, which `probePort` indicates. Without a bridge,
-    // containers get their addresses elsewhere.
+    // Trust the `used` flag only if the agent managed a bridge, because containers otherwise get their addresses
+    // elsewhere. Only an agent with a bridge has a `probePort`.
     const isUnused = record?.paths?.probePort && !record.claims.some(({ used }) => used)
     return !record || (isUnused && !knowsOthers(directory)) ? [] : record.pools
   } catch {

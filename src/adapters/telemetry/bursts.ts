@@ -18,9 +18,8 @@ export interface BurstLimiter {
 }
 
 /**
- * Creates a rate limiter for log lines. In each time window, a code has one limit per subject and one overall limit.
- * When the window ends, `summarise` reports how many notes were suppressed. Memory is bounded, because there is one
- * window per code and only logged notes add subjects.
+ * Creates a rate limiter for log lines. Each event code has an overall limit per time window, and a limit for each
+ * subject. When a window ends, `summarise` reports how many lines were suppressed. Suppressed lines take no memory.
  */
 export function createBurstLimiter(
   clock: Clock,

@@ -20,7 +20,7 @@ export interface FlagGrammar {
 }
 
 export interface CommandGrammar {
-  /** The command and its subcommands, such as `['ip', 'list']`. */
+  /** The words that select the command, such as `['ip', 'list']`. */
   readonly path: readonly string[]
   readonly about: string
   readonly steps: readonly CommandGrammar[]

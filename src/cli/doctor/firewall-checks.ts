@@ -90,8 +90,8 @@ export const firewallChecks: readonly DoctorCheck[] = [
     wrong:
       'starling has switched forwarding on, and no firewall limits it: the host routes for anybody.',
     fix: 'Start the agent with --open-forward, and set the policy of FORWARD to DROP.',
-    // This check reports a warning or nothing. It cannot report success, because an agent in a container cannot tell
-    // who enabled forwarding.
+    // This check never reports success, only a warning. Inside a container, it cannot tell who enabled forwarding, so
+    // silence proves nothing.
     evaluate: ({ unlimited }) =>
       unlimited.length > 0
         ? warningFinding(unlimitedForwardingWarning(unlimited), unlimitedForwardingFix)
@@ -125,7 +125,7 @@ function chainFix({ family, table, name, hook }: ForwardingChain, facts: DoctorF
     conditions.map((each) => `nft insert rule ${family} ${table} ${name} ${each} accept`).join('; ')
   if (hook === 'forward')
     return openFix(facts, inserted([`iifname ${bridge}`, `oifname ${bridge}`]))
-  // Outside the forward hook, a packet's interfaces are not both known, so match on addresses.
+  // Only the forward hook knows both the input and the output interface, so match on addresses here.
   return inserted(
     pools.flatMap((pool) =>
       ['saddr', 'daddr'].map((word) => `${pool.family === 4 ? 'ip' : 'ip6'} ${word} ${pool.text}`),

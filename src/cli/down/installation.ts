@@ -118,7 +118,7 @@ export async function removeSettings(
     resolve(dirname(key)) === dirname(defaultSettingsPath)
       ? isUsual || !existsSync(defaultSettingsPath)
       : clusterKeyFile === resolve(key)
-  // After a rotation, the key file holds a key that starling wrote, even if the operator created the file.
+  // Delete the key file if the key was ever rotated. The key is then starling's, even if the operator created the file.
   const rotated = clusterKeyFile && keyChanges.length > 0 ? [clusterKeyFile] : []
   const ownKeys = new Set([...(path && isOwnKey ? [resolve(key)] : []), ...rotated])
   const written = [

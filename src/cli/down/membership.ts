@@ -60,8 +60,8 @@ export async function leaveCluster({ config }: Installation, steps: StepReporter
         return !isUnconfirmed
       }
       await pollUntil(systemClock, hasPeer, polling)
-      // With starling's own bridge, leave even if leases remain. The bridge was checked to have no ports, so no
-      // container uses them.
+      // Force the leave if the bridge is starling's own. An earlier check found no containers on it, so any remaining
+      // leases are stale.
       const left = await agent.call(
         'Leave',
         { force: hasOwnBridge(config) },

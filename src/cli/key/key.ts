@@ -192,7 +192,8 @@ function refuseUntimely(
   const outdated: ProblemCode = 'key-outdated'
   const problem = status.problems.find(({ code }) => code === outdated)
   if (!problem) return
-  // Only warn if nodes are being locked out: a compromised host could fake `key-outdated` to block its own removal.
+  // If the rotation locks nodes out, warn instead of refusing. A compromised host could otherwise fake `key-outdated`
+  // to block its own removal.
   if (leaving.length === 0) throw refuse(`${problem.message}: ${problem.mend}`)
   steps.print(
     'warning',

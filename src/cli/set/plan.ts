@@ -83,8 +83,8 @@ export async function planEdits(
 }
 
 /**
- * Returns the new list of staged settings, which take effect only once all hosts are ready. A setting is added only if
- * its value changes. Otherwise repeating a command would suspend a setting that is already enforced.
+ * Returns the new list of staged settings, which take effect only once all hosts are ready. Only changed settings are
+ * staged, so that repeating a command does not suspend a setting that is already enforced.
  */
 function stagedAfter(
   schema: SettingsSchema,

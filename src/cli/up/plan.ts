@@ -161,8 +161,8 @@ function newSettings(
       )
     if (!hasPool && pool) values.set('pool', [pool.text])
   }
-  // Write the subnet length to the file, so that it stays the same if the pool is widened later. Very small subnets are
-  // the exception, because they probably result from a typo in the pool.
+  // Write the subnet length to the file, so that it stays the same if the pool is widened later. Do not do this for
+  // very small subnets, which probably come from a typo in the pool.
   const isSmall = requestedConfig.config.pools.some(hasSmallSubnets)
   if (values.has('pool') && !isExplicitlySet(requestedConfig, 'prefixLength') && !isSmall)
     values.set('prefixLength', effectiveValues(load(schema, values, serviceEnv), 'prefixLength'))

@@ -169,7 +169,7 @@ export class CniCallHandler {
     if (this.#isGivenUp(caller, timestampOfCall(call)) || mine.isDeleted) return
     this.#undone.delete(key)
     const former = this.#held(request.attachment)
-    // Detect a new container that reuses the id of a container for which no DEL ever arrived.
+    // Detect a new container that has the same id as an old container whose DEL never arrived.
     const isAnother = former.some(({ witness }) => areDifferentNamespaces(witness, request.witness))
     const granted =
       isAnother && !(await this.#release(request.attachment))
@@ -299,8 +299,8 @@ export class CniCallHandler {
   }
 
   /**
-   * True if the plugin has stopped waiting for a reply. A call that is too old counts too, because after a suspension
-   * the agent may not have noticed the closed connection yet.
+   * True if the plugin has stopped waiting for a reply. The call's age is checked too, because an agent that was
+   * suspended may not have noticed the closed connection yet.
    */
   #isGivenUp(caller: PluginConnection, { uptimeMs }: UptimeTimestamp): boolean {
     return caller.isGone || this.#deps.now().uptimeMs - uptimeMs > pluginMs

@@ -23,7 +23,7 @@ export class CniDelQueue {
    * directory cannot be read.
    */
   async drain(): Promise<ReadonlySet<string>> {
-    // Fast path for the common case. It cannot miss a DEL in progress, whose file remains until it is done.
+    // Fast path for an empty queue. A DEL that is still running keeps its file, so the queue does not look empty then.
     if (isEmpty(this.#directory)) return nothing
     // A caller that arrives during a run waits for the next run, because the current run may have missed newer files.
     return this.#executeAll()
@@ -39,8 +39,8 @@ export class CniDelQueue {
   }
 
   /**
-   * Executes one queued DEL. Renames its file first, so that a newer DEL that the plugin writes under the same name is
-   * not deleted with it.
+   * Executes one queued DEL. Renames its file first, because the plugin may write a newer DEL under the same name,
+   * which must survive.
    */
   async #one(name: string): Promise<string | undefined> {
     const taken = name.endsWith(takenSuffix) ? name : `${name}${takenSuffix}`

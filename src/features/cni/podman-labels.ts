@@ -14,9 +14,8 @@ import { CniFailure } from './wire/failure.ts'
 type Details = Pick<ContainerDescription, 'workload' | 'naming'>
 
 /**
- * Adds a container's labels from podman's database. With isolation, an unreadable database fails the call, because
- * network policy needs the labels before the container starts. Otherwise only service labels matter, and they can be
- * read later.
+ * Adds a container's labels from podman's database. With isolation on, the labels are needed before the container
+ * starts, so an unreadable database fails the call. Without isolation, the labels can be read later.
  */
 export async function withPodmanLabels<T extends ContainerDescription>(
   described: T,

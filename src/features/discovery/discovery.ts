@@ -199,7 +199,7 @@ export class MdnsDiscovery implements Discovery {
 
   #ask(now: Millis): void {
     void this.#socket?.send(encodeQuery(this.#names))
-    // A socket that survives until its second query works, so clear any earlier problem.
+    // The socket has lasted until its second query, so it works. Clear any earlier problem.
     if (this.#questions > 0) this.#reportFailure(undefined)
     this.#askAt = now + this.#spread(this.#pauseMs)
     this.#questions += 1

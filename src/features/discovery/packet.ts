@@ -79,8 +79,8 @@ export function decodePacket(
 const service = '_starling._tcp.local'
 
 /**
- * Returns one name per key or, without keys, one that depends only on the cluster's name. The hash reveals neither the
- * cluster nor a key of 256 random bits.
+ * Returns the mDNS names under which the cluster's nodes advertise themselves: one per cluster key, or a single name if
+ * there is no key. The names are hashes, so they reveal neither the key nor the cluster's name.
  */
 export function mdnsServiceNames(cluster: string, keys: readonly Uint8Array[]): readonly string[] {
   const hashes = (keys.length > 0 ? keys : [new Uint8Array()]).map((key) =>

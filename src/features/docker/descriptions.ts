@@ -35,8 +35,8 @@ export interface ContainerDescriberDeps
 
 const sigkill = 9
 /**
- * How long after its stop timeout a signalled container still counts as stopping. If it keeps running, the signal was
- * not meant to stop it. The margin is wide, because `docker stop -t` can extend the timeout.
+ * A container that is still running this long after its stop timeout is assumed to have ignored the signal. The margin
+ * is wide, because `docker stop -t` can extend the timeout.
  */
 const outlivedMs = 3_600_000
 

@@ -43,9 +43,8 @@ export async function findRootlessDockerSocket(): Promise<string | undefined> {
 }
 
 /**
- * Checks whether daemon.json makes the agent the resolver of all containers. Returns the offending keys, if there are
- * any. The search domain is checked too, because the configured resolver may be a gateway address that this host no
- * longer has.
+ * Checks whether daemon.json makes the agent the resolver of all containers, and returns the offending keys. The
+ * cluster's search domain counts as evidence too, because the resolver's address may be an outdated gateway.
  */
 export async function findDaemonWideDnsSettings(
   gateways: readonly string[],

@@ -24,7 +24,7 @@ export class DockerHealthMonitor {
   #reportNetwork: Reporter = () => undefined
   /** The names of the containers that Docker has given up on, by id. */
   readonly #down = new Map<string, string>()
-  /** The name that the driver's network last had. Empty if it never existed. */
+  /** The last known name of starling's Docker network. Empty if the network never existed. */
   #name = ''
   /** Undefined while Docker's networks are unknown. */
   #networks: readonly DockerNetwork[] | undefined

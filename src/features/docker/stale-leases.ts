@@ -15,9 +15,8 @@ export interface StaleLeaseDeps {
 }
 
 /**
- * Releases the leases of containers that no longer exist. A lease is released only if Docker does not list its
- * container, its address does not answer on the bridge, and Docker still does not list it afterwards. One listing is
- * not enough, because a starting container is not listed yet.
+ * Releases the leases of containers that no longer exist. A starting container is not listed by Docker yet, so one
+ * listing proves nothing. A container must be missing from two listings, and must not answer a probe in between.
  */
 export async function releaseStaleLeases(deps: StaleLeaseDeps): Promise<void> {
   const { engine, operator, silent, signal } = deps

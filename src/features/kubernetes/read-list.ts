@@ -18,7 +18,7 @@ export async function parseListStream<T>(
   let isEscaped = false
   /** The list's text without its items. */
   let envelope = ''
-  /** The text since the last bracket of an item or of their array. */
+  /** The text of the item that is currently being read, or the text between two items. */
   let pending = ''
   for await (const chunk of chunks) {
     let from = 0

@@ -68,7 +68,10 @@ const watchSecondsMin = 120
 const openMs = 2_000
 /** A watch that lasts this long resets the backoff. */
 const steadyMs = 30_000
-/** The minimum delay between an interrupted watch and the audit. Jitter adds up to the same again. */
+/**
+ * After an interrupted watch, all objects are listed again as a consistency check. That happens after a random delay of
+ * one to two times this value.
+ */
 const auditMsMin = 1_800_000
 const pageSize = 500
 
@@ -102,8 +105,8 @@ export class Reflector<T extends ApiObject, Facts> {
   /** Runs until a watch ends or a request fails. Returns the pause before the next round, in ms. */
   round(): Promise<number> {
     return this.#retries.attempt(async () => {
-      // A rejected resource version is normal after a server restart, so list again immediately. It is only an error if
-      // the server rejects a version that it has just listed.
+      // After a server restart, our resource version may be rejected, so list again immediately. If the version from
+      // that new list is rejected too, report an error.
       for (let hasListed = false; ; ) {
         const step = this.#next
         try {
@@ -139,8 +142,8 @@ export class Reflector<T extends ApiObject, Facts> {
   }
 
   /**
-   * Checks that the server has reached our resource version, which it has not after an etcd restore. A watch would just
-   * stay silent in that case, but a list request fails. The request selects no objects, so it is cheap.
+   * Checks that the server is not behind our resource version, as it would be after an etcd restore. A list request
+   * fails in that case, whereas a watch just stays silent. The request selects no objects, so it is cheap.
    */
   async #verify(): Promise<void> {
     const query = `${notOlderThan(this.#version)}&fieldSelector=metadata.name%3D-`

@@ -18,7 +18,7 @@ export class ApiRetries {
   readonly #rng: Rng
   #failures = 0
 
-  /** `subject` completes "cannot ... in Kubernetes". */
+  /** `subject` is the action, for the message "cannot SUBJECT in Kubernetes". */
   constructor(subject: string, reportProblem: (report: ProblemReport) => void, rng: Rng) {
     this.#report = problemReporter(reportProblem, { code: 'kubernetes-failed', subject })
     this.#rng = rng

@@ -141,8 +141,8 @@ async function agree(
 }
 
 /**
- * Proposes the settings that all nodes will share. A cluster key is generated only for a new installation. Whether one
- * already exists is checked against the cluster, because local state may be left over from an old installation.
+ * Proposes the settings that all nodes will share. A cluster key is generated only for a new installation. To detect an
+ * existing installation, this asks the other nodes, because local state may be stale.
  */
 async function propose(
   server: KubernetesClient,
@@ -215,7 +215,7 @@ async function isAgentAmong(nodes: readonly KubernetesNode[], port: number): Pro
   return answers.some(({ outcome }) => outcome === 'answered')
 }
 
-/** Returns the pools in the node's stored record, so that a node that ran before `kubernetes` was set keeps them. */
+/** Returns the pools from the node's last run, so that enabling the `kubernetes` setting does not change them. */
 async function storedPools({ stateDir }: Config): Promise<Shared | undefined> {
   const keys = await readIdentity(stateDir)
   const record = keys && recordOfEntry((await readStoredState(stateDir, keys.id)).own.entry)

@@ -99,8 +99,8 @@ export async function start(
 }
 
 /**
- * Whether a bind failed. EADDRNOTAVAIL does not count: the gateway will soon be on the bridge, or the bridge reports
- * its own problem.
+ * Whether a bind failed. EADDRNOTAVAIL does not count: it only means that the bridge lacks the address, which is
+ * temporary or is reported elsewhere.
  */
 const isFailure = (state: unknown): boolean =>
   typeof state === 'string' && state !== 'EADDRNOTAVAIL'

@@ -203,8 +203,8 @@ function encode({ bytes, end, edns }: DnsQuery, contents: Contents): Buffer {
 }
 
 /**
- * Encodes an answer record. The library cannot compress names, so the record is encoded for the root name, which is
- * then replaced by a pointer to the question.
+ * Encodes an answer record. The library cannot compress names, so we give it the root name, and then replace that name
+ * with a pointer to the question.
  */
 const answerOf = (data: DnsRecordData): Buffer =>
   'family' in data
@@ -238,8 +238,8 @@ const recordOf = (name: string, data: NonAddressRecordData): Buffer =>
   packet.encode({ answers: [{ name, ttl: ttlSeconds, ...data } as Answer] }).subarray(headerBytes)
 
 /**
- * Precomputed, because clients query both families, so in a single-stack cluster every second response carries this
- * SOA.
+ * Precomputed because it is needed often. Clients query both address families, so in a single-stack cluster half of all
+ * responses are negative and carry this SOA.
  */
 const ownSoa = recordOf(clusterDomain, soa)
 

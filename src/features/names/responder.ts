@@ -39,7 +39,8 @@ interface Client {
 const projectless: Client = { project: '', isOfCompose: false, container: undefined }
 
 /**
- * How long after start-up lookups wait for other nodes' names, rather than use the names stored by the previous run.
+ * For this long after start-up, lookups wait for current names from other nodes. Afterwards, they fall back to the
+ * stored names.
  */
 const joiningMs = 3_000
 const recheckMs = 20

@@ -23,7 +23,9 @@ export interface DnsClientContext {
   readonly turn: number
   /** Resolves a name on the client's networks other than starling's. */
   onOwnNetworks(name: string): readonly Address[]
-  /** True if the container that has this address on another network is also on starling's network. */
+  /**
+   * Takes a container's address on another network, and returns true if that container is also on starling's network.
+   */
   isLeased(address: Address): boolean
   /** True if the client's Docker would resolve this name to a container of another project. */
   isOthersInDocker(name: string): boolean
@@ -130,8 +132,8 @@ function addressesOf(names: NamesView, name: string, asker: DnsClientContext): r
   // Prefer the service's answer, because the project's Docker network knows only the containers on this host.
   if (ofProject?.isFirm) return ofProject.addresses
   const own = asker.onOwnNetworks(name)
-  // A match on the client's other networks normally wins. The exception is when those containers are also on starling's
-  // network, because they are then about to join the service.
+  // Containers on the client's other networks normally take precedence over a service. If they are all on starling's
+  // network too, they are about to join that service, so the service wins.
   if (own.length > 0 && !(ofProject && own.every(asker.isLeased))) return own
   const found = isDnsName(name) ? names.resolve({ name, project, services }, asker.turn) : []
   if (found.length > 0) return found

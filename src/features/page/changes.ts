@@ -37,7 +37,7 @@ function textOf(row: object): string {
 
 const texts = new WeakMap<object, string>()
 
-/** Returns everything, in the format of `diffSnapshots`. */
+/** Formats the whole snapshot as a diff against an empty snapshot. */
 export function formatFullSnapshot({ head, lists }: SerializedSnapshot): string {
   const parts = [...lists].map(([name, rows]) => part(name, [...rows], []))
   return `{"head":${printableJson(head)},"lists":{${parts.join(',')}}}`

@@ -57,8 +57,8 @@ export const mayDockerBeRunning = (): boolean =>
   ['/proc/sys/net/ipv4/conf/docker0', '/run/docker.sock'].some((path) => existsSync(path))
 
 /**
- * Whether docker.service is enabled. Always false unless this agent runs as starling.service, because an agent started
- * by hand may be in another network namespace.
+ * Whether docker.service is enabled. Returns false unless this agent runs as starling.service, because an agent started
+ * by hand may not share Docker's network namespace.
  */
 export const doesDockerStartAtBoot = (): boolean =>
   /\/starling\.service$/m.test(readFileOrEmpty('/proc/self/cgroup')) &&

@@ -20,7 +20,7 @@ const marks = [
 export type ForwardingChangeMarker = (typeof marks)[number]
 
 /**
- * A sysctl that holds an arbitrary number, which the kernel ignores. We store 83, starling's route protocol number,
+ * The kernel ignores this sysctl, so it can store our marker. The value is 83 (starling's route protocol number),
  * followed by one digit per address family.
  */
 const tag = '/proc/sys/net/ipv4/conf/lo/tag'

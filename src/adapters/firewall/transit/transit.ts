@@ -80,8 +80,8 @@ export class ForwardPolicyRules {
     if (isNeeded) return this.#update(transit, owed)
     if (this.#hasChain !== 'unknown') return
     this.#hasChain = false
-    // The agent needs no rules here, and only cleans up after an earlier run. Errors are ignored: if iptables does not
-    // work, that run cannot have added rules either.
+    // No rules are needed, so this only cleans up after an earlier run. Ignore errors, because a host without a working
+    // iptables has nothing to clean up.
     await this.#update(transit, owed).catch(() => undefined)
   }
 
@@ -230,8 +230,8 @@ const opensAnnounced = ({ traffic }: ForwardPolicyState): boolean =>
   traffic?.opens === true && traffic.announced.length > 0
 
 /**
- * True if starling is responsible for the FORWARD policy. If the policy is ACCEPT, that is the case when Docker would
- * have set DROP. If it is already DROP, it is the case when starling's accept chain exists.
+ * True if starling should manage the FORWARD policy. An ACCEPT policy is ours to change if Docker would have changed
+ * it. A DROP policy is ours if our pass-through chain exists.
  */
 const shouldLimit = (filter: FilterTable): boolean =>
   isOpen(filter)
@@ -242,8 +242,8 @@ const isOpen = ({ chains }: FilterTable): boolean =>
   (chains.get('FORWARD') ?? 'ACCEPT') === 'ACCEPT'
 
 /**
- * Returns rules that keep our IPv6 DROP policy from breaking traffic that worked before. That traffic consists of
- * bridged frames, and of Docker's IPv6 networks if Docker writes no ip6tables rules itself.
+ * Returns rules that exempt unrelated IPv6 traffic from our DROP policy. They accept bridged frames, and the traffic of
+ * Docker networks that have no ip6tables rules.
  */
 function bystanderRules(filter: FilterTable, dockerBridges: readonly string[]): string[] {
   if (filter.family === 4) return []

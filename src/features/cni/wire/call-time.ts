@@ -8,7 +8,7 @@ export interface UptimeTimestamp {
   readonly uptimeMs: number
 }
 
-/** The current time on the clocks of `UptimeTimestamp`, plus the wall clock. */
+/** The current uptime and wall-clock time. */
 export interface HostClockReadings extends UptimeTimestamp {
   /** Wall clock, which leases use. */
   readonly wallMs: number

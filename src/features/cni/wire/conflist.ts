@@ -7,7 +7,7 @@ import { type CniVersion, cniVersions, isCniVersion, isVersionAtLeast } from './
 
 export const ipamPluginName = 'starling-ipam'
 
-/** Plugins that are added if they are installed. */
+/** Optional CNI plugins, which are added to the network if they are installed. */
 export const optionalPlugins = ['portmap', 'bandwidth'] as const
 
 export type OptionalPlugin = (typeof optionalPlugins)[number]
@@ -40,7 +40,7 @@ export function formatConflist(network: CniNetwork): string {
   const bridgePlugin = {
     type: 'bridge',
     bridge,
-    // The agent gives the bridge its addresses and masquerades.
+    // The plugin need not set up the gateway or masquerading, because the agent does both.
     isGateway: false,
     ipMasq: false,
     // Lets a container reach itself through a forwarded port of its host.
@@ -100,8 +100,8 @@ function versionsOf(common: readonly CniVersion[]): object {
 }
 
 /**
- * True if the bandwidth plugin crashes on CHECK for a container without a limit, as all versions before 1.9.1 do.
- * `about` is its output when run without a command. Debian's build prints no version, and counts as affected.
+ * True if the bandwidth plugin is older than 1.9.1, and so crashes on CHECK. `about` is the plugin's version banner.
+ * Debian's build prints no version, and counts as affected.
  */
 export function crashesOnCniCheck(about: string): boolean {
   const [, major = 0, minor = 0, patch = 0] = (

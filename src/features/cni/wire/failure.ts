@@ -33,8 +33,8 @@ export function formatCniFailure({ kind, message }: CniFailure, version: string)
 }
 
 /**
- * Rewords "not found" and "no such file" in a DEL error, where they may appear in quoted configuration. containerd's
- * CNI library treats errors with these phrases as success.
+ * Rewords the phrases "not found" and "no such file" in a DEL error, because containerd treats such errors as success.
+ * The phrases can come from configuration that the error quotes.
  */
 export const rewordNotFoundErrors = ({ kind, message }: CniFailure): CniFailure =>
   new CniFailure(

@@ -58,7 +58,8 @@ export function requestedAddresses(
 }
 
 /**
- * Returns a failure if a requested address has a prefix length other than its subnet's or a host length (/32, /128).
+ * Returns a failure if a requested address has the wrong prefix length. The length must be that of the subnet, or /32
+ * or /128.
  */
 export function checkPrefixLengths(
   requested: readonly AddressRequest[],

@@ -29,7 +29,9 @@ import { DnsRedirector } from './redirect.ts'
 
 /** The most containers that one lookup examines. */
 const containersMax = 128
-/** Multiples of the golden ratio are spread evenly modulo 1, so successive lookups start at different pages. */
+/**
+ * Used to make successive lookups start at different pages. Multiples of the golden ratio spread evenly over any range.
+ */
 const goldenRatio = (1 + Math.sqrt(5)) / 2
 
 export const createPart = (context: Context, base: Base): FeaturePart => new Names(context, base)
@@ -142,8 +144,8 @@ class Names implements FeaturePart, NamesView {
   }
 
   /**
-   * Returns a name's addresses, or undefined if no node has the name. If the name's host is down, the list is empty.
-   * The lookup then stops, rather than finding an unrelated container with the same name.
+   * Returns a name's addresses, or undefined if no node has the name. Returns an empty list if the container's host is
+   * down, so that the lookup does not continue to an unrelated container.
    */
   #find(name: string, turn: number): Address[] | undefined {
     const places = this.#index.placesOf(name)

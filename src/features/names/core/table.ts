@@ -18,13 +18,13 @@ import {
 /** The port on which the agent listens, which leaves port 53 free for other programs. */
 export const dnsListenPort = 7853
 /**
- * How long a heartbeat is valid. It outlasts a restart, during which clients should retry rather than get NXDOMAIN from
- * the fallback resolver.
+ * How long a heartbeat is valid. It covers a restart of the agent, so that clients retry instead of getting NXDOMAIN
+ * from the fallback resolver.
  */
 const aliveSeconds = 12
 /**
- * The conntrack zone for queries that go to the fallback resolver. A separate zone makes existing flows switch servers
- * too, which matters for clients such as nginx that reuse one socket.
+ * The conntrack zone for queries that go to the fallback resolver. In a new zone, existing flows are translated afresh,
+ * so even clients that reuse one socket, such as nginx, switch to the fallback.
  */
 const zone = 8353
 /** The bit offset of the original destination port within an ICMP error. */

@@ -10,8 +10,8 @@ import type { ObservedBridgePort } from './ports.ts'
 /** How long a container may remain undescribed before it is reported. Docker describes it only once it has started. */
 const missingDescriptionGraceMs = 10_000
 /**
- * How long a port may lack a lease before it is reported. This exceeds the interval between link reads, because the
- * port may already have been removed.
+ * How long a bridge port may lack a lease before it is reported. A stopped container's port stays in our cache until
+ * the next poll, so this must be longer than the polling interval.
  */
 const missingLeaseGraceMs = 15_000
 

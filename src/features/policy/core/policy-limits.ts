@@ -81,7 +81,7 @@ export function findOversizedPolicies(
     policyLimits.rules,
     summed((rule, copies) => copies + selectionsOf(rule).length + portNamesOf(rule).length),
   )
-  // A named port needs a group of Pods only in egress rules.
+  // In an egress rule, a named port is resolved separately for each destination Pod, so those Pods count too.
   keepWithin(policyLimits.members, ({ policy }) => {
     const meanings = [
       ...rulesOf(policy).flatMap(selectionsOf),
