@@ -13,7 +13,7 @@ import { defaultScenarioPool, firstHostAsSeed, ownedRoutesOf, type Scenario } fr
  * The time allowed for detecting a duplicate identity. A cloned host looks for the original at startup, and then every
  * 10 s.
  */
-const twinMs = 30_000
+const cloneDetectionMs = 30_000
 
 export const hostChangeScenarios: readonly Scenario[] = [
   {
@@ -256,14 +256,14 @@ function copiedIdentity(swarm: SimulatedCluster): void {
   const isAware = ({ agent }: SimulatedHost) =>
     agent?.view().problems.some(({ code }) => code === 'duplicate-identity') === true
   const areAllAware = () => isAware(copy) && isAware(original)
-  swarm.world.runUntil(areAllAware, { withinMs: twinMs, everyMs: 100 })
+  swarm.world.runUntil(areAllAware, { withinMs: cloneDetectionMs, everyMs: 100 })
   swarm.expect(areAllAware(), 'the copy and the original know of each other', copy.name)
-  swarm.world.runFor(twinMs)
+  swarm.world.runFor(cloneDetectionMs)
   before.expectNoFlap()
   swarm.endCopy(copy)
   swarm.settle('the copy is gone', 60_000)
   // Wait until the original host has forgotten its clone, because that changes its record once more.
-  swarm.world.runFor(twinMs)
+  swarm.world.runFor(cloneDetectionMs)
   swarm.referee.stayQuiet('the copy is gone')
   before.expectSubnets()
   swarm.expect(ownedRoutesOf(original).length === routes, 'it has all of its routes', original.name)

@@ -9,7 +9,7 @@ import { defaultScenarioPool, firstHostAsSeed, type Scenario } from './scenario.
 
 const retentionMs = 60_000
 /** How many nodes join and leave in each repetition of the scenario. */
-const comings = 40
+const transientNodes = 40
 const calmMs = 300_000
 
 export const enduranceScenarios: readonly Scenario[] = [
@@ -48,7 +48,7 @@ function comeAndGo(swarm: SimulatedCluster, times: number): void {
   swarm.settle('survivors')
   const most = { tombstones: 0, known: 0, bytes: 0 }
   let guest = swarm.host(swarm.hosts.length - 1)
-  for (let round = 0; round < comings * times; round += 1) {
+  for (let round = 0; round < transientNodes * times; round += 1) {
     if (round > 0) guest = swarm.replace(guest)
     swarm.start([guest], 0)
     const has = () => swarm.subnetOf(guest) !== undefined
@@ -61,7 +61,7 @@ function comeAndGo(swarm: SimulatedCluster, times: number): void {
     most.bytes = Math.max(most.bytes, ...sizes.map(({ bytes }) => bytes))
   }
   swarm.remark(
-    `${comings * times} came and went; a survivor knew ${most.known} nodes and remembered ${most.tombstones} at the most, and stored ${most.bytes} bytes`,
+    `${transientNodes * times} came and went; a survivor knew ${most.known} nodes and remembered ${most.tombstones} at the most, and stored ${most.bytes} bytes`,
   )
   swarm.world.runFor(3 * retentionMs)
   swarm.settle('all are gone')
@@ -77,7 +77,7 @@ function comeAndGo(swarm: SimulatedCluster, times: number): void {
       host.name,
     )
     // Each departed node frees one subnet, so at most that many freed prefixes may be remembered.
-    swarm.expect(fences <= comings, `${fences} fences`, host.name)
+    swarm.expect(fences <= transientNodes, `${fences} fences`, host.name)
   }
 }
 

@@ -7,7 +7,7 @@ import { Random } from './random.ts'
 import { Trace } from './trace.ts'
 
 /** The limit on scheduled events. No scenario needs this many, so reaching it indicates an endless loop. */
-const happeningsMax = 200_000_000
+const scheduledEventsMax = 200_000_000
 
 export class SimulatedWorld {
   readonly random: Random
@@ -33,7 +33,7 @@ export class SimulatedWorld {
   /** Schedules an action. The time is rounded up to whole microseconds, so that it prints the same on every machine. */
   plan(at: Millis, action: () => void): void {
     this.#seq += 1
-    invariant(this.#seq < happeningsMax, 'a simulation comes to an end')
+    invariant(this.#seq < scheduledEventsMax, 'a simulation comes to an end')
     this.#agenda.add({
       at: Math.max(this.#now, Math.ceil(at * 1000) / 1000),
       seq: this.#seq,

@@ -45,12 +45,12 @@ export function releaseLease(what: string, shared: CommonOptions): Promise<numbe
 export async function adoptCniLeases(options: AdoptOptions): Promise<number> {
   const found = await readCniResults(options.from)
   if (typeof found === 'string') return reportFailure(options, 'unreadable', found)
-  const leases = found.map((each) => ({ ...unremembered, ...each }))
+  const leases = found.map((each) => ({ ...unknownFields, ...each }))
   return callAndPrint(options, 'AdoptLeases', { leases }, formatMessage)
 }
 
 /** Fields that the cache lacks and the agent does not need. */
-const unremembered = {
+const unknownFields = {
   subnet: '',
   name: '',
   names: [],

@@ -78,8 +78,8 @@ export async function findFamiliesWithOpenForwarding(
 ): Promise<Family[]> {
   const unlimited: Family[] = []
   for (const family of familiesWithForwardingEnabled()) {
-    const from = address(family, strangers[family])
-    const to = address(family, strangers[family] + 1n)
+    const from = address(family, outsideAddresses[family])
+    const to = address(family, outsideAddresses[family] + 1n)
     const packet = { family, from, to, iif: '', oif: '', isReply: false }
     // Ignore unreadable rules here. Other checks report them.
     const chains = await readBaseChains(family, ownTables, list, seesForwardedPackets).catch(
@@ -97,7 +97,7 @@ const list: RunRuleListingCommand = async (words) =>
     : runProgram(words)
 
 /** Sample addresses, 192.0.2.1 and 2001:db8::1. They are reserved for documentation, so no rule should mention them. */
-const strangers = { 4: 0xc000_0201n, 6: (0x2001_0db8n << 96n) + 1n } as const
+const outsideAddresses = { 4: 0xc000_0201n, 6: (0x2001_0db8n << 96n) + 1n } as const
 
 export function samplePacketsForPool(
   { family, first, last }: Prefix,

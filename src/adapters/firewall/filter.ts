@@ -45,7 +45,7 @@ export function addAcceptRulesScript(
   if (relay) accepts.push(`-i ${relay} -o ${relay} -j ACCEPT`)
   const places = parentsIn(filter, ours).map((parent) => {
     const others = rulesIn(filter, parent).filter((rule) => !leadsTo(ours, rule))
-    const first = firstPlaceAmong(others, parent === 'FORWARD' ? precedesInForward : isOperators)
+    const first = firstPlaceAmong(others, parent === 'FORWARD' ? precedesInForward : isForeignRule)
     return {
       parent,
       first,
@@ -103,7 +103,7 @@ const precedesInForward = (rule: string): boolean => /-j (KUBE-|DOCKER-USER$)/.t
  * True unless the rule belongs to another starling agent. Such rules are ignored, or two agents would keep competing
  * for the last position.
  */
-const isOperators = (rule: string): boolean => !/-j STARLING(-\d+)?$/.test(rule)
+const isForeignRule = (rule: string): boolean => !/-j STARLING(-\d+)?$/.test(rule)
 
 /** Counts the rules that must come before ours. */
 const firstPlaceAmong = (others: readonly string[], precedes: (rule: string) => boolean): number =>

@@ -13,7 +13,7 @@ import type { BaseChain } from './verdict.ts'
 /** Minimum time between two listings of rules that change without a notification. */
 const pollMs = 15_000
 /** The minimum pause between listings, which grows with the rule set: 95 s for a megabyte. */
-const restMsOf = (characters: number): number => (characters - 50_000) / 10
+const pauseMsFor = (characters: number): number => (characters - 50_000) / 10
 
 export class HostRulesCache {
   readonly #clock: Clock
@@ -57,7 +57,7 @@ export class HostRulesCache {
     let hasChanged = !this.#isDirty && legacy !== this.#legacy
     this.#legacy = legacy
     const characters = this.#listings.values().reduce((sum, each) => sum + sizeOf(each), 0)
-    const isRested = now >= this.#polledAt + restMsOf(characters)
+    const isRested = now >= this.#polledAt + pauseMsFor(characters)
     if (isRested && !this.#isDirty && now >= this.#polledAt + pollMs) {
       hasChanged ||= await this.#poll(isWatched, now)
     }

@@ -206,7 +206,7 @@ function isOfType(
   packet: FirewallFlow,
 ): boolean | undefined {
   const field = String(flags)
-  if (result !== 'type' || !/^[sd]addr$/.test(field) || !isWord(value)) return undefined
+  if (result !== 'type' || !/^[sd]addr$/.test(field) || !isLiteral(value)) return undefined
   return hasAddressType(packet, field === 'saddr' ? 'from' : 'to', value)
 }
 
@@ -220,12 +220,12 @@ function isOne(
   if (meta && (key === 'oifname' || key === 'oif')) return isNamed(packet.oif, value)
   if (meta && key === 'l4proto') return isProtocol(value, packet)
   if (meta && (key === 'nfproto' || key === 'protocol')) {
-    return isWord(value) ? value === familyWords[packet.family][key] : undefined
+    return isLiteral(value) ? value === familyWords[packet.family][key] : undefined
   }
   // Packets between containers of the cluster are not translated.
-  if (ct && key === 'status') return isWord(value) && /^[sd]nat$/.test(value) ? false : undefined
+  if (ct && key === 'status') return isLiteral(value) && /^[sd]nat$/.test(value) ? false : undefined
   if (ct && key === 'state') {
-    return isWord(value) ? value === conntrackStateOf(packet) : undefined
+    return isLiteral(value) ? value === conntrackStateOf(packet) : undefined
   }
   return isInHeader((payload ?? {}) as Fields, value, packet)
 }
@@ -252,7 +252,7 @@ const familyWords = {
 function isProtocol(value: unknown, { protocol = 'tcp' }: FirewallFlow): boolean | undefined {
   // nft prints a number if the host has no name for it.
   if (typeof value === 'number') return value === (protocol === 'tcp' ? 6 : 17)
-  return isWord(value) ? value === protocol : undefined
+  return isLiteral(value) ? value === protocol : undefined
 }
 
 function isPort(value: unknown, { port }: FirewallFlow): boolean | undefined {
@@ -262,13 +262,13 @@ function isPort(value: unknown, { port }: FirewallFlow): boolean | undefined {
 }
 
 /** True for a literal string, as opposed to a set reference such as `@name`. */
-const isWord = (value: unknown): value is string =>
+const isLiteral = (value: unknown): value is string =>
   typeof value === 'string' && !value.startsWith('@')
 
 const transports: ReadonlySet<unknown> = new Set(['tcp', 'udp', 'icmp', 'icmpv6', 'sctp', 'arp'])
 
 function isNamed(name: string | undefined, value: unknown): boolean | undefined {
-  if (name === undefined || !isWord(value)) return undefined
+  if (name === undefined || !isLiteral(value)) return undefined
   return value.endsWith('*') ? name.startsWith(value.slice(0, -1)) : name === value
 }
 

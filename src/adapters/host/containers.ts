@@ -51,7 +51,7 @@ interface View {
   readonly isWhole: boolean
 }
 
-const blind: View = { inodes: new Set(), isWhole: false }
+const unknownView: View = { inodes: new Set(), isWhole: false }
 
 /** A lazy snapshot of the host's namespaces. Each directory is read at most once. */
 interface NamespaceSnapshot {
@@ -92,7 +92,7 @@ async function readDirectory(path: string): Promise<View> {
     return { inodes, isWhole }
   } catch {
     // The directory is missing or unreadable, so nothing is known.
-    return blind
+    return unknownView
   }
 }
 
@@ -112,7 +112,7 @@ async function readProcesses(): Promise<View> {
     return { inodes, isWhole }
   } catch {
     // /proc is hidden, so nothing is known.
-    return blind
+    return unknownView
   }
 }
 

@@ -44,12 +44,12 @@ export function createListenOnlyTransport(transport: Transport, self: NodeId): T
 }
 
 /** A digest that never matches. A joining peer would otherwise take a match as proof that it is in sync. */
-const nobodysRoot = 'f'.repeat(16)
+const unmatchableDigest = 'f'.repeat(16)
 
 /** Returns the message to send in a dry run, or undefined to drop it. Only queries may be sent. */
 function allowedPart(message: SyncMessage): SyncMessage | undefined {
   if (message.type === 'summary') return message
-  return message.type === 'probe' ? { type: 'probe', root: nobodysRoot } : undefined
+  return message.type === 'probe' ? { type: 'probe', root: unmatchableDigest } : undefined
 }
 
 function answerTo(

@@ -63,7 +63,7 @@ export async function openTransportSession(
   let stopped = false
   let isOnline = false
   /** Resolves once the core has decided whether this node goes online. Inbound connections wait for that decision. */
-  const isSent = Promise.withResolvers<void>()
+  const onlineDecision = Promise.withResolvers<void>()
   let wanted: readonly WantedPeer[] = []
 
   // Passes an event to the core. Drops the results of dials and lookups that finish after the session has stopped.
@@ -131,7 +131,7 @@ export async function openTransportSession(
   const gater: ConnectionGater = {
     ...gate,
     async denyInboundEncryptedConnection(peer, connection) {
-      await isSent.promise
+      await onlineDecision.promise
       if (!isOnline || !isKeyAdmitted(peer, connection)) return true
       return gate.denyInboundEncryptedConnection(peer, connection)
     },
@@ -209,7 +209,7 @@ export async function openTransportSession(
     links,
     goOnline(isOnlineNow) {
       isOnline = isOnlineNow
-      isSent.resolve()
+      onlineDecision.resolve()
       stayConnected(isOnline ? wanted : [])
       for (const seeker of seekers) {
         if (isOnline) redial.add(seeker)

@@ -47,8 +47,8 @@ export function readLink(message: NetlinkMessage): LinkDetails | undefined {
     }
     if (type !== rt.linkAttribute.linkInfo) return
     walkAttributes(view, { from, end }, (inner, innerFrom, innerEnd) => {
-      if (inner === rt.linkInfoKind) kind = textIn(data, innerFrom, innerEnd)
-      if (inner !== rt.linkInfoData || (kind !== 'vxlan' && kind !== 'bridge')) return
+      if (inner === rt.linkKindAttribute) kind = textIn(data, innerFrom, innerEnd)
+      if (inner !== rt.linkDataAttribute || (kind !== 'vxlan' && kind !== 'bridge')) return
       walkAttributes(view, { from: innerFrom, end: innerEnd }, (detail, at) => {
         if (kind === 'vxlan' && detail === rt.vxlanAttribute.port) udpPort = view.getUint16(at)
         if (kind === 'bridge' && rt.bridgeFilterAttributes.includes(detail))
@@ -82,7 +82,7 @@ export function writeLinkQuery(
 ): void {
   writer.begin(rt.messageType.getLink, ifindex === 0 ? rt.messageFlag.dump : 0)
   writer.header('any', ifindex, 0, 0)
-  writer.attributeU32(rt.linkAttribute.extensionMask, rt.linkFilterSkipStatistics)
+  writer.attributeU32(rt.linkAttribute.extensionMask, rt.skipLinkStatisticsFlag)
   if (namespaceId !== undefined) writer.attributeU32(rt.linkAttribute.targetNamespace, namespaceId)
 }
 
@@ -100,9 +100,9 @@ export function writeNewLink(writer: MessageWriter, link: NewLink): void {
   writer.attributeText(rt.linkAttribute.name, link.name)
   if (link.type === 'bridge') writer.attributeBytes(rt.linkAttribute.address, link.mac)
   writer.attributeNested(rt.linkAttribute.linkInfo, () => {
-    writer.attributeText(rt.linkInfoKind, link.type)
+    writer.attributeText(rt.linkKindAttribute, link.type)
     if (link.type !== 'vxlan') return
-    writer.attributeNested(rt.linkInfoData, () => {
+    writer.attributeNested(rt.linkDataAttribute, () => {
       writer.attributeBytes(rt.vxlanAttribute.port, Uint8Array.of(link.port >> 8, link.port))
       writer.attributeBytes(rt.vxlanAttribute.learning, Uint8Array.of(0))
       writer.attributeBytes(rt.vxlanAttribute.collectMetadata, Uint8Array.of(1))
@@ -143,8 +143,8 @@ export function writeLinkChange(
   if (master) writer.attributeU32(rt.linkAttribute.master, master)
   if (isFiltered !== undefined) {
     writer.attributeNested(rt.linkAttribute.linkInfo, () => {
-      writer.attributeBytes(rt.linkInfoKind, Buffer.from('bridge'))
-      writer.attributeNested(rt.linkInfoData, () => {
+      writer.attributeBytes(rt.linkKindAttribute, Buffer.from('bridge'))
+      writer.attributeNested(rt.linkDataAttribute, () => {
         for (const flag of rt.bridgeFilterAttributes)
           writer.attributeBytes(flag, Uint8Array.of(Number(isFiltered)))
       })

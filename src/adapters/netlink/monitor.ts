@@ -40,7 +40,7 @@ const bytesPerNotification = 1_664
 /** A monitor that runs for this long resets the crash count. */
 const lastingMs = 10_000
 /** After more crashes in a row than this, a problem is reported until a monitor keeps running. */
-const deathsTolerated = 2
+const crashesTolerated = 2
 const restartBackoff: Backoff = { minMs: 50, maxMs: 5_000 }
 const pauseMsMax = 100
 
@@ -58,7 +58,7 @@ export class KernelMonitor {
   #isPausing = false
   /** How many notifications fit into the receive buffer. 0 until the monitor is ready. */
   #capacity = 0
-  #deaths = 0
+  #crashes = 0
   #reported = false
   #timer: NodeJS.Timeout | undefined
   #isStopped = false
@@ -151,11 +151,11 @@ export class KernelMonitor {
     this.#queue.skipOwn(seq)
     this.#capacity = Math.floor(receiveBytes / bytesPerNotification)
     this.#handlers.ready(seq, missed)
-    if (this.#deaths <= deathsTolerated) this.#endProblem()
+    if (this.#crashes <= crashesTolerated) this.#endProblem()
     clearTimeout(this.#timer)
-    if (this.#deaths === 0) return
+    if (this.#crashes === 0) return
     this.#timer = setTimeout(() => {
-      this.#deaths = 0
+      this.#crashes = 0
       this.#endProblem()
     }, lastingMs).unref()
   }
@@ -180,15 +180,15 @@ export class KernelMonitor {
       void this.#spawn(causeOf(end))
       return
     }
-    this.#deaths += 1
+    this.#crashes += 1
     // In the Node monitor, the netlink library aborts on a receive overrun and for no other reason.
     const isOverrun = end.signal === 'SIGABRT'
     const missed = isOverrun ? 'receive overrun' : `the monitor ended: ${causeOf(end)}`
-    if (!isOverrun || this.#deaths > deathsTolerated) {
+    if (!isOverrun || this.#crashes > crashesTolerated) {
       this.#reported = true
       this.#reportProblem(isOverrun ? 'receive overruns, one after the other' : causeOf(end))
     }
-    this.#timer = setTimeout(() => this.#spawn(missed), restartDelayMs(this.#deaths))
+    this.#timer = setTimeout(() => this.#spawn(missed), restartDelayMs(this.#crashes))
   }
 
   #endProblem(): void {

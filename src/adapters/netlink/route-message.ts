@@ -52,7 +52,7 @@ export function readRoute(message: NetlinkMessage): DecodedRouteMessage | undefi
   const type = view.getUint8(at + 7)
   if (family === undefined || rt.ignoredRouteTypes.has(type)) return undefined
   if (view.getUint8(at + 2) !== 0 || view.getUint8(at + 3) !== 0) return undefined
-  if ((view.getUint32(at + 8, true) & rt.routeFlagCloned) !== 0) return undefined
+  if ((view.getUint32(at + 8, true) & rt.clonedRouteFlag) !== 0) return undefined
   return readFacts(message, family)
 }
 
@@ -278,7 +278,7 @@ function writeTunnel(
     writer.attributeAddress(attribute.far, family, far.value)
     writer.attributeAddress(attribute.near, family, near.value)
     writer.attributeBytes(attribute.ttl, Uint8Array.of(tunnelTtl))
-    if (family === 6) writer.attributeU16(attribute.flags, rt.encapsulationFlagChecksum)
+    if (family === 6) writer.attributeU16(attribute.flags, rt.udpChecksumFlag)
   })
 }
 
@@ -309,7 +309,7 @@ export function writeRouteLookup(writer: MessageWriter, question: RouteQuery): v
   writer.begin(rt.messageType.getRoute)
   writer.u8(rt.familyNumber[destination.family], bits, input ? bits : 0, 0)
   writer.u32(0)
-  writer.u32(answer === 'entry' ? rt.routeFlagFibMatch | rt.routeFlagLookupTable : 0)
+  writer.u32(answer === 'entry' ? rt.fibMatchFlag | rt.reportTableIdFlag : 0)
   writer.attributeAddress(rt.routeAttribute.destination, destination.family, destination.value)
   if (oif) writer.attributeU32(rt.routeAttribute.oif, oif)
   if (input) {
@@ -326,7 +326,7 @@ export function readTableOfPolicyRule(message: NetlinkMessage): number | undefin
   const { view } = message
   const at = message.start + rt.headerBytes
   if (at + ruleHeaderBytes > message.end) return undefined
-  if (view.getUint8(at + 7) !== rt.ruleActionToTable) return undefined
+  if (view.getUint8(at + 7) !== rt.tableLookupRuleAction) return undefined
   let table = view.getUint8(at + 4)
   walkAttributes(view, { from: at + ruleHeaderBytes, end: message.end }, (type, value) => {
     if (type === rt.ruleAttribute.table) table = view.getUint32(value, true)

@@ -74,11 +74,11 @@ export const routeType = {
   throw: 9,
 } as const
 export const ignoredRouteTypes: ReadonlySet<number> = new Set([0, 2, 3, 4, 5])
-export const routeFlagCloned = 0x200
+export const clonedRouteFlag = 0x200
 /** Makes a lookup return the matching table entry. */
-export const routeFlagFibMatch = 0x2000
+export const fibMatchFlag = 0x2000
 /** Makes a lookup report which routing table it used. Without this flag, the kernel always reports the main table. */
-export const routeFlagLookupTable = 0x1000
+export const reportTableIdFlag = 0x1000
 export const nextHopFlag = { dead: 0x1, linkDown: 0x10 } as const
 export const routeScope = { universe: 0, link: 253, nowhere: 255 } as const
 export const routeAttribute = {
@@ -107,7 +107,7 @@ export const encapsulationAttribute = { id: 1, far: 2, near: 3, ttl: 4, flags: 6
 /** The encapsulation type for each address family of the outer packet. */
 export const encapsulationType = { 4: 2, 6: 4 } as const
 /** The flag that enables UDP checksums, in network byte order. IPv6 drops UDP packets without a checksum. */
-export const encapsulationFlagChecksum = 0x0100
+export const udpChecksumFlag = 0x0100
 
 export const linkAttribute = {
   address: 1,
@@ -123,8 +123,8 @@ export const linkAttribute = {
   propertyList: 52,
   alternativeName: 53,
 } as const
-export const linkInfoKind = 1
-export const linkInfoData = 2
+export const linkKindAttribute = 1
+export const linkDataAttribute = 2
 /** nf_call_iptables and nf_call_ip6tables. */
 export const bridgeFilterAttributes: readonly number[] = [36, 37]
 export const vxlanAttribute = { learning: 7, port: 15, collectMetadata: 25, gpe: 27 } as const
@@ -134,7 +134,7 @@ export const linkFlagRunning = 0x40
 /** The driver reports a carrier. */
 export const linkFlagLowerUp = 0x1_0000
 /** Omits statistics from link messages, which saves 1 KiB per link. */
-export const linkFilterSkipStatistics = 0x8
+export const skipLinkStatisticsFlag = 0x8
 
 /** `protocol` identifies the program that added the address. Since Linux 5.18. */
 export const addressAttribute = {
@@ -146,7 +146,7 @@ export const addressAttribute = {
 } as const
 /** Attributes that follow struct fib_rule_hdr. */
 export const ruleAttribute = { table: 15 } as const
-export const ruleActionToTable = 1
+export const tableLookupRuleAction = 1
 export const neighbourAttribute = { destination: 1, macAddress: 2, protocol: 12 } as const
 export const neighbourFlagProxy = 0x08
 export const neighbourTableAttribute = { name: 1, parameters: 6 } as const

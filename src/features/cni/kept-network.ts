@@ -52,7 +52,7 @@ export function maintainCniNetwork(options: {
   }
   const { stop } = runRepeatedly(clock, async () => {
     await check()
-    return written === undefined && !isFullyReady(operator.view()) ? awaitMs : attendMs
+    return written === undefined && !isFullyReady(operator.view()) ? readinessPollMs : repairPollMs
   })
   return { close: stop }
 }
@@ -77,8 +77,8 @@ const isAsWritten = async ({ binary, conflist, text }: Written): Promise<boolean
   existsSync(binary) && (await readFile(conflist, 'utf8').catch(() => undefined)) === text
 
 /**
- * The polling intervals before and after the network is written. `awaitMs` is short, because someone may be waiting for
+ * The polling intervals before and after the network is written. `readinessPollMs` is short, because someone may be waiting for
  * the host to become ready.
  */
-const awaitMs = 500
-const attendMs = 30_000
+const readinessPollMs = 500
+const repairPollMs = 30_000

@@ -38,7 +38,7 @@ const sigkill = 9
  * A container that is still running this long after its stop timeout is assumed to have ignored the signal. The margin
  * is wide, because `docker stop -t` can extend the timeout.
  */
-const outlivedMs = 3_600_000
+const ignoredSignalMs = 3_600_000
 
 export class ContainerDescriber {
   readonly index = new ContainerIndex((endpoint) => this.#leasesOf(endpoint)[0]?.address)
@@ -156,7 +156,7 @@ export class ContainerDescriber {
   }
 
   #markStopping({ id, stop }: InspectedContainer): void {
-    this.#stopping.set(id, this.#deps.clock.now() + stop.timeoutMs + outlivedMs)
+    this.#stopping.set(id, this.#deps.clock.now() + stop.timeoutMs + ignoredSignalMs)
   }
 
   async #read(id: string, news: Partial<InspectedContainer>): Promise<boolean> {

@@ -62,7 +62,7 @@ const option = {
 } as const
 
 /** True for a call that dockerd retries after a broken connection. Such retries have an empty body. */
-const isCutOff = (body: JsonObject): boolean => Object.keys(body).length === 0
+const isEmptyRetry = (body: JsonObject): boolean => Object.keys(body).length === 0
 const again = 'a restart of the agent cut the call off: start the container again'
 
 const instead = 'create the network with: starling docker network NAME'
@@ -103,7 +103,7 @@ class Driver {
   }
 
   async requestAddress(body: JsonObject): Promise<object> {
-    if (isCutOff(body)) throw new DriverError(again)
+    if (isEmptyRetry(body)) throw new DriverError(again)
     const options = checkedObject(body.Options ?? {}, 'Options')
     const { prefix, gateway } = await this.#served(textIn(body, 'PoolID'))
     const requested = addressIn(body)
@@ -150,7 +150,7 @@ class Driver {
 
   async releaseAddress(body: JsonObject): Promise<object> {
     // The empty retry does not say which address to release. Probing the bridge finds the leaked lease within minutes.
-    if (isCutOff(body)) return {}
+    if (isEmptyRetry(body)) return {}
     const network = textIn(body, 'PoolID')
     const address = addressIn(body)
     if (!address) throw new DriverError('no address is given')

@@ -22,7 +22,7 @@ export interface DnsResponder {
  * How many queries per event-loop turn are answered immediately. The rest are batched at the end of the turn, possibly
  * after other work.
  */
-const promptMax = 3
+const immediateAnswersMax = 3
 const idleMs = 10_000
 /**
  * Queries are dropped once this many responses are unsent. They pile up if the kernel cannot resolve their recipient.
@@ -75,7 +75,7 @@ export async function listenForDns(
     arrived.push({ query, from })
     inTurn += 1
     if (inTurn === 1) setImmediate(endTurn)
-    if (inTurn <= promptMax) answerAll()
+    if (inTurn <= immediateAnswersMax) answerAll()
   })
   const connections = new Set<Socket>()
   const shares = new ClientConcurrencyLimit({ each: 32, all: 256 })

@@ -44,7 +44,7 @@ export const soa: NonAddressRecordData = {
  * Addresses that accept no connections. They are returned in place of NXDOMAIN when the client must not keep searching.
  * Otherwise it would next try the bare name, which Docker may resolve to another project's container.
  */
-const nowhere = ['255.255.255.255', 'ff01::1'].flatMap((text) => parseAddress(text) ?? [])
+const deadEndAddresses = ['255.255.255.255', 'ff01::1'].flatMap((text) => parseAddress(text) ?? [])
 
 /** Whether the answer to a question may depend on the cluster's names. */
 export function mayBeClusterName({ name, type }: Question): boolean {
@@ -139,7 +139,7 @@ function addressesOf(names: NamesView, name: string, asker: DnsClientContext): r
   if (found.length > 0) return found
   if (isDnsName(name) && tasks.test(name))
     return names.resolve({ name: name.replace(tasks, ''), project }, asker.turn)
-  return asker.isOthersInDocker(name) ? nowhere : []
+  return asker.isOthersInDocker(name) ? deadEndAddresses : []
 }
 
 const shuffled = (addresses: readonly Address[]): Address[] =>

@@ -52,7 +52,7 @@ const breaks: Readonly<Record<string, Break>> = {
     changes: [
       {
         file: 'src/core/addresses/ipam.ts',
-        from: 'for (const lease of leases) this.#book.hold(lease)',
+        from: 'for (const lease of leases) this.#leaseIndex.hold(lease)',
         to: 'void leases',
       },
     ],

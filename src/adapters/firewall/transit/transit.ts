@@ -68,7 +68,7 @@ export class ForwardPolicyRules {
 
   /** Updates the policy and the pass chain as needed. Rejects with a ProgramError. */
   async keep(transit: ForwardPolicyState): Promise<void> {
-    const owed = families.filter((family) => owesPolicy(family, transit))
+    const owed = families.filter((family) => isPolicyUndecided(family, transit))
     for (const family of owed) this.#mark(family, 'switched-on')
     const isLimited = isAnyLimited()
     if (!isLimited && !this.#options.expectsDocker && !mayDockerBeRunning()) return
@@ -211,7 +211,10 @@ const existingFamilies = (): readonly Family[] =>
   hasSetIpv6DropPolicy() || linksWithIpv6().length > 0 ? families : [4]
 
 /** True if starling has switched forwarding on or is about to, and has not decided about the policy yet. */
-function owesPolicy(family: Family, { pools, switchedOn, traffic }: ForwardPolicyState): boolean {
+function isPolicyUndecided(
+  family: Family,
+  { pools, switchedOn, traffic }: ForwardPolicyState,
+): boolean {
   if (readForwardingChangeMarker(family) !== 'none')
     return readForwardingChangeMarker(family) === 'switched-on'
   const isWanted = traffic !== undefined && pools.some((pool) => pool.family === family)

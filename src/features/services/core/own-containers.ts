@@ -32,7 +32,7 @@ export interface PortCheck {
   readonly port: number
 }
 
-export interface ContainerSettings {
+export interface HostNetworkSettings {
   readonly pools: readonly Prefix[]
   /**
    * True if network policy is enabled. That feature then reports unknown labels, and temporarily blocks reused
@@ -66,7 +66,7 @@ export interface ContainerEvaluation {
 }
 
 export class LocalServiceContainers {
-  readonly #settings: ContainerSettings
+  readonly #settings: HostNetworkSettings
   readonly #evaluated = memoized((leases: ContainerLeases) => evaluated(leases, this.#settings))
   #last:
     | {
@@ -76,7 +76,7 @@ export class LocalServiceContainers {
       }
     | undefined
 
-  constructor(settings: ContainerSettings) {
+  constructor(settings: HostNetworkSettings) {
     this.#settings = settings
   }
 
@@ -113,7 +113,7 @@ export class LocalServiceContainers {
   }
 }
 
-function evaluated(all: ContainerLeases, settings: ContainerSettings): Evaluated {
+function evaluated(all: ContainerLeases, settings: HostNetworkSettings): Evaluated {
   const otherAddresses = otherAddressesOf(all, settings)
   const leases = all.filter(
     ({ workload }) => mayBeServiceBackend(workload) && workload?.state !== 'one-off',
@@ -160,7 +160,7 @@ export const portCheckOf = ({ address, sinceMs }: Lease, port: number): PortChec
 
 const otherAddressesOf = (
   leases: readonly Lease[],
-  { isolates }: ContainerSettings,
+  { isolates }: HostNetworkSettings,
 ): SecondaryAddressMapping[] =>
   leases.flatMap(({ address, workload, former, port }) =>
     // With network policy on, a container's addresses on other networks count only once its anti-spoofing rules are in
