@@ -13,8 +13,8 @@ import { credentialsFromJoinToken, HostileMember } from './member.ts'
 export type Attack = (facts: AttackerConfig) => Promise<void>
 
 /**
- * How many fake nodes to create. Without certificates, this is more than a cluster accepts. With certificates a few
- * suffice, because all are rejected.
+ * How many fake nodes to create. An open cluster gets more than it has room for. A cluster with certificates rejects
+ * them all, so a few are enough.
  */
 const many = { open: 1_500, admitted: 50 } as const
 

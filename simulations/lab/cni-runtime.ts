@@ -122,8 +122,8 @@ export class CniRuntime<Host extends AgentHost = LabHost> {
   }
 
   /**
-   * Runs CHECK, and returns the error output or undefined. Calls only the bridge plugin, which calls ours, because
-   * other plugins have their own CHECK bugs.
+   * Runs CHECK, and returns the error output or undefined. Only the bridge plugin and our IPAM plugin are checked,
+   * because CHECK is buggy in other plugins.
    */
   async check(attachment: CniAttachment, prevResult: CniResult): Promise<string | undefined> {
     const conf = this.bridgeConf({ prevResult })

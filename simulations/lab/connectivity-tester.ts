@@ -50,8 +50,8 @@ export class ConnectivityTester {
   }
 
   /**
-   * Attempts the connections, and returns which were answered. Connections that should succeed get several seconds.
-   * Connections that should fail get only 100 ms beyond that, which is enough on a virtual network.
+   * Attempts the connections, and returns which were answered. Waits up to several seconds for the connections that
+   * should succeed. It then waits another 100 ms for the rest, which is enough on a virtual network.
    */
   call(calls: ConnectionBatch['calls']): Promise<boolean[]> {
     this.#lastRequestId += 1

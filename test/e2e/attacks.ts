@@ -11,8 +11,8 @@ import {
 import { requireRootAndIproute } from '../../simulations/lab/iproute.ts'
 
 /**
- * Registers a test for each attack that the given part of the agent (`fixes`) defends against. Other attacks that run
- * on the same cluster are included.
+ * Registers a test for each attack on one part of the agent, which `fixes` names. Attacks that share a test cluster
+ * with those attacks run too.
  */
 export function registerAttackTests(fixes: AttackCase['fixes']): void {
   suite(`an attacker, and the ${fixes}`, () => {

@@ -68,8 +68,8 @@ function isFlooded(played: readonly InjectedFault[], fromMs: Millis, toMs: Milli
 }
 
 /**
- * Returns the faults that had killed the probed host, and during which the probes should therefore have got an ICMP
- * error. A fault does not count if the sender may have been unable to learn of it.
+ * Returns the faults during which the probed host was dead, so that probes should have got an ICMP error. Skips a fault
+ * if the sender may not have known about it.
  */
 function ofDead({ from, to, firstMs, lastMs, count }: Probe, played: readonly InjectedFault[]) {
   if (isFlooded(played, firstMs, lastMs)) return []

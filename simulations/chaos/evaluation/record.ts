@@ -89,7 +89,7 @@ export type ChaosLogLine =
       readonly runnerCpuMs: Millis
       /** Packets to the pool that have reached the gateway so far. */
       readonly leaked: number
-      /** Packets between agents so far. */
+      /** The total number of packets that the agents have exchanged. */
       readonly reported: number
       /**
        * Unencrypted packets with a pool address that the switch has seen so far. Source and destination count

@@ -109,8 +109,8 @@ const scene: fc.Arbitrary<KubernetesClusterState> = fc
 const parts = ['namespaces', 'policies', 'policies', 0, 1] as const
 
 /**
- * Generates a sequence of cluster states, each differing from the previous state in only one part. With several changes
- * at once, one of them could hide that the compiler missed another.
+ * Generates a sequence of cluster states, with one change from each state to the next. A second change could trigger a
+ * recompilation, and so hide a missed update.
  */
 export const anyClusterStateSequence = (length: number): fc.Arbitrary<KubernetesClusterState[]> =>
   fc
