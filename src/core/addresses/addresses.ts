@@ -1,4 +1,4 @@
-/** Decides from which subnets addresses are allocated, and runs the components that manage leases. */
+/** Decides which subnets container addresses are allocated from, and runs the components that manage address leases. */
 
 import type { DuplicateIdentityGuard } from '../gossip/identity.ts'
 import type { Prefix } from '../ip/prefix.ts'
@@ -40,7 +40,7 @@ export class ContainerAddresses {
 
   /**
    * Passes the subnets that definitely belong to this node to the kernel and the allocator. Only these subnets get a
-   * gateway address and are used for allocation.
+   * gateway address on the host's bridge and are used for allocation.
    */
   serve(): void {
     const claimed = this.#deps.identity.isYielding ? [] : this.#deps.claimant.confirmed
@@ -60,8 +60,9 @@ export class ContainerAddresses {
   }
 
   /**
-   * True if this node may allocate from the prefix: its confirmed claim is published and stored, and no other node
-   * holds the prefix. A false eviction of this node does not change the result.
+   * True if this node may allocate from the prefix. Its claim must be marked as confirmed both in its published record
+   * and on disk, and no other node may hold the prefix. The result stays the same if other nodes wrongly evict this
+   * node as dead.
    */
   #mayServe(prefix: Prefix): boolean {
     const { self } = this.#context.config

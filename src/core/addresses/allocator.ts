@@ -16,7 +16,10 @@ export class AddressAllocator {
   readonly #book: LeaseIndex
   readonly #writes: LeaseWriteQueue
   readonly #subnets = new Map<Family, FreeAddresses>()
-  /** Released addresses that are waiting for their subnet to become available for allocation. */
+  /**
+   * Released addresses whose subnet is not yet available for allocation, as happens during startup. They join the
+   * subnet's reuse queue once it is.
+   */
   #restored: readonly ReleasedAddress[]
   #withheld: readonly Address[] = []
 
@@ -95,8 +98,8 @@ export class AddressAllocator {
   }
 
   /**
-   * Removes the placeholder lease that a bridge scan created for this address, so that the address can be granted to
-   * its container.
+   * Removes the address's placeholder lease, so that the address can be granted to the container that uses it. A
+   * placeholder is created when a scan of the bridge finds an address in use without a lease.
    */
   vacate(address: Address): void {
     const found = this.#book.holder(address.text)
@@ -136,7 +139,7 @@ export class AddressAllocator {
 
   rest(rest: ReleasedAddress): void {
     const { address } = rest.lease
-    // During startup, the address's subnet may not be available for allocation yet.
+    // During startup, the address's subnet may not be available for allocation yet. Set the address aside until it is.
     if (!this.#subnets.has(address.family)) {
       this.#restored = [...this.#restored, rest]
       return
@@ -185,7 +188,7 @@ export class AddressAllocator {
     return refusalResult('exhausted', message)
   }
 
-  /** Starts to serve a subnet, with the leases and released addresses that are already known. */
+  /** Starts allocating from a subnet, taking into account its existing leases and released addresses. */
   #open(subnet: Prefix): void {
     const { family } = subnet
     const former = this.#subnets.get(family)
@@ -208,7 +211,7 @@ export class AddressAllocator {
 
   #forget(address: Address): void {
     this.#book.forget(address)
-    // If the write fails, the row is removed after the next start.
+    // A failed write is not retried: the address is then deleted from the store after the agent's next start.
     this.#writes.add([{ type: 'forget', address }])
   }
 }

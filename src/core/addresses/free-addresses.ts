@@ -26,7 +26,7 @@ export class FreeAddresses {
   /** How many of the used addresses are in reserved ranges. */
   #usedReserved = 0
   readonly #reserve: readonly ReservedRange[]
-  /** The number of usable addresses after the gateway. */
+  /** The number of addresses that containers can have: the subnet's usable addresses, minus the gateway address. */
   readonly #size: bigint
   /**
    * The random offset in the subnet at which allocation starts. If the subnet passes to another host, the two hosts are
@@ -35,7 +35,7 @@ export class FreeAddresses {
   readonly #start: bigint
   /** How many addresses, counting from `#start`, the search for unused addresses has visited. */
   #visitedCount = 0n
-  /** Addresses that were taken, but returned before their lease was stored. */
+  /** Addresses that were chosen for a lease, but handed back before the lease was stored. */
   #returned: Address[] = []
   #released = new Map<string, ReleasedAddress>()
   /** Addresses in use by containers on other nodes. */
@@ -99,7 +99,7 @@ export class FreeAddresses {
     return taken
   }
 
-  /** Returns the lowest unused address in `part` or, if there is none, the lowest released one. */
+  /** Takes the lowest never-used address within the prefix `part` or, if there is none, the lowest released one. */
   takeWithin(part: Prefix, isHeld: (text: string) => boolean): AllocatedAddress | undefined {
     let rested: Address | undefined
     const last = min(part.last, part.first + BigInt(releasedAddressesMax))
@@ -191,7 +191,10 @@ export class FreeAddresses {
     if (this.isReserved(held)) this.#usedReserved -= 1
   }
 
-  /** Counts the reserved addresses that containers can have. Overlapping reserves count once. */
+  /**
+   * Counts the addresses in reserved ranges, leaving out those that no container can have. An address in several ranges
+   * counts once.
+   */
   #reserved(): bigint {
     const low = this.subnet.first + 2n
     const high = this.subnet.first + 1n + this.#size

@@ -1,4 +1,7 @@
-/** Grants and releases leases. Each is reserved in memory and stored before the caller gets it. */
+/**
+ * Grants and releases leases of container addresses. A new lease is first reserved in memory, then written to disk, and
+ * only then returned to the caller.
+ */
 
 import { refusalResult } from '../effect.ts'
 import type { Address } from '../ip/address.ts'
@@ -40,8 +43,8 @@ import {
  */
 const earlyReuseMs = 60_000
 /**
- * Interval between retries after a failed write. Runtimes send no requests to an agent that is not ready, so the agent
- * must find out by itself that its disk has recovered.
+ * Interval between retries after a failed lease write. The failure makes the agent report that it is not ready, so
+ * container runtimes stop sending requests. Without retries, no write would reveal that the disk has recovered.
  */
 const retryMs = 10_000
 
@@ -104,7 +107,7 @@ export class Ipam {
     return this.#leaseIndex.strays(claimed)
   }
 
-  /** Returns the addresses in use in `subnet`, up to `bytesMax` when packed. */
+  /** Returns the addresses in use in `subnet` as a packed list, truncated to fit in `bytesMax`. */
   taken(subnet: Prefix, bytesMax: number): AddressList {
     const addresses = this.#leaseIndex
       .taken()
@@ -233,8 +236,8 @@ export class Ipam {
   }
 
   /**
-   * The leases grouped by container, in address order. The array and its items keep their identity until one of their
-   * leases changes.
+   * The leases grouped by container, in address order. The same array and item objects are returned until one of their
+   * leases changes, so callers can compare by reference.
    */
   get containers(): readonly ContainerLeases[] {
     return this.#leaseIndex.containers()
@@ -244,7 +247,10 @@ export class Ipam {
     return this.#leaseIndex.size
   }
 
-  /** Stores that the container was seen alive, so that its disappearance is detected even after a restart. */
+  /**
+   * Records on disk that the address's container was seen alive, so that its disappearance is detected even after an
+   * agent restart. `by` says where its network namespace was seen.
+   */
   seen(address: Address, by: string): void {
     const lease = this.#leaseIndex.at(address)
     if (!lease || lease.seenBy === by) return
@@ -286,7 +292,10 @@ export class Ipam {
     return this.allocator.free(address)?.isReserved(address) ?? false
   }
 
-  /** Records the previous holder of an address in each new lease. One write stores both, so no crash can separate them. */
+  /**
+   * Sets the function that looks up which container last had an address. The result becomes part of each new lease, so
+   * a crash cannot leave a lease stored without it.
+   */
   trackFormerHolders(find: FindFormerHolder): void {
     this.#findFormerHolder = find
   }
@@ -372,8 +381,8 @@ export class Ipam {
   }
 
   /**
-   * Handles a repeated release. If the first release is still being written, the reply waits for it, because a caller
-   * that gets a success never retries.
+   * Handles a repeated release request. If the first release is still being written, the reply waits for that write.
+   * The write may yet fail, and a caller that was told of success would never retry.
    */
   #releaseAgain(id: number, attachment: Attachment, only: Address | undefined): void {
     const release = this.#writes.last(attachmentKey(attachment))

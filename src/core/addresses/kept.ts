@@ -1,12 +1,14 @@
 /**
- * Manages kept addresses: addresses that containers still use after their node has lost the subnet, for example when a
- * network partition heals.
+ * Manages kept addresses: addresses that containers still use after their node has lost the subnet to another node, for
+ * example when a network partition heals.
  *
- * The losing node lists these addresses in its record (`kept`). The subnet's holder assigns each address to one node,
- * publishes the result (`awarded`), and excludes other nodes' addresses from its own allocation. The holder's own
- * containers take precedence, then earlier awards, then the lowest node id. Only the holder awards addresses, so no
- * node can take an address that the holder uses. Both bridges answer ARP and NDP for the addresses on the other host.
- * All of this state disappears with the last such container.
+ * The losing node lists these addresses in the `kept` field of its record. The node that now holds the subnet assigns
+ * each address to one node, and publishes the result in its `awarded` field. It does not allocate addresses that it has
+ * assigned to other nodes. If several nodes use an address, the holder wins, then the node that was awarded it before,
+ * then the lowest node id. Only the holder awards addresses, so no node can take an address that the holder uses.
+ *
+ * Each host's bridge answers ARP and NDP for the addresses on the other host. All of this state disappears when the
+ * last container with a kept address ends.
  */
 
 import type { SubnetClaimant } from '../claims/claimant.ts'
@@ -28,7 +30,10 @@ import type { Context } from '../step/context.ts'
 import type { Ipam } from './ipam.ts'
 import type { Lease } from './lease.ts'
 
-/** Delay before publishing changes to `awarded` that other hosts need only for neighbour discovery. */
+/**
+ * Delay before publishing non-urgent changes to the record's `awarded` addresses: those that other hosts need only for
+ * neighbour discovery.
+ */
 const deferredPublishMs = 5_000
 
 export interface LostSubnetLease {
@@ -61,17 +66,20 @@ export class KeptAddressTracker {
   readonly #context: Context
   readonly #deps: KeptAddressTrackerDeps
   /**
-   * The kept addresses in this node's record before the restart. They are published again while the leases are
-   * unreadable.
+   * The addresses that this node's containers still used in lost subnets, according to its record from before the
+   * restart. They are published again while the stored leases are unreadable.
    */
   readonly #keptBeforeRestart: readonly AddressList[]
   #kept: Kept = { leases: [], lists: [] }
-  /** The owners of addresses in this node's subnets, as published. */
+  /**
+   * Which node owns each address in this node's subnets that another node still uses, as published in this node's
+   * record.
+   */
   #awarded: readonly AddressAward[]
   #leftTo: ReadonlySet<NodeId> = new Set()
   /** True if other nodes may have changed the `kept` or `awarded` addresses in their records. */
   #haveRecordsChanged = true
-  /** The value of the leases' change counter at the last check. */
+  /** The value of `ipam.revision` at the last flush, used to detect changes to the leases. */
   #revision = -1
 
   constructor(
@@ -103,7 +111,10 @@ export class KeptAddressTracker {
     this.#context.wake('keeping')
   }
 
-  /** Updates kept and awarded addresses if anything may have changed. */
+  /**
+   * Recomputes which addresses this node keeps in subnets that it has lost, and which it awards to other nodes in its
+   * own subnets. Does nothing if neither leases nor records have changed.
+   */
   flush(): void {
     const { ipam, kernel } = this.#deps
     const isDue = this.#haveRecordsChanged
@@ -144,8 +155,9 @@ export class KeptAddressTracker {
   }
 
   /**
-   * Returns the other node that has won the lease's address, or undefined if this node may keep the address. The
-   * subnet's holder decides. `contents` is the set of kept addresses that this node has published.
+   * Returns the other node that has won the lease's address, or undefined if this node may keep it. The node that now
+   * holds the subnet decides. `contents` is the set of addresses in lost subnets that this node has published as still
+   * in use.
    */
   #lostTo({ address }: Lease, contents: ReadonlySet<string>): NodeId | undefined {
     const { cluster } = this.#deps
@@ -261,8 +273,8 @@ export class KeptAddressTracker {
     others.delete(self)
     let room = Math.floor(recordLimits.awardedBytes / this.#claimed.length)
     const awards: AddressAward[] = []
-    // Space in the record is limited. Nodes that already have addresses come first, and each new node gets only a share
-    // of the remainder.
+    // The address lists must fit in this node's record. Nodes that were awarded addresses before get space first, and
+    // each new node gets only a share of the space that remains.
     const known = new Set(before.values())
     const inOrder = [...others].sort(
       (a, b) => Number(known.has(b)) - Number(known.has(a)) || (a < b ? -1 : 1),
@@ -270,8 +282,8 @@ export class KeptAddressTracker {
     for (const [index, node] of [self, ...inOrder].entries()) {
       const most = known.has(node) ? room : room / (inOrder.length + 1 - index)
       const addresses = sorted.filter(({ owner }) => owner === node).map(({ address }) => address)
-      // IPv6 proxy NDP needs an entry for each address. Nodes that still have containers in this subnet must therefore
-      // know all addresses that we use.
+      // For IPv6, publish all addresses that this node uses. Other nodes that still have containers in this subnet
+      // answer NDP for them, and proxy NDP needs an entry for each address.
       const isAll = node === self && prefix.family === 6
       const list = isAll
         ? this.#deps.ipam.taken(prefix, room / 2)
@@ -295,8 +307,9 @@ export class KeptAddressTracker {
   }
 
   /**
-   * Returns the addresses for which the bridge must proxy ARP and NDP, because containers expect their whole subnet to
-   * be on-link. Proxy ARP follows the routes, but IPv6 needs each address listed.
+   * Returns the addresses for which the bridge must proxy ARP and NDP. Containers expect their whole subnet to be
+   * on-link, even if some of its addresses are on another host. Proxy ARP follows the routing table, but proxy NDP
+   * needs an entry for each address.
    */
   #answers(): NeighbourProxyConfig {
     const { cluster } = this.#deps

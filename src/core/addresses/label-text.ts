@@ -25,7 +25,7 @@ export const splitLabelValue = (value: string): string[] =>
 
 export const isPort = (entry: string): boolean => /^\d+(-\d+)?(\/[a-z]+)?$/i.test(entry)
 
-/** Splits `host:port`. An IPv6 address must be in brackets or have a prefix length if a port follows. */
+/** Splits `host:port`. If a port follows an IPv6 address, the address must be in brackets or end in a prefix length. */
 export function splitPort(entry: string): readonly [host: string, port: string | undefined] {
   const [, host = entry, port] =
     /^\[(.+)\](?::(.*))?$/.exec(entry) ??

@@ -15,7 +15,7 @@ import { type ContainerLivenessResult, isPlaceholderLease, type Lease } from './
 const alwaysFreedMax = 8
 
 type Check =
-  /** Looks for the containers of new leases, so that their disappearance can be detected later. */
+  /** Looks for the containers of new leases. A container must have been seen alive once before it can count as gone. */
   | { readonly type: 'meet' }
   | { readonly type: 'evaluate' }
   /** Checks once more whether the containers exist, after they failed to answer ARP or NDP. */
@@ -39,7 +39,10 @@ export class LeaseLeakDetector {
   #checkAt: Millis
   /** Since when each container has been missing, by address. */
   #missingSince = new Map<string, Millis>()
-  /** Leases that were not freed because too many appeared leaked at once, which suggests a fault other than a leak. */
+  /**
+   * Apparently leaked leases that were not freed because there were too many at once, which suggests a fault other than
+   * a leak. Keyed by the check that suspected them.
+   */
   readonly #heldBack = new Map<string, readonly Lease[]>()
 
   constructor(context: Context, ipam: Ipam) {
@@ -98,7 +101,7 @@ export class LeaseLeakDetector {
   }
 
   get #heldBackCount(): number {
-    // The operator may have released some of these leases in the meantime.
+    // Count only leases that still exist, because the operator may have released some since they were held back.
     const all = [...this.#heldBack.values()].flat()
     return all.filter((lease) => this.#ipam.lease(lease.address) === lease).length
   }
@@ -115,7 +118,7 @@ export class LeaseLeakDetector {
     } else if (this.#checkAt <= now && !this.#isEvaluating) {
       this.#checkAt = now + this.#leakMs
       this.#checkAll({ type: 'evaluate' })
-      // Check new leases immediately, because their containers may be short-lived.
+      // Look for the containers of new leases immediately, or a short-lived one could end without ever being seen.
     } else this.#checkOn(this.#unseen, { type: 'meet' })
   }
 
@@ -160,7 +163,10 @@ export class LeaseLeakDetector {
     this.#probe(this.#unlessTooMany('missed', candidates))
   }
 
-  /** Returns the candidates, or an empty list if there are so many that a fault other than a leak is likely. */
+  /**
+   * Returns the suspected leaks that may be freed: normally all of them, but none if there are so many that a fault
+   * other than a leak is likely.
+   */
   #unlessTooMany(why: 'missed' | 'silent', candidates: readonly Lease[]): readonly Lease[] {
     const most = Math.max(alwaysFreedMax, Math.floor(this.#ipam.size / 4))
     const wasHeldBack = this.#heldBackCount > 0
@@ -171,7 +177,10 @@ export class LeaseLeakDetector {
     return []
   }
 
-  /** Probes the candidates by ARP or NDP, together with the leases that no other check covers. */
+  /**
+   * Probes the addresses of suspected leaks by ARP or NDP. Periodically also probes the leases whose containers cannot
+   * be checked in any other way.
+   */
   #probe(candidates: readonly Lease[]): void {
     const held = this.#ipam.view().leases()
     const all = [...candidates, ...this.#neighbourCheck.take(held, this.#context.now)]
@@ -186,7 +195,7 @@ export class LeaseLeakDetector {
     for (const lease of candidates) {
       const { text } = lease.address
       this.#missingSince.delete(text)
-      // The address was released meanwhile, and perhaps granted again.
+      // Skip a lease that was released during the check. Its address may already belong to another container.
       if (this.#ipam.lease(lease.address) !== lease) continue
       if (missed.some((address) => address.text === text)) this.#freeOne(lease)
     }
@@ -225,7 +234,7 @@ export class NeighbourProbeCheck {
   take(held: readonly Lease[], now: Millis): readonly Lease[] {
     if (now < this.#dueAt) return []
     this.#dueAt = now + this.#everyMs
-    // A Docker lease without a MAC address is not on a starling network.
+    // Skip Docker leases without a MAC address, because their containers are not on a starling network.
     this.#probed = held.filter(
       (lease) =>
         isPlaceholderLease(lease) || (lease.attachment.door === 'docker' && lease.mac !== ''),
@@ -234,8 +243,8 @@ export class NeighbourProbeCheck {
   }
 
   /**
-   * Returns the leases that missed two probes in a row, or undefined if nothing was probed. A paused container still
-   * answers, and a restarting container is back by the second probe.
+   * Returns the leases whose addresses failed to answer two probes in a row, or undefined if nothing was probed. This
+   * spares live containers: a paused one still answers, and a restarting one is back by the second probe.
    */
   evaluate(silent: readonly Address[]): readonly Lease[] | undefined {
     if (this.#probed.length === 0) return undefined

@@ -1,4 +1,7 @@
-/** Indexes leases by address, attachment and name, including leases that are being granted or released. */
+/**
+ * Indexes leases by address, container interface (attachment) and name. Also tracks leases that are being granted or
+ * released.
+ */
 
 import { type Address, compareAddresses, type Family } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
@@ -41,8 +44,8 @@ export class LeaseIndex {
   }
 
   /**
-   * Returns the leases grouped by container, in address order. The array and its items keep their identity until one of
-   * their leases changes.
+   * Returns the leases grouped by container, in address order. The same array and item objects are returned until one
+   * of their leases changes, so callers can compare by reference.
    */
   containers(): readonly ContainerLeases[] {
     this.#listed ??= [...this.#containers]

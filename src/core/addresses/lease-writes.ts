@@ -1,6 +1,6 @@
 /**
- * Queues writes of leases and the callers that wait for them. One write runs at a time and covers everything queued
- * before it.
+ * Queues lease changes for writing to disk, along with the callers that wait for them. Only one write runs at a time,
+ * and it includes all changes queued before it started.
  */
 
 import { type CommandResult, refusalResult } from '../effect.ts'
@@ -20,7 +20,7 @@ export interface PendingReply {
 interface Work {
   readonly waiting?: readonly PendingReply[]
   readonly attachments?: readonly string[]
-  /** All leases of the attachment after the grant. Undefined if nothing is granted. */
+  /** All leases that the container's interface will have after this write. Undefined if the write grants nothing. */
   readonly holds?: readonly Lease[]
   done?(): void
   undo?(): void
@@ -37,7 +37,7 @@ export class LeaseWriteQueue {
   readonly #timer: Timer
   #next: QueuedLeaseWrite[] = []
   #pending: readonly QueuedLeaseWrite[] = []
-  /** The newest pending write of each attachment, by its key. */
+  /** The newest unfinished write for each container interface, keyed by `attachmentKey`. */
   readonly #last = new Map<string, QueuedLeaseWrite>()
   /** True if a caller has timed out and the store has not responded since. */
   isSlow = false
@@ -64,7 +64,7 @@ export class LeaseWriteQueue {
     return this.#last.get(attachment)
   }
 
-  /** Lets a repeated request wait for the same write. */
+  /** Makes a repeated request wait for the write that the original request queued. */
   join(write: QueuedLeaseWrite, waiting: PendingReply): void {
     if (this.isSlow) return this.answer(waiting.id, slowDiskRefusal)
     write.waiting.push(waiting)
@@ -132,7 +132,7 @@ export class LeaseWriteQueue {
     return unwanted
   }
 
-  /** Later writes may depend on the failed ones, so all of them are undone. */
+  /** Undoes the failed writes, and also all queued writes, which may depend on them. */
   #fail(writes: readonly QueuedLeaseWrite[], error: string): readonly QueuedLeaseWrite[] {
     const all = [...writes, ...this.#next.splice(0)]
     this.#last.clear()

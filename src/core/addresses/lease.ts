@@ -1,4 +1,4 @@
-/** A lease: one address granted to one attachment of a container. */
+/** Defines leases. A lease grants one IP address to one network interface of a container, called an attachment. */
 
 import type { Address, Family } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
@@ -23,7 +23,10 @@ export interface Attachment {
  * alive.
  */
 export interface NamespaceIdentity {
-  /** The host's boot id. No container process survives a reboot. */
+  /**
+   * The host's boot id at the time of the grant. If it has changed since, the host has rebooted and the container's
+   * processes are gone.
+   */
   readonly bootId: string
   /** Path of the namespace in the host's mount namespace. Empty if unknown. */
   readonly path: string
@@ -35,7 +38,10 @@ export interface Lease {
   readonly attachment: Attachment
   readonly address: Address
   readonly subnet: Prefix
-  /** The next request with this name gets the same address if it is free. May be empty. */
+  /**
+   * A name for getting the same address again: a later request with this name gets this address if it is free. May be
+   * empty.
+   */
   readonly name: string
   /** When the lease was granted, in ms since 1970. */
   readonly sinceMs: number
@@ -46,21 +52,18 @@ export interface Lease {
   readonly mac: string
   /** The container's DNS names. */
   readonly naming?: DnsNames | undefined
-  /** Absent until the runtime has described the container. */
+  /** The container's name, labels and other metadata. Absent until the container runtime has supplied them. */
   readonly workload?: Workload
   /** The bridge port on which the network policy feature found the container. */
   readonly port?: BridgePort
-  /**
-   * The previous holder of the address. The field is cleared once other hosts have had time to learn that the holder is
-   * gone.
-   */
+  /** The container that last had this address. Cleared once other hosts have had time to learn that it is gone. */
   readonly former?: PreviousAddressHolder | undefined
 }
 
-/** The leases of one container, in ascending order. */
+/** The leases of one container, in ascending order of address. */
 export type ContainerLeases = readonly [Lease, ...Lease[]]
 
-/** The previous holder of an address. Other hosts may still mistake the current holder for that container. */
+/** The container that last had an address. Other hosts may still mistake the address's new container for this one. */
 export interface PreviousAddressHolder {
   /** The previous container's identity for network policy. Containers with the same identity get the same access. */
   readonly identity: string
@@ -82,8 +85,8 @@ export interface LeaseRequest {
   /** Specific addresses to grant. Either all of them are granted or none. */
   readonly addresses: readonly Address[]
   /**
-   * The families in which to allocate an address, unless `addresses` already covers the family. `served` means every
-   * family in which this node has a subnet.
+   * The address families in which to choose an address automatically. Families that occur in `addresses` are skipped.
+   * `served` means every family in which this node has a subnet.
    */
   readonly families: readonly Family[] | 'served'
   /** Restricts automatically chosen addresses to this prefix. If undefined, the whole subnet is used. */
@@ -97,7 +100,7 @@ export interface LeaseRequest {
 /** An address that a running container was found to have. */
 export type AddressInUse = Pick<Lease, 'attachment' | 'address' | 'name' | 'witness' | 'mac'>
 
-/** A released address. Its last lease is remembered until it is granted again. */
+/** A released address. Its last lease is remembered until the address is granted again. */
 export interface ReleasedAddress {
   readonly lease: Lease
   readonly releasedAtMs: number
@@ -112,7 +115,7 @@ export type LeaseChange =
   /** Removes everything stored about the address. */
   | { readonly type: 'forget'; readonly address: Address }
 
-/** The leases read at the start. */
+/** The leases read from disk at startup. */
 export interface StoredLeases {
   readonly leases: readonly Lease[]
   /** Released addresses, oldest first. */
@@ -123,13 +126,13 @@ export type LeaseRefusal =
   /** This node has no confirmed subnet of a requested family yet. */
   | 'no-subnet'
   | 'exhausted'
-  /** Another attachment has the requested address. */
+  /** Another container interface has the requested address. */
   | 'address-taken'
   /** The address is in no subnet of this node. */
   | 'address-outside'
   /** The address is the network, gateway or broadcast address. */
   | 'address-unusable'
-  /** The attachment holds a different address from the one in the request. */
+  /** The container's interface already has an address, which differs from the one in the request. */
   | 'other-address'
   /** The lease could not be stored, so nothing was granted or released. */
   | 'leases-unwritable'
@@ -139,14 +142,18 @@ export type LeaseRefusal =
   | 'leases-unreadable'
 
 /**
- * True for a placeholder lease, which protects an address that was found in use on the bridge. A request for that
- * address replaces the placeholder. Otherwise the placeholder is freed when the address stops answering.
+ * True for a placeholder lease, which keeps an address from being allocated after an unknown container was found using
+ * it on the bridge. An explicit request for that address replaces the placeholder. Otherwise it is freed when the
+ * address stops answering ARP or NDP.
  */
 export const isPlaceholderLease = ({
   attachment: { door, id },
 }: Pick<Lease, 'attachment'>): boolean => door === 'manual' && id.startsWith(foundPrefix)
 
-/** Returns an attachment for a container of which only the address is known. */
+/**
+ * Makes up an attachment (the identifier of a container's interface) for a container of which only the address is
+ * known.
+ */
 export const placeholderAttachment = ({ text }: Address): Attachment => ({
   door: 'manual',
   network: '',

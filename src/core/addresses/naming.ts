@@ -18,7 +18,10 @@ export const clusterNameserver: Readonly<Record<Family, Address>> = {
 export interface DnsNames {
   /** Never empty. Reverse lookups return the first name. */
   readonly names: readonly string[]
-  /** The domain that is searched first for the container's queries. Empty if the container belongs to no project. */
+  /**
+   * The domain of the container's Compose project or Nomad job, which is searched first for the container's DNS
+   * queries. Empty if it belongs to neither.
+   */
   readonly project: string
 }
 
@@ -33,7 +36,10 @@ export function toDnsNames(texts: readonly string[], project = ''): DnsNames | u
   return names.length === 0 ? undefined : { names, project: dnsName(project) }
 }
 
-/** Returns a container's DNS names. Aliases, which include the Compose service name, are scoped to the project. */
+/**
+ * Returns a container's DNS names: its own name, and `ALIAS.PROJECT` for each alias. The Compose service name is one of
+ * the aliases.
+ */
 export function containerDnsNames({
   name = '',
   aliases = [],

@@ -30,7 +30,7 @@ export function findReadinessProblem(view: AgentView): ReadinessProblem | undefi
   return { reason: `containers cannot be attached (${code})`, isTemporary: true }
 }
 
-/** True if containers get an address from each pool and can reach others. */
+/** True if new containers get an address from every address pool and can reach other containers. */
 export const isFullyReady = (view: AgentView): boolean =>
   view.phase === 'in-sync' &&
   findReadinessProblem(view) === undefined &&
@@ -39,7 +39,7 @@ export const isFullyReady = (view: AgentView): boolean =>
     view.ipam.subnets.some((subnet) => subnet.prefix.family === prefix.family),
   )
 
-/** True if the stored leases are unreadable, so an attachment may hold leases that the agent does not know. */
+/** True if the stored leases are unreadable, so a container may have leases that the agent does not know about. */
 export const areLeasesUnreadable = (view: AgentView): boolean =>
   problem(view, ['leases-unreadable']) !== undefined
 

@@ -14,22 +14,25 @@ import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { Ipam } from './ipam.ts'
 
-/** Addresses probed per scan. The kernel's neighbour table holds 1,024 entries and is shared with other links. */
+/**
+ * Limit on addresses probed per scan, to avoid filling the kernel's neighbour table. That table holds 1,024 entries and
+ * is shared with other interfaces.
+ */
 const probesPerScanMax = 400
 /**
- * The largest subnet that is searched. A larger subnet would take minutes, and address collisions are rare there
- * anyway.
+ * The size, in addresses, of the largest subnet that is searched for containers without a lease. Searching a larger one
+ * would take minutes, and address collisions are rare in large subnets anyway.
  */
 const sizeMax = 4_096n
 /**
- * Lease requests wait for the search, but are refused once this much time has passed since startup. Even the largest
- * subnet takes only a third of this time.
+ * How long after startup lease requests may wait for the search for containers without a lease. After that they are
+ * refused. Searching even the largest subnet takes only a third of this time.
  */
 const requestTimeoutMs = 25_000
 const scanBackoff: Backoff = { minMs: 250, maxMs: 10_000 }
 
 export class UnleasedAddressScanner {
-  /** The subnets that are being searched. */
+  /** The subnets that are being searched for containers without a lease. */
   subnets: readonly Prefix[] = []
   readonly #context: Context
   readonly #ipam: Ipam
@@ -64,7 +67,10 @@ export class UnleasedAddressScanner {
     this.#context.wake('leases')
   }
 
-  /** Starts the check. `served` lists the subnets that containers on the bridge may be using. */
+  /**
+   * Starts looking for containers without a lease. `served` lists the subnets that containers on the bridge may be
+   * using.
+   */
   start(served: readonly Prefix[]): void {
     this.subnets = served.filter((subnet) => countUsableAddresses(subnet) <= sizeMax)
     if (this.subnets.length === 0 || this.#ipam.isUnreadable) return this.#finish()
@@ -100,7 +106,8 @@ export class UnleasedAddressScanner {
     this.#unmatchedPorts = silentPorts.filter(
       (port) => this.#unmatchedPorts?.includes(port) ?? true,
     )
-    // Stop as soon as every port is accounted for, because each probe is a broadcast to all containers.
+    // Stop as soon as every bridge port is matched to a lease. Probes are costly, because each is broadcast to all
+    // containers.
     if (this.#stage === 'comparing' && this.#unmatchedPorts.length === 0) return this.#finish()
     if (this.#open.length > 0) return
     if (this.#stage === 'searching') return this.#finish()

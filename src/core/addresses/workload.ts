@@ -14,7 +14,10 @@ export interface Workload {
   readonly hostname?: string
   /** The Compose project or Nomad job. */
   readonly project?: string
-  /** The Nomad namespace, unless it is the default. It is part of the project's identity. */
+  /**
+   * The Nomad namespace, omitted if it is `default`. Jobs with the same name in different namespaces are different
+   * projects.
+   */
   readonly namespace?: string
   /** The Compose service or Nomad task group. */
   readonly service?: string

@@ -1,4 +1,7 @@
-/** Applies the operator's credentials: installs them, passes them on, and enforces them on all known nodes. */
+/**
+ * Manages the certificates and revocations that the cluster's operator signs. Installs them, forwards them to peers,
+ * and checks all known nodes against them.
+ */
 
 import { type CommandResult, refusalResult, successResult } from '../effect.ts'
 import type { Event } from '../event.ts'
@@ -79,8 +82,8 @@ export class AdmissionControl {
   }
 
   /**
-   * Returns why another node's entry is refused, or undefined if it is admitted. `remainMs` is the entry's remaining
-   * lifetime, which is 0 for an expired tombstone.
+   * Returns why another node's entry (its record or tombstone) is refused, or undefined if it is admitted. `remainMs`
+   * is the entry's remaining lifetime, which is 0 for an expired tombstone.
    */
   refuses(body: EntryBody, remainMs: Millis): DistrustReason | undefined {
     return this.trust.refuses(body, remainMs, this.#context.wallMs)
@@ -111,7 +114,7 @@ export class AdmissionControl {
       this.learn([credential.bytes], undefined)
   }
 
-  /** Called when a certificate is refused because its token already admits another node. */
+  /** Called when a node's certificate is refused because another node has already used the same join token. */
   reportTokenUsed(node: NodeId, certificate: Uint8Array | undefined): void {
     const credential = this.trust.certificateOf(node, certificate)
     if (typeof credential === 'object') this.#reportTokenTwice(credential)
@@ -203,13 +206,13 @@ export class AdmissionControl {
   }
 
   /**
-   * Reports a problem if this agent admits anybody and listens on a public address. Open admission is fine in a lab,
-   * but not on the internet.
+   * Reports a problem if this agent listens on a public address while letting any node join. Open admission is fine in
+   * a lab, but not on the internet.
    */
   checkOpenAdmission(): void {
     const { admission } = this.#context.config
     const listen = admission?.listen ?? []
-    // Check each family separately, because the socket on :: is IPv6-only.
+    // A wildcard listen address covers only its own family, because the socket on :: is IPv6-only.
     const isEverywhere = (family: Family) =>
       listen.some((at) => at.family === family && at.value === 0n)
     const reachable = [
@@ -335,8 +338,8 @@ export class AdmissionControl {
   }
 
   /**
-   * Disconnects a peer whose handshake certificate has become invalid. Skips peers that have a record, because the
-   * record may carry a newer certificate and is validated separately.
+   * Disconnects a peer if the certificate from its handshake has become invalid. Skips peers whose node record is
+   * known, because the record may carry a newer certificate and is validated separately.
    */
   #disconnectIfUnauthorized(peer: NodeId): void {
     const certificate = this.#peerCertificates.get(peer)

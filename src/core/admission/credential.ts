@@ -20,11 +20,14 @@ export interface Certificate {
   readonly announce: readonly Prefix[]
   /** Expiry time in ms since 1970. Undefined if the certificate never expires. */
   readonly notAfterMs: number | undefined
-  /** The id of the join token with which the node certified itself, if any. */
+  /** The id of the join token, if the node used one to issue this certificate to itself. */
   readonly token: NodeId | undefined
 }
 
-/** Revokes all certificates of a node or a token whose serial is at most `serial`. */
+/**
+ * Revokes the certificates of `subject`, which is a node or a join token. Applies only to certificates with a serial
+ * number up to `serial`.
+ */
 export interface Revocation {
   readonly kind: 'revocation'
   readonly cluster: string
@@ -32,7 +35,10 @@ export interface Revocation {
   readonly subject: NodeId
 }
 
-/** A credential in transit. `bytes` contains the signed bytes and the signature. */
+/**
+ * A decoded certificate or revocation, together with its wire form. `bytes` contains the signed content and the
+ * signature.
+ */
 export type Credential<P extends Certificate | Revocation = Certificate | Revocation> = P & {
   readonly bytes: Uint8Array
   readonly hash: string
@@ -49,9 +55,9 @@ export const credentialLimits = {
   bytes: 3_072,
   pinned: 2,
   announce: 32,
-  /** Limit on stored revocations, and on stored token uses. */
+  /** Limit on stored revocations. The same limit applies to the stored uses of join tokens. */
   kept: 4_096,
-  /** Limit per message. */
+  /** Limit on credentials per message. */
   sent: 64,
 } as const
 

@@ -1,11 +1,13 @@
 /**
- * Changes the cluster key while the cluster runs.
+ * Changes the cluster's shared key while the cluster runs.
  *
- * The operator brings each host the new key, and a roster of the nodes that were members when the rotation began. Every
- * record proves which keys its node has. A host that has switched admits a node only if the node proves the new key or
- * is on the roster. That rule covers records as well as connections, so a locked-out host cannot return under a new
- * identity, or through a host that has not switched. Once every node on the roster has proved the new key, has left, or
- * was evicted by the operator, the host stops accepting the old key.
+ * The operator gives each host the new key and a roster: the list of nodes that were members when the rotation began.
+ * Each node's record carries proofs of which keys the node has. A host that has switched to the new key admits only
+ * nodes that prove that key or are on the roster. The rule applies to gossiped records as well as connections. A
+ * locked-out host therefore cannot return under a new identity, or through a host that has not switched.
+ *
+ * A host stops accepting the old key once every node on the roster has proved the new key, left, or been evicted by the
+ * operator.
  */
 
 import type { Problem } from '../note.ts'
@@ -51,13 +53,13 @@ export class KeyRotation {
   /** Undefined in a cluster without a key. */
   #keyring: Keyring | undefined
   #sharedKeyId = ''
-  /** The rotations whose former keys still work, oldest first. */
+  /** The key rotations whose old keys are still accepted, oldest first. */
   #unfinished: readonly KeyRotationSpec[] = []
-  /** The rotations whose rosters decide who is admitted. */
+  /** The key rotations whose rosters (lists of existing members) currently restrict which nodes are admitted. */
   #enforced: readonly KeyRotationSpec[] = []
-  /** The nodes on the latest rotation's roster that have not switched to the new key, indexed by tag. */
+  /** The members listed by the latest rotation that have not yet switched to the new key, keyed by `shortNodeTag`. */
   #awaited = new Map<string, NodePendingRotation>()
-  /** The nodes whose records lack the proof of the new key. */
+  /** The nodes whose records do not yet prove that they have the new key. */
   readonly #unswitched = new Set<NodeId>()
   /** The nodes whose key is newer than this node's key. */
   readonly #ahead = new Set<NodeId>()
@@ -79,7 +81,7 @@ export class KeyRotation {
     if (stored && stored.keyId === keyring?.key.id) this.#awaited = byTag(stored.awaited)
   }
 
-  /** The ids of the keys that work, newest first. */
+  /** The ids of the cluster keys that this node accepts, newest first. */
   get keyIds(): string[] {
     return this.#acceptedKeys.map(({ id }) => id)
   }
@@ -127,14 +129,14 @@ export class KeyRotation {
   }
 
   /**
-   * True if another node's entry must not be merged. `remainMs` is the entry's remaining lifetime, which is 0 for an
-   * expired tombstone.
+   * True if a key rotation forbids merging this record or tombstone of another node. `remainMs` is its remaining
+   * lifetime, which is 0 for an expired tombstone.
    */
   refuses(body: EntryBody, remainMs: Millis): boolean {
     if (!this.hasRotated) return false
     if (body.kind === 'record') return !this.#admitsRecord(body)
-    // Check a tombstone's author only if the tombstone evicts a current member. Other tombstones are harmless, and all
-    // nodes need them to agree on which prefixes were freed.
+    // Check a tombstone's author only if the tombstone evicts a current member. Accept other tombstones from anybody:
+    // they are harmless, and without them nodes would disagree on which prefixes were freed.
     if (body.reason === 'left' || remainMs <= 0 || !this.#admitsRecord(body.ended.body))
       return false
     const { author } = body
@@ -150,7 +152,7 @@ export class KeyRotation {
 
   connected(peer: NodeId, keyId = ''): void {
     this.#connectedWith.set(peer, keyId)
-    // This node may have switched during the handshake.
+    // Check the peer again, because this node may have switched keys during the handshake.
     this.#disconnectIfRefused(peer)
   }
 
@@ -164,16 +166,16 @@ export class KeyRotation {
   }
 
   /**
-   * True if `node` uses a different cluster key than this node. The two nodes then have different records, because only
-   * one of them has removed the locked-out nodes.
+   * True if `node` uses a different cluster key than this node. The two nodes then know different sets of records,
+   * because only the one with the newer key has dropped those of locked-out nodes.
    */
   hasOtherKey(node: NodeId): boolean {
     return this.#unswitched.has(node) || this.#ahead.has(node)
   }
 
   /**
-   * Stops waiting for a node that the operator has evicted. Not called for automatic evictions, so that a host can
-   * still return later.
+   * Stops waiting for a node to switch to the new key, because the operator has evicted it. Not called for automatic
+   * evictions, so that such a host can still return with the old key.
    */
   stopAwaiting(node: NodeId): void {
     if (this.#keyring) this.#strike(shortNodeTag(this.#keyring.key, node))
@@ -193,8 +195,8 @@ export class KeyRotation {
   /** Retires the old keys once no node needs them. */
   review(): void {
     if (!this.#keyring || this.#unfinished.length === 0 || this.#unswitched.size > 0) return
-    // The remaining nodes are unknown here, so this node cannot see them switch keys. It relies on other nodes instead:
-    // if any of them has finished the rotation, nobody needs the old key.
+    // This node has no records of the nodes that it still waits for, so it cannot see them switch keys. It relies on
+    // its peers instead: if any node has finished the rotation, nobody needs the old key.
     const isVouchedFor = this.#finished.size > 0 && this.#context.isInSync
     if (this.#awaited.size > 0 && !isVouchedFor) return
     this.#sharedKeyId = this.#keyring.key.id
@@ -217,7 +219,7 @@ export class KeyRotation {
     return [...problems, { code: 'key-rotating', nodes: namesOf(this.#unswitched), absent }]
   }
 
-  /** The awaited nodes that have no record. */
+  /** The nodes that have yet to switch to the new key and of which this node has no record. */
   get #absent(): NodePendingRotation[] {
     if (!this.#keyring) return []
     const { key } = this.#keyring
@@ -225,7 +227,7 @@ export class KeyRotation {
     return [...this.#awaited.values()].filter(({ tag }) => !present.has(tag))
   }
 
-  /** Newest first. */
+  /** The current key and the old keys that are still accepted, newest first. */
   get #acceptedKeys(): ClusterKey[] {
     if (!this.#keyring) return []
     return [this.#keyring.key, ...this.#unfinished.map(({ former }) => former).reverse()]
@@ -263,8 +265,8 @@ export class KeyRotation {
   }
 
   /**
-   * True if every enforced rotation admits the node. A rotation admits nodes that are on its roster, or that have its
-   * key or a later key.
+   * True if every enforced key rotation admits the node. To be admitted, a node must be on the rotation's roster of
+   * existing members, or have that rotation's key or a later one.
    */
   #admits(node: NodeId, hasKey: (key: ClusterKey) => boolean): boolean {
     for (const rotation of this.#keyring?.rotations.toReversed() ?? []) {
@@ -280,7 +282,7 @@ export class KeyRotation {
       this.#context.emit({ type: 'disconnect', peer })
   }
 
-  /** Notes which keys a node has, according to its latest entry. */
+  /** Updates which cluster keys a node is known to have, from its latest record or tombstone. */
   #classify(node: NodeId, body: EntryBody | undefined): void {
     if (!this.#keyring || node === this.#context.config.self) return
     for (const nodes of [this.#unswitched, this.#ahead, this.#finished]) nodes.delete(node)

@@ -1,11 +1,17 @@
-/** The cluster key and its recent rotations, as the core sees them. The core never sees a key itself. */
+/**
+ * Types for the cluster's shared key and its recent rotations. The core handles only ids and proofs derived from a key,
+ * never the secret itself.
+ */
 
 import type { NodeId } from '../records/record.ts'
 
 export interface ClusterKey {
   /** Identifies the key without revealing it. */
   readonly id: string
-  /** Returns a MAC of the node's id, which only a holder of the key can compute. */
+  /**
+   * Returns a message authentication code of the node's id. It serves as proof, because only a holder of the key can
+   * compute it.
+   */
   proofFor(node: NodeId): string
 }
 
@@ -14,7 +20,7 @@ export interface KeyRotationSpec {
   /** If two rotations begin at the same time, the higher serial wins. */
   readonly serial: number
   readonly key: ClusterKey
-  /** The key that this host had before. */
+  /** The cluster key that this host used before the rotation. */
   readonly former: ClusterKey
   /** The nodes that may keep using the former key until they switch, each identified by its `shortNodeTag`. */
   readonly roster: ReadonlySet<string>
@@ -33,7 +39,7 @@ export interface RotationProgress {
   readonly keyId: string
   /** The id of the newest key that has reached all nodes. Older keys no longer work. */
   readonly sharedKeyId: string
-  /** The nodes that have not switched. */
+  /** The nodes that have not yet switched to the new key. */
   readonly awaited: readonly NodePendingRotation[]
 }
 
@@ -45,11 +51,14 @@ export interface NodePendingRotation {
 }
 
 /**
- * The length of a node's tag in characters, which gives 48 bits. An attacker without the new key cannot search for a
- * matching identity offline, so 48 bits are enough.
+ * The length of a `shortNodeTag` in characters, which gives 48 bits. That is enough, because tags are derived from the
+ * new cluster key: an attacker without it cannot search offline for a node id with a matching tag.
  */
 export const shortNodeTagLength = 8
 
-/** A short form of the node's id, so that the roster of a thousand nodes fits into a command line. */
+/**
+ * Returns a short, keyed hash of the node's id. A key rotation lists members by these tags, so that a list of a
+ * thousand nodes fits into a command line.
+ */
 export const shortNodeTag = (key: ClusterKey, node: NodeId): string =>
   key.proofFor(node).slice(0, shortNodeTagLength)

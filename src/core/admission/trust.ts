@@ -1,4 +1,7 @@
-/** Decides which nodes belong to the cluster: checks certificates, and keeps revocations and uses of join tokens. */
+/**
+ * Decides which nodes belong to the cluster. Checks certificates, and remembers revocations and which node has used
+ * each join token.
+ */
 
 import type { CoreConfig } from '../config.ts'
 import type { OwnNodeState } from '../effect.ts'
@@ -19,12 +22,14 @@ import {
 
 export interface CredentialUpdate {
   readonly news: boolean
-  /** The node that had used the token before and is no longer admitted. */
+  /**
+   * If two nodes used the same join token: the certificate of the node that was admitted until now, and no longer is.
+   */
   readonly rival?: Credential<Certificate> | undefined
   readonly revoked?: NodeId
 }
 
-/** Tolerance for wrong clocks before a certificate counts as expired. */
+/** How long a certificate is still accepted after it expires, to allow for wrong clocks. */
 const graceMs = 24 * 3_600_000
 /** The start of 2020. A clock that shows an earlier time was never set, and cannot be used to check expiry. */
 const earliestValidClockMs = 1_577_836_800_000
@@ -35,7 +40,7 @@ export class TrustStore {
   /** For each used join token, the certificate of the node that it admits. */
   readonly #tokenUses = new Map<NodeId, Credential<Certificate>>()
   readonly #digest = new Digest()
-  /** The certificates of nodes with a pinned subnet. */
+  /** The certificates in which the operator has assigned (pinned) a subnet to the node. */
   readonly #pinning = new Map<NodeId, Credential<Certificate>>()
   /** The certificates in `#pinning`, indexed by subnet. */
   readonly #pins = new Map<string, Map<NodeId, Credential<Certificate>>>()
@@ -68,7 +73,7 @@ export class TrustStore {
     return this.#revocations.size
   }
 
-  /** All kept credentials, in the same order on every node. */
+  /** All stored revocations and certificates that used a join token, in the same order on every node. */
   get credentials(): Uint8Array[] {
     return [...this.#revocations.values(), ...this.#tokenUses.values()]
       .sort((a, b) => (a.hash < b.hash ? -1 : 1))
@@ -103,7 +108,10 @@ export class TrustStore {
     return [...(before?.pinned ?? []), ...(after?.pinned ?? [])]
   }
 
-  /** Returns the node that the operator assigned the subnet to, by the newest certificate in any record. */
+  /**
+   * Returns the node to which the operator assigned the subnet. If the certificates of several nodes name it, the
+   * newest unrevoked one decides.
+   */
   pinnedTo({ text }: Prefix): NodeId | undefined {
     let newest: Credential<Certificate> | undefined
     for (const credential of this.#pins.get(text)?.values() ?? []) {
@@ -179,8 +187,8 @@ export class TrustStore {
   }
 
   /**
-   * Returns why an entry is refused, or undefined if it is admitted. `remainMs` is the entry's remaining lifetime,
-   * which is 0 for an expired tombstone.
+   * Returns why a node's record or tombstone is refused, or undefined if it is admitted. `remainMs` is its remaining
+   * lifetime, which is 0 for an expired tombstone.
    */
   refuses(body: EntryBody, remainMs: Millis, wallMs: Millis): DistrustReason | undefined {
     if (this.mode !== 'signed') return undefined
@@ -188,8 +196,9 @@ export class TrustStore {
     const wasMember = this.#refusesRecord(body.ended.body, wallMs)
     if (wasMember && !wasOnceAdmitted(wasMember)) return wasMember
     const fault = this.standing(body.author, body.certificate, wallMs)
-    // Two kinds of tombstones are accepted even from an expelled node: its own, and expired ones. Some nodes may
-    // already have them, so refusing them would keep the cluster from converging.
+    // Accept two kinds of tombstone even if their author is no longer admitted: one that announces the author's own
+    // departure, and one that has expired. Some nodes may already have them, so refusing them would keep the cluster
+    // from converging.
     return fault && wasOnceAdmitted(fault) && (body.reason === 'left' || remainMs <= 0)
       ? undefined
       : fault
@@ -280,13 +289,13 @@ const nothing: CredentialUpdate = { news: false }
 const isAllowed = (prefix: Prefix, { announce, pinned }: Certificate): boolean =>
   [...announce, ...pinned].some((allowed) => contains(allowed, prefix))
 
-/** A total order, so that all nodes agree. */
+/** Compares credentials by serial number. The hash breaks ties, so that all nodes pick the same one. */
 const isNewer = (a: Credential, b: Credential): boolean =>
   a.serial !== b.serial ? a.serial > b.serial : a.hash < b.hash
 
 /**
- * Decides which of two nodes that used the same token is admitted. Nodes may disagree on which came first, so the order
- * is arbitrary but the same everywhere.
+ * Decides which of two nodes that used the same join token is admitted. Nodes may disagree on who used it first, so a
+ * hash decides instead. The result is arbitrary, but the same everywhere.
  */
 function precedes(a: Credential<Certificate>, b: Credential<Certificate>): boolean {
   const first = rank(a)

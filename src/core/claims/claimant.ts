@@ -1,11 +1,13 @@
 /**
- * Claims one subnet of each pool for this node.
+ * Claims one subnet of each address pool for this node.
  *
- * The node publishes a tentative claim to a free subnet. It confirms the claim once the claim is stored and has been
- * unopposed for `settleMs`, or sooner if all live nodes have seen it without a rival. While claims compete or the host
- * is starved of CPU, confirmation is postponed, up to five times `settleMs`. Nodes that lose a race choose again: the
- * k-th loser by node id takes the k-th free subnet, so they do not collide again. Even a confirmed claim can lose, for
- * example after a partition, and the node then claims another subnet.
+ * The node publishes a tentative claim to a free subnet, and stores it on disk. It confirms the claim if no rival claim
+ * appears within `settleMs`, or sooner if all live nodes have seen it and there is no rival. While claims compete or
+ * the host is starved of CPU, the wait is extended, up to five times `settleMs`.
+ *
+ * Nodes that lose a race for a subnet choose again. The k-th loser by node id takes the k-th free subnet, so they do
+ * not collide a second time. Even a confirmed claim can lose, for example after a partition, and the node then claims
+ * another subnet.
  */
 
 import type { Family } from '../ip/address.ts'
@@ -22,7 +24,7 @@ import { computeExclusions, excludedFractionOfPool, rankAmongLosingClaims } from
 
 interface OwnClaim {
   readonly claim: Claim
-  /** When a tentative claim is confirmed, unless another node objects. */
+  /** The time at which a tentative claim will be confirmed, unless a rival claim appears. */
   readonly settlesAt: Millis
   /** The latest time to which confirmation may be postponed. */
   readonly settlesAtMost: Millis
@@ -39,13 +41,19 @@ export interface SubnetClaimantDeps extends SubnetChooserDeps {
  * publishing a new choice after each of them.
  */
 const rechooseMs = 25
-/** A timer that fires later than this indicates that the host is starved of CPU and has not read recent messages. */
+/**
+ * If the timer that confirms a claim fires more than this late, the host is starved of CPU. A rival claim may then be
+ * waiting unread, so confirmation is postponed.
+ */
 const latenessMsMax = 50
-/** The longest that confirmation may be postponed during a race or CPU starvation, in multiples of `settleMs`. */
+/**
+ * The longest wait before a subnet claim is confirmed, in multiples of `settleMs`. The wait is extended while nodes
+ * race for subnets or the host is starved of CPU.
+ */
 const settleTimesMax = 5
 /**
- * How long to wait for more reports on who held a contested subnet before giving it up. The first reports may come from
- * a minority.
+ * When two nodes claim one subnet, the others vote on who held it first. A node that is behind waits this long before
+ * it gives the subnet up, because the first votes may come from a minority.
  */
 const reportWaitMs = 1_000
 
@@ -64,7 +72,7 @@ export class SubnetClaimant {
   readonly #outvotedAt = new Map<Family, Millis>()
   /** Families in which the operator has withdrawn this node's claim. */
   readonly #withdrawnFamilies = new Set<Family>()
-  /** Families in which the last search found no subnet. */
+  /** The address families in which the last search found no free subnet. */
   readonly #exhaustedFamilies = new Set<Family>()
   /** How far this host's clock is ahead of most peers' clocks. Timestamps in claims are corrected by this amount. */
   clockAheadMs = 0
@@ -118,10 +126,11 @@ export class SubnetClaimant {
   }
 
   /**
-   * Recomputes this node's exclusions: the parts of the pools that it asks others not to claim.
+   * Recomputes this node's exclusions: the parts of the pools that it asks other nodes not to claim.
    *
-   * The `reserved` prefixes are published as exclusions too, but this node may still claim a subnet inside them.
-   * Otherwise other nodes could reserve so much that this node gets no subnet.
+   * `reserved` lists the prefixes that a feature has set aside. They are published as exclusions too, but do not stop
+   * this node from claiming a subnet inside them. If they did, other nodes could reserve so much that this node gets no
+   * subnet.
    */
   exclude(reserved: readonly Prefix[]): void {
     const context = this.#context
@@ -132,7 +141,8 @@ export class SubnetClaimant {
       exclusions.push(...found)
     }
     context.wake('claims')
-    // Exclusions beyond the limit still apply here, but are not published.
+    // A record holds only a limited number of exclusions. The rest are not published, but this node still avoids them
+    // itself.
     const announced = exclusions.slice(0, recordLimits.exclusions)
     const prefixes = announced.map(({ text }) => text)
     if (prefixes.join() === this.#exclusions.map(({ text }) => text).join()) return
@@ -151,8 +161,8 @@ export class SubnetClaimant {
   }
 
   /**
-   * Marks a claim as used when its first address is granted. This is published, because a used claim beats an unused
-   * claim.
+   * Marks a claim as used when the first address of its subnet is granted. The mark is published, because a used claim
+   * beats an unused one in a conflict.
    */
   use({ family, text }: Prefix): void {
     const own = this.#claims.get(family)
@@ -171,8 +181,8 @@ export class SubnetClaimant {
   }
 
   /**
-   * Called when every live node has had the same records as this node. Claims without a rival can then be confirmed
-   * immediately.
+   * Called when every live node has reported the same set of records as this node, and so has seen its claims. Claims
+   * without a rival can then be confirmed immediately.
    */
   agreed(): void {
     const { now, config } = this.#context
@@ -203,8 +213,8 @@ export class SubnetClaimant {
   }
 
   /**
-   * For each pool, claims a subnet if this node has none, replaces a lost claim, or confirms a settled claim.
-   * `cluster.ownership` must already include this node's published claims.
+   * Advances this node's claim in each pool: makes one if there is none, replaces it if it has lost, or confirms it if
+   * its waiting time is over. `cluster.ownership` must already include this node's published claims.
    */
   review(): void {
     const context = this.#context
@@ -223,14 +233,16 @@ export class SubnetClaimant {
     if (!own && (this.#withdrawnFamilies.has(family) || this.#deps.inventory.isAwaited))
       return false
     if (!own) {
-      // Searching a full pool is slow, so search only once per burst of updates.
+      // The last search found no free subnet. Searching a full pool is slow, so delay the next search until a burst of
+      // updates has arrived.
       if (this.#exhaustedFamilies.has(family) && !isDue) return this.#rechooseSoon()
       return this.#choose(pool)
     }
     const { claim } = own
     const { cluster, trust, store } = this.#deps
     const pinned = trust.pinned(family)
-    // Other nodes accept only the pinned subnet from this node.
+    // This node's certificate assigns (pins) it a different subnet. Switch to that one, because other nodes accept no
+    // other claim from this node.
     if (pinned && pinned.text !== claim.prefix.text) {
       this.#choose(pool)
       return true
@@ -249,7 +261,7 @@ export class SubnetClaimant {
     if (claim.state === 'confirmed') return false
     if (isLost || this.#choice.isExcluded(pool, claim.prefix)) {
       if (isDue) return this.#choose(pool)
-      // Restart the settling time, in case the claim wins after all.
+      // Restart the wait before confirmation, in case this claim wins after all before another subnet is chosen.
       this.#set(claim)
       return this.#rechooseSoon()
     }
@@ -292,8 +304,8 @@ export class SubnetClaimant {
   }
 
   /**
-   * Returns how many free subnets to leave to other nodes that lost a race. After waiting for `settleMs`, assumes that
-   * those nodes are gone and returns 0.
+   * Returns how many free subnets to skip, leaving them to other nodes that lost a race and are about to choose again.
+   * After waiting for `settleMs`, assumes that those nodes are gone and returns 0.
    */
   #rank(pool: Pool): number {
     const { now, config } = this.#context
@@ -302,7 +314,10 @@ export class SubnetClaimant {
     return rankAmongLosingClaims(this.#deps.cluster.ownership.losers(pool.prefix), config.self)
   }
 
-  /** Called when no subnet is free, or when higher-ranking nodes will take all the free subnets. */
+  /**
+   * Handles a search that found no subnet for this node. Retries soon if there are free subnets that were only being
+   * left to other nodes. Otherwise marks the pool as full.
+   */
   #wait(pool: Pool, rank: number): void {
     const { family } = pool.prefix
     if (rank > 0 && this.#choice.free(pool, 0)) {
@@ -314,7 +329,7 @@ export class SubnetClaimant {
     this.#exhaustedFamilies.add(family)
   }
 
-  /** Sets the claim and restarts its settling time. */
+  /** Sets the claim, and restarts the wait before it may be confirmed. */
   #set(claim: Claim): void {
     const { now, config } = this.#context
     const { settleMs } = config.timing
@@ -323,8 +338,9 @@ export class SubnetClaimant {
   }
 
   /**
-   * Postpones confirmation during a race or CPU starvation, and returns true if it did. A node that confirms before it
-   * learns of a rival may have to give up the subnet.
+   * Postpones confirming the claim while nodes race for subnets or this host is starved of CPU. Returns true if it did.
+   * In both cases there may be a rival claim that this node has not seen yet, to which it could lose the subnet after
+   * confirming.
    */
   #postponeConfirmation(pool: Pool, own: OwnClaim): boolean {
     const { now, config } = this.#context
@@ -349,8 +365,8 @@ export class SubnetClaimant {
   }
 
   /**
-   * True if the prefix was freed after the claim was made, and no other node has claimed it since. This happens when
-   * this node refutes its eviction in time.
+   * True if the prefix was freed after this node claimed it, but no other node has claimed it since. This happens when
+   * this node is wrongly evicted, and proves that it is alive before anybody takes its subnet.
    */
   #isFencedAlone({ fence, prefix }: Claim): boolean {
     const { records, ownership } = this.#deps.cluster

@@ -1,4 +1,7 @@
-/** Derives the ownership of subnets, extra prefixes and individual addresses from the records of all nodes. */
+/**
+ * Works out from all nodes' records who owns each subnet, each additionally announced (extra) prefix, and each
+ * individual address.
+ */
 
 import type { TrustStore } from '../admission/trust.ts'
 import type { Address } from '../ip/address.ts'
@@ -25,12 +28,12 @@ import { type ContestedClaim, PrefixTenureTracker, WitnessReportIndex } from './
 /** Minimum interval between periodic re-evaluations of contested prefixes. */
 const pollMs = 1_000
 
-/** Everything that other nodes publish about one prefix. */
+/** Everything that the nodes' records say about one prefix: who claims it, announces it or still uses it. */
 export interface PrefixAnnouncements {
   readonly prefix: Prefix
   /** The winning claim, which may be this node's own. */
   readonly winner: ResolvedClaim | undefined
-  /** Nodes that announce the prefix as an extra prefix. */
+  /** The nodes that announce a route to the prefix in addition to their claimed subnets. */
   readonly announcers: Iterable<NodeId>
   /** If the prefix is a single address from a subnet that changed hands, returns the node that may keep using it. */
   keeper(policy: { readonly self: NodeId; isGone(node: NodeId): boolean }): NodeId | undefined
@@ -90,7 +93,10 @@ export class ClusterState implements ExtraPrefixDeps {
     this.#contestTimer = context.timer('contest', () => this.reevaluate(this.tenure.contested))
   }
 
-  /** Must be called for every change of the records, and for nothing else. */
+  /**
+   * Updates the ownership indexes after a node's record has changed. Must be called for every such change, and at no
+   * other time.
+   */
   changed({ node, before, after, fences }: RecordChange): void {
     this.reevaluate(fences)
     if (before === after) return
@@ -122,16 +128,16 @@ export class ClusterState implements ExtraPrefixDeps {
   }
 
   /**
-   * Re-evaluates who holds the prefixes. The holder can change without a record change, through elapsed time or an
-   * operator's credential.
+   * Re-evaluates who holds the prefixes. The holder can change even if no record does: when a deadline passes, or when
+   * the operator issues a certificate or revocation.
    */
   reevaluate(prefixes: Iterable<Prefix>): void {
     this.#queueForReview(this.ownership.reevaluate(prefixes))
   }
 
   /**
-   * Re-evaluates contested prefixes, because the protection of a long-standing holder expires. Rate-limited, since many
-   * prefixes may have deadlines close together.
+   * Re-evaluates prefixes that several nodes claim, because a long-standing holder is protected against rivals only for
+   * a limited time. Rate-limited, since many such deadlines may be close together.
    */
   timePassed(): void {
     const { now } = this.#context
@@ -268,6 +274,6 @@ const areSameClaims = (a: readonly Claim[], b: readonly Claim[]): boolean =>
     )
   })
 
-/** The single addresses that the node keeps from subnets that it lost. */
+/** Returns the addresses that the node's containers still use in subnets that it has lost, as /32 or /128 prefixes. */
 const keptBy = (record: NodeRecord | undefined): Prefix[] =>
   (record?.kept ?? []).flatMap((list) => [...addressesIn(list)]).map(hostPrefix)

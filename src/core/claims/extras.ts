@@ -1,4 +1,7 @@
-/** Validates announcements of extra prefixes, so that no node can hijack addresses with a more specific prefix. */
+/**
+ * Validates extra prefixes, which nodes announce in addition to their claimed subnets. This keeps a node from hijacking
+ * another's addresses by announcing a more specific prefix.
+ */
 
 import type { Pool } from '../ip/pool.ts'
 import { contains, overlaps, type Prefix } from '../ip/prefix.ts'
@@ -40,7 +43,7 @@ export function validateExtraPrefix(
   const pool = pools.find(({ prefix }) => overlaps(prefix, extra) && contains(prefix, extra))
   if (pool) return { why: 'inside-pool', of: pool.prefix, node: undefined }
   for (const { prefix, nodes } of deps.broader(extra)) {
-    // An announcement that this node does not accept cannot block other announcements.
+    // Skip a broader prefix that this node does not accept, so that it cannot invalidate the announcements inside it.
     if (!isPrefixAccepted(prefix, accept)) continue
     const [first] = [...nodes].sort()
     if (first !== undefined && first < announcer) {
@@ -90,7 +93,7 @@ export class PrefixAnnouncerIndex {
 
 const nobody: ReadonlySet<NodeId> = new Set()
 
-/** True if the prefix is inside the accept list and not broader than /8 (IPv6: /16). */
+/** True if the prefix lies inside one of the `accept` prefixes, and is no broader than /8 (IPv6: /16). */
 export function isPrefixAccepted(prefix: Prefix, accept: readonly Prefix[]): boolean {
   if (prefix.length < (prefix.family === 4 ? 8 : 16)) return false
   return accept.some((allowed) => contains(allowed, prefix))

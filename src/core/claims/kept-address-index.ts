@@ -18,8 +18,8 @@ interface Assignments {
 }
 
 /**
- * Limit on the nodes that can keep addresses of lost subnets; the lowest ids win. A host therefore gains nothing by
- * creating many identities.
+ * Limit on how many nodes can keep addresses in subnets that they have lost. Only the nodes with the lowest ids count.
+ * The limit is cluster-wide, so a host cannot get around it by creating many identities.
  */
 const keepersMax = 256
 
@@ -27,11 +27,11 @@ const nothing: Assignments = { kept: [], awarded: [] }
 
 export class KeptAddressIndex {
   readonly #isOurs: (prefix: Prefix) => boolean
-  /** The valid lists of each node that keeps or awards addresses. */
+  /** The validated `kept` and `awarded` address lists of each node that publishes any. */
   readonly #assignments = new Map<NodeId, Assignments>()
-  /** The nodes in `#kept`. */
+  /** The nodes whose addresses are indexed in `#kept`, at most `keepersMax`. */
   #counted: ReadonlySet<NodeId> = new Set()
-  /** For each address, the nodes that want to keep it. */
+  /** For each address, the nodes that still use it although they have lost its subnet. */
   readonly #kept = new Map<string, Set<NodeId>>()
   /** The assigned owner of each address. The inner map is keyed by the node that made the assignment. */
   readonly #awarded = new Map<string, Map<NodeId, NodeId>>()
@@ -41,7 +41,7 @@ export class KeptAddressIndex {
    */
   readonly #ended = new Set<NodeId>()
 
-  /** `isOurs`: true for a subnet of this node's pools. */
+  /** `isOurs` returns true if a prefix is a subnet of one of this node's address pools. */
   constructor(isOurs: (prefix: Prefix) => boolean) {
     this.#isOurs = isOurs
   }
@@ -51,8 +51,8 @@ export class KeptAddressIndex {
   }
 
   /**
-   * Replaces the addresses that `origin` keeps and awards, or removes them if `body` is undefined. Returns the
-   * addresses whose owner may have changed.
+   * Updates the index with the `kept` and `awarded` addresses that the node `origin` has published, or removes them if
+   * `body` is undefined. Returns the addresses whose owner may have changed.
    */
   update(origin: NodeId, body: EntryBody | undefined): Address[] {
     const before = this.#assignments.get(origin) ?? nothing
@@ -128,8 +128,8 @@ export class KeptAddressIndex {
   }
 
   /**
-   * Returns the valid lists of an entry. Drops kept addresses outside our pools, and awards outside the subnets that
-   * the node claims.
+   * Returns the valid address lists of a record or tombstone. Drops `kept` addresses outside our pools, and `awarded`
+   * addresses outside the subnets that the node claims.
    */
   #validAssignmentsOf(body: EntryBody): Assignments {
     const record = body.kind === 'record' ? body : body.ended.body
@@ -163,8 +163,8 @@ export class KeptAddressIndex {
   }
 
   /**
-   * Updates the index of kept addresses, limited to `keepersMax` nodes. The selection must not depend on the order in
-   * which records arrived.
+   * Updates the index of addresses that nodes still use in subnets that they have lost. Only the `keepersMax` nodes
+   * with the lowest ids are indexed, so the result does not depend on the order in which records arrived.
    */
   #updateKeptIndex(origin: NodeId, before: Assignments, touched: Map<string, Address>): void {
     const keeping = [...this.#assignments].filter(([, { kept }]) => kept.length > 0)

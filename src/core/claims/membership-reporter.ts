@@ -12,8 +12,8 @@ import { earliestValidClockMs } from './ownership.ts'
 import { excludedFractionOfPool } from './subnets.ts'
 
 /**
- * How long a duplicate identity stays reported after it was last seen. Two agents with one identity detect each other,
- * and the younger agent stops within seconds.
+ * How long two agents with the same node id stay reported after the last sighting. The report can expire because such
+ * agents detect each other, and the younger one stops within seconds.
  */
 const duplicateReportMs = 60_000
 
@@ -43,7 +43,7 @@ export class MembershipReporter {
     this.#report(node)
   }
 
-  /** Handles two different records of one node with the same version. */
+  /** Handles two different records with the same node id and version, which show that two agents share one identity. */
   handleDuplicate({ origin, nextHops }: NodeRecord, other: NodeRecord): void {
     this.#duplicates.set(origin, { hops: [...nextHops, ...other.nextHops], at: this.#context.now })
     this.#twinTimer.dueIn(duplicateReportMs)

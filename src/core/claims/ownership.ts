@@ -1,10 +1,13 @@
 /**
- * Resolves conflicts between overlapping claims, to find the holder of each prefix.
+ * Resolves conflicts between overlapping subnet claims, to find the holder of each prefix.
  *
- * Claims are sorted by the rules listed in `PrecedenceRule`, where the first difference decides. A claim wins unless it overlaps
- * a higher-ranking winner, so winners never overlap and a claim without a rival always wins. All rules except the
- * temporary `held` depend only on the shared records, the pools and the operator's certificates, so nodes converge on
- * the same holders. After a change, only the claims that it can affect are re-evaluated.
+ * Claims are ranked by the rules in `PrecedenceRule`: the first rule that distinguishes two claims decides. A claim
+ * wins unless it overlaps a higher-ranking winner. Winners therefore never overlap, and a claim without a rival always
+ * wins.
+ *
+ * All nodes converge on the same holders, because the rules depend only on shared data: the records, the pools and the
+ * operator's certificates. The one exception, the `held` rule, applies only temporarily. After a change, only the
+ * claims that it can affect are re-evaluated.
  */
 
 import { comparePrefixes, contains, type Prefix } from '../ip/prefix.ts'
@@ -121,7 +124,8 @@ export class PrefixOwnership {
     const was = this.#standings.has(prefix.text)
     const slot = this.#ours.get(prefix)
     this.#evaluateSlots(slot ? [slot] : [], evaluated)
-    // Skip the claims outside our pools, unless this subnet has just become claimed or unclaimed.
+    // Overlapping claims that are not subnets of our pools lose to any claim to this subnet. They need re-evaluating
+    // only if it has just become claimed or unclaimed.
     if (was === (slot !== undefined)) return
     for (const other of [...this.#others.overlapping(prefix)]) {
       if (!evaluated.has(other.prefix.text)) this.#evaluateForeign(other.prefix, evaluated)
@@ -172,7 +176,10 @@ export interface OwnedClaim {
 }
 
 export interface ResolvedClaim extends OwnedClaim {
-  /** `yielding`: the claim lost. `fenced`: the claim lost, and was made before the prefix was last freed. */
+  /**
+   * `yielding` and `fenced` both mean that the claim lost. A `fenced` claim is also outdated: it was made before the
+   * prefix was last freed.
+   */
   readonly standing: 'winner' | 'yielding' | 'fenced'
   /** The rule by which the claim lost. Undefined for a winner. */
   readonly lostBy?: PrecedenceRule
@@ -194,8 +201,8 @@ export type PrecedenceRule =
 export interface ClaimRankingRules {
   fenceOf(prefix: Prefix): number
   /**
-   * True for a subnet of this node's pools. Claims to other prefixes rank lower, so that no node can take subnets by
-   * publishing a different pool.
+   * True for a subnet of this node's pools. Claims to other prefixes rank lower, so that a node cannot take over our
+   * subnets by declaring a different pool and claiming a prefix that overlaps them.
    */
   isOurs(prefix: Prefix): boolean
   /** True if the operator assigned the prefix to the claiming node. */
@@ -210,12 +217,12 @@ export interface ClaimRankingRules {
 }
 
 /**
- * Ranks overlapping claims, and marks each as a winner or a loser. What other nodes have observed counts for more than
- * what a claim says about itself.
+ * Ranks overlapping claims, and marks each as a winner or a loser. Other nodes' votes on who held a prefix outweigh the
+ * claim's own fields, such as its timestamp.
  *
- * Each prefix has a fence, which counts how often the prefix was freed. A claim with an outdated fence ranks lower, but
- * still wins if it has no rival. A claim with too high a fence gets no advantage, because an attacker could otherwise
- * win every prefix.
+ * Each prefix has a fence: a counter of how often the prefix was freed. A claim carries the value at the time when it
+ * was made. A claim with an outdated value ranks lower, but still wins if it has no rival. Too high a value gives no
+ * advantage, because an attacker could otherwise win every prefix.
  *
  * `isTaken` returns true for prefixes that are already lost to a claim outside `claims`.
  */
@@ -236,8 +243,8 @@ export function resolveClaims(
       winners.set(prefix, each)
       return { ...owned, standing: 'winner' }
     }
-    // Claims to subnets of our pools are resolved separately and always win. Losing to such a claim is reported as the
-    // `pool` rule.
+    // Claims to subnets of our pools are resolved in a separate call, and beat all other claims. A claim that lost to
+    // one of them is reported as having lost by the `pool` rule.
     const lostBy = isOut || !before ? 'pool' : (firstDifference(before, each)?.step ?? 'prefix')
     return { ...owned, standing: isFenced ? 'fenced' : 'yielding', lostBy }
   })
@@ -289,7 +296,7 @@ export const earliestValidClockMs = 1_577_836_800_000
  */
 export const compareClaims = (a: OwnedClaim, b: OwnedClaim): number => byClaim(a, b)?.order ?? 0
 
-/** Compares only what the claims state about themselves. */
+/** Compares two claims by their own fields only, ignoring votes and other outside evidence. */
 function byClaim(a: OwnedClaim, b: OwnedClaim): Difference | undefined {
   if (a.claim.state !== b.claim.state)
     return { step: 'confirmed', order: a.claim.state === 'confirmed' ? -1 : 1 }

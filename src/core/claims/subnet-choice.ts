@@ -1,4 +1,4 @@
-/** Chooses a free subnet of a pool, for this node or for a newcomer. */
+/** Chooses a free subnet of an address pool, for this node or to offer to a joining node. */
 
 import type { TrustStore } from '../admission/trust.ts'
 import { isSubnet, type Pool } from '../ip/pool.ts'
@@ -18,15 +18,16 @@ export interface SubnetChooserDeps {
 }
 
 /**
- * Thresholds for ignoring other nodes' exclusions when no subnet is free. A node's exclusions are ignored if they cover
- * more than this fraction of the pool. The thresholds are tried in order, so the largest exclusions are dropped first.
+ * Nodes publish exclusions: parts of the pool that they ask others not to claim. If that leaves no subnet free, the
+ * search is repeated with each of these thresholds in turn. It ignores any node that excludes more than that fraction
+ * of the pool, so the largest exclusions are dropped first.
  */
 const respectedShares = [1, 15 / 16, 1 / 2, 0] as const
 
 export class SubnetChooser {
   readonly #context: Context
   readonly #deps: SubnetChooserDeps
-  /** The subnets offered by the first peer through which this node joined. */
+  /** The free subnets that a peer suggested when this node joined. Only the first offer is remembered. */
   #offered: readonly Prefix[] = []
 
   constructor(context: Context, deps: SubnetChooserDeps) {
@@ -42,7 +43,10 @@ export class SubnetChooser {
     if (this.#offered.length === 0) this.#offered = subnets
   }
 
-  /** Like `free`, but also discards the peer's offer, so that it is used only once. */
+  /**
+   * Returns a free subnet, like `free`. Also discards the subnet that a peer offered when this node joined, so that it
+   * is tried only once.
+   */
   choose(pool: Pool, rank: number): Prefix | undefined {
     const chosen = this.free(pool, rank)
     this.#offered = this.#offered.filter(({ family }) => family !== pool.prefix.family)
@@ -61,7 +65,7 @@ export class SubnetChooser {
     return undefined
   }
 
-  /** Returns the lowest free subnet of each pool that is not `taken`, for a newcomer. */
+  /** Returns subnets to offer to a joining node: the lowest free subnet of each pool that is not in `taken`. */
   vacant(taken: readonly Prefix[]): Prefix[] {
     return this.#context.config.pools.flatMap((pool) => {
       const avoided = this.#avoided(pool, 1, taken)
@@ -71,7 +75,10 @@ export class SubnetChooser {
     })
   }
 
-  /** True if an unconfirmed claim should move to another subnet. */
+  /**
+   * True if an unconfirmed claim should move away from `prefix` because some host uses that range for other purposes.
+   * Another host's use counts only if a different subnet is free.
+   */
   isExcluded(pool: Pool, prefix: Prefix): boolean {
     const isHere = (exclusion: Prefix) => overlaps(exclusion, prefix)
     if (this.#ownExclusions(pool).some(isHere)) return true
@@ -81,7 +88,7 @@ export class SubnetChooser {
     )
   }
 
-  /** Returns the names of the other nodes that exclude the subnet. */
+  /** Returns the names of the other nodes that have asked for the subnet not to be claimed. */
   excluders(pool: Pool, subnet: Prefix): string[] {
     return this.#excludingOthers
       .filter(({ exclusions }) =>
@@ -110,7 +117,7 @@ export class SubnetChooser {
     if (!pinned)
       return preferred.find((each) => !holder(each)) ?? findFreeSubnet(pool, rank, { holder })
     if (avoided.overlaps(pinned)) return undefined
-    // A pinned subnet is claimed even if another node holds it.
+    // If the operator has assigned (pinned) the subnet to this node, claim it even if another node holds it.
     return trust.pinnedTo(pinned) === self || !holder(pinned) ? pinned : undefined
   }
 

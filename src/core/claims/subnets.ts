@@ -1,4 +1,7 @@
-/** Finds subnets of a pool that are free, taken, or excluded by some host. */
+/**
+ * Works out which subnets of an address pool are free, claimed, or excluded because they overlap some host's own
+ * networks.
+ */
 
 import { addressBits } from '../ip/address.ts'
 import { isSubnet, type Pool, subnetAt, subnetCount, subnetIndex } from '../ip/pool.ts'
@@ -35,16 +38,16 @@ export function findFreeSubnet(
 }
 
 /**
- * Returns how many free subnets to leave to others. All losers of a race see the same list, and each takes the free
- * subnet at its own position, so they do not collide again. A node that has not claimed anything yet comes after all of
- * them.
+ * Returns how many free subnets this node should skip and leave to others. All nodes that lost a race for a subnet see
+ * the same list of `losers`. The k-th of them takes the k-th free subnet, so they do not collide again. A node that has
+ * not claimed anything yet comes after all of them.
  */
 export function rankAmongLosingClaims(losers: readonly NodeId[], self: NodeId): number {
   const place = losers.indexOf(self)
   return place < 0 ? losers.length : place
 }
 
-/** Indexes the exclusions of one pool without duplicates. */
+/** Builds a trie of one pool's excluded prefixes, which also removes duplicates. */
 export function exclusionTrie(exclusions: Iterable<Prefix>): PrefixTrie<Prefix> {
   const trie = new PrefixTrie<Prefix>()
   for (const exclusion of exclusions) trie.set(exclusion, exclusion)
@@ -52,8 +55,8 @@ export function exclusionTrie(exclusions: Iterable<Prefix>): PrefixTrie<Prefix> 
 }
 
 /**
- * Returns a node's exclusions that lie in the pool. Returns none if they cover the whole pool, or a larger fraction of
- * it than `shareMax`.
+ * Returns those of a node's exclusions (prefixes that it asks others not to claim) that overlap the pool. Returns none
+ * if together they cover the whole pool, or a larger fraction of it than `shareMax`.
  */
 export function effectiveExclusions(
   exclusions: readonly Prefix[],
@@ -123,7 +126,7 @@ function joinLastTwo(joined: Prefix[]): boolean {
   return true
 }
 
-/** Numbers of subnets, which add up to the whole pool. */
+/** How many of a pool's subnets are in each state. The counts add up to the whole pool. */
 export interface PoolUsage {
   readonly claimed: bigint
   /** Not claimed, but unusable for some host. */

@@ -17,7 +17,7 @@ import {
   resolveClaims,
 } from './ownership.ts'
 
-/** The holder of a prefix, as this node sees it. */
+/** Which node holds a prefix and since when, according to this node's own observations. */
 interface Holding {
   readonly holder: NodeId
   readonly since: Millis
@@ -26,7 +26,7 @@ interface Holding {
 }
 
 interface OwnReport extends PrefixWitnessReport {
-  /** When the report was published, or undefined if it is still pending. */
+  /** When this node published its vote for the holder, or undefined if it has not done so yet. */
   readonly publishedAt: Millis | undefined
 }
 
@@ -36,7 +36,7 @@ export interface ContestedClaim extends PrefixWitnessReport {
 }
 
 export interface ContestedPrefixChanges {
-  /** True if this node's reports on contested prefixes have changed and need publishing. */
+  /** True if this node's votes on who holds contested prefixes have changed and need publishing. */
   readonly changed: boolean
   readonly begun: readonly ContestedClaim[]
   /** Prefixes that are no longer contested. */
@@ -82,8 +82,8 @@ export class PrefixTenureTracker {
   }
 
   /**
-   * Restores the votes that this node published before it restarted. Nodes and uncontested holders from the stored
-   * state count as long established.
+   * Restores the votes on contested prefixes that this node published before it restarted. Nodes known from before the
+   * restart are treated as long known, and holders without a rival as long-standing.
    */
   restored(published: readonly PrefixWitnessReport[], now: Millis): void {
     const since = Number.NEGATIVE_INFINITY
@@ -93,7 +93,8 @@ export class PrefixTenureTracker {
       this.#holdings.set(each.prefix.text, { holder: each.holder, since, isRestored: true })
     }
     for (const [text, { holder }] of this.#holdings) {
-      // Skip contested prefixes. Only a stored vote can show which claimant was the holder.
+      // Skip prefixes with several claimants. Only a stored vote, restored above, can show which of them was the
+      // holder.
       if (this.#ownReports.has(text) || !this.#isAlone(text, holder)) continue
       this.#holdings.set(text, { holder, since, isRestored: true })
     }
@@ -111,7 +112,10 @@ export class PrefixTenureTracker {
     return isOpen && !this.#isOverruled(prefix, origin, now)
   }
 
-  /** Updates holders and witness reports. Must be called with every prefix whose claims were re-evaluated. */
+  /**
+   * Updates who holds each prefix, and casts or withdraws this node's votes on contested ones. Must be called with
+   * every prefix whose claims were re-evaluated.
+   */
   review(prefixes: Iterable<Prefix>, now: Millis): ContestedPrefixChanges {
     const begun: ContestedClaim[] = []
     const over: Prefix[] = []
@@ -141,7 +145,7 @@ export class PrefixTenureTracker {
     }
   }
 
-  /** Returns when the next waiting period for reports ends, at which point contested prefixes must be re-evaluated. */
+  /** Returns when the next voting period on a contested prefix ends. Contested prefixes must be re-evaluated then. */
   nextDeadline(now: Millis): Millis {
     let next = Number.POSITIVE_INFINITY
     for (const { publishedAt = Number.POSITIVE_INFINITY } of this.#ownReports.values()) {
@@ -187,8 +191,8 @@ export class PrefixTenureTracker {
   }
 
   /**
-   * True if all rivals are about to be evicted. Nodes withdraw their votes as they apply the eviction, so the holder
-   * needs protection until the eviction is complete.
+   * True if all rival claimants are about to be evicted. The holder must stay protected until then: nodes that apply
+   * the eviction sooner withdraw their votes for the holder, which could let a rival win here.
    */
   #areRivalsBeingEvicted({ text }: Prefix, holder: NodeId): boolean {
     const rivals = this.#deps.ownership.claimants(text).filter((origin) => origin !== holder)
@@ -205,7 +209,8 @@ export class PrefixTenureTracker {
   }
 
   /**
-   * True if a majority of long-known nodes report a different holder, so that waiting for more reports is pointless.
+   * True if most of the nodes that this node has long known vote for a different holder, so that waiting for more votes
+   * is pointless.
    */
   #isOverruled(prefix: Prefix, holder: NodeId, now: Millis): boolean {
     for (const [other, published] of this.#deps.witnesses.holders(prefix)) {
@@ -230,10 +235,16 @@ export class PrefixTenureTracker {
 }
 
 export class WitnessReportIndex {
-  /** The reporting nodes, indexed by prefix and then by the holder that they report. */
+  /**
+   * The nodes that vote on who held a contested prefix first, indexed by prefix and then by the holder that they vote
+   * for.
+   */
   readonly #witnessed = new Map<string, Map<NodeId, Set<NodeId>>>()
 
-  /** Replaces the reports of the node `witness`. Returns the prefixes that must be re-evaluated. */
+  /**
+   * Replaces the votes that the node `witness` has published on who holds contested prefixes. Returns the prefixes that
+   * must be re-evaluated.
+   */
   update(
     witness: NodeId,
     change: { before: readonly PrefixWitnessReport[]; after: readonly PrefixWitnessReport[] },
@@ -259,7 +270,7 @@ export class WitnessReportIndex {
     return published ? published.size - Number(published.has(holder)) : 0
   }
 
-  /** True if the witness supports the holder and is not the holder itself. */
+  /** True if the node `witness` votes for `holder` as the prefix's holder. A vote for itself does not count. */
   names(witness: NodeId, prefix: Prefix, holder: NodeId): boolean {
     return (
       witness !== holder && this.#witnessed.get(prefix.text)?.get(holder)?.has(witness) === true

@@ -1,4 +1,6 @@
-/** Codes about addresses of containers, and about the sockets at which runtimes ask for them. */
+/**
+ * Event and problem codes about container addresses, and about the sockets on which container runtimes request them.
+ */
 
 import { type Attachment, formatAttachment } from '../addresses/lease.ts'
 import type { NodeId } from '../records/record.ts'
@@ -148,7 +150,8 @@ export const addressCodes = {
     check: 'The column STANDING of `starling ip list`',
   }),
   /**
-   * `name` is the subnet's new holder, or empty if it has none. `prefix` is the first of possibly several lost subnets.
+   * `prefix` is the subnet that this node lost, or the first if it lost several. `name` is the node that now holds it,
+   * or empty if none does.
    */
   'addresses-kept': defineEvent<{ addresses: number; prefix: string; name: string }>({
     meaning:
@@ -159,7 +162,7 @@ export const addressCodes = {
         `${formatCountedNoun(addresses, 'container')} still ${addresses === 1 ? 'has an address' : 'have addresses'} of ${prefix}, this node's previous subnet${name === '' ? '' : `, which ${name} has now`}: they work until their containers end`,
       ),
   }),
-  /** Containers on `node` keep addresses that lie in this node's subnet. */
+  /** Containers on another node, `node`, still use addresses in a subnet that now belongs to this node. */
   'addresses-left': defineEvent<{ addresses: number; node: NodeId; name: string }>({
     meaning: 'The other side of `addresses-kept`: this node grants those addresses to nobody else.',
     examples: [{ addresses: 2, node: exampleNodeId, name: exampleOtherName }],
@@ -168,7 +171,9 @@ export const addressCodes = {
         `${formatCountedNoun(addresses, 'address', 'addresses')} of this node's subnet ${addresses === 1 ? 'stays' : 'stay'} with containers on ${name} (${node}), which had ${addresses === 1 ? 'it' : 'them'} when the partition healed`,
       ),
   }),
-  /** `subject`: the runtime whose containers get no addresses. */
+  /**
+   * `subject` is the container runtime that cannot request addresses, because the agent cannot listen on its socket.
+   */
   'door-shut': defineProblem<ReportedProblemFields>({
     meaning:
       'The agent cannot create the socket where Docker or CNI asks for addresses: its directory is missing or read-only, or another agent has it.',

@@ -1,4 +1,4 @@
-/** Codes about admission to the cluster. */
+/** Event and problem codes about admitting nodes to the cluster. */
 
 import { type DistrustReason, describeDistrustReason } from '../admission/credential.ts'
 import type { NodeId } from '../records/record.ts'
@@ -18,7 +18,7 @@ import {
   warn,
 } from './code.ts'
 
-/** This node is not admitted. `certified`: the name in its certificate. */
+/** Describes why this node is not admitted to the cluster. `certified` is the node name in its certificate. */
 type NotAdmitted = Readonly<{
   node: NodeId
   name: string

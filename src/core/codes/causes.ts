@@ -66,7 +66,10 @@ export function findProblemCauses(
   })
 }
 
-/** True if both problems concern the same node. A seed is matched to a node by its address. */
+/**
+ * True if both problems concern the same node. A problem about a seed (a configured address to join through) has no
+ * node id, so it is matched by address.
+ */
 function areOfOneNode(
   cause: Problem,
   problem: Problem,

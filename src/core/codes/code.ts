@@ -1,5 +1,6 @@
 /**
- * Types and helpers for declaring event and problem codes, each with its fields (facts) and its human-readable text.
+ * Types and helpers for declaring the codes of events and problems that the agent reports. Each code has data fields,
+ * called facts, and a function that turns them into human-readable text.
  */
 
 import type { NodeId } from '../records/record.ts'
@@ -8,7 +9,7 @@ export type SeverityLevel = 'debug' | 'info' | 'warn' | 'error'
 
 export const levelsBySeverity: readonly SeverityLevel[] = ['error', 'warn', 'info', 'debug']
 
-/** Describes one event. `fix` is empty if nothing is wrong. */
+/** The human-readable form of one event. `fix` is advice for the operator, or empty if nothing is wrong. */
 export interface CodeDescription {
   readonly level: SeverityLevel
   readonly message: string
@@ -23,7 +24,7 @@ export interface EventDefinition<Facts = object> {
   describe(facts: Facts): CodeDescription
 }
 
-/** A message about a problem, which stays in `starling status` until it ends. */
+/** Defines the code of a problem: a lasting condition that `starling status` shows until it ends. */
 export interface ProblemDefinition<Facts = object> extends EventDefinition<Facts> {
   /** How to find the cause. */
   readonly check: string
@@ -31,7 +32,7 @@ export interface ProblemDefinition<Facts = object> extends EventDefinition<Facts
   readonly fix?: string
 }
 
-/** A message about a failed command, API call or start. */
+/** Defines the error code of a failed command, API call or agent startup. */
 export interface FailureDefinition {
   readonly meaning: string
   readonly fix: string
@@ -39,7 +40,7 @@ export interface FailureDefinition {
 
 export type CodeTable = Readonly<Record<string, EventDefinition | FailureDefinition>>
 
-/** The facts of a problem that an adapter reports. */
+/** The fields of a problem that an I/O adapter reports to the core: what is affected, and why. */
 export interface ReportedProblemFields {
   readonly subject: string
   readonly reason: string
@@ -66,13 +67,13 @@ export const error = (message: string, fix: string): CodeDescription => ({
   fix,
 })
 
-/** Values shared by the examples. */
+/** Sample values for the `examples` of event and problem codes. */
 export const exampleNodeId = '12D3KooWLhh2RuxogPeWuRhmnAoUxM6LFyVSyD6RN8t4JquV1FJa' as NodeId
 export const exampleOtherNodeId = '12D3KooWH9UZkpCx1e8cDP4xTxEKsSXZAANfZsxEdPVrU4swVbKf' as NodeId
 export const exampleName = 'h3'
 export const exampleOtherName = 'h9'
 export const examplePrefix = '172.16.8.0/22'
 export const examplePool = '172.16.0.0/12 divided into /22'
-/** Addresses of a host and of a connection. */
+/** A sample host address, and a sample remote address of a connection. */
 export const exampleHostAddress = '10.0.1.73'
 export const exampleRemoteAddress = '10.0.1.71:42232'

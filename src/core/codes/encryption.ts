@@ -1,4 +1,4 @@
-/** Codes about encryption, NAT and relays. */
+/** Event and problem codes about encryption, NAT and relays. */
 
 import type { NoEncryptionReason, PathProblemSubject } from '../paths/findings.ts'
 import type { ProbeFailureReason } from '../paths/probe.ts'
@@ -31,8 +31,9 @@ type DeviceFailure = Readonly<{
 }>
 
 /**
- * Describes an encrypted path that gets no replies. `port` is the peer's WireGuard port and `ownPort` is ours; a port
- * is 0 if that host accepts no inbound packets. `relay` is the relay's name, or empty.
+ * Describes an encrypted path to a peer on which probes get no replies. `port` is the peer's WireGuard port and
+ * `ownPort` is ours. Either is 0 if that host accepts no inbound packets. `relay` is the name of the relaying node, or
+ * empty.
  */
 type EncryptedSilence = Readonly<
   {
@@ -121,7 +122,7 @@ export const encryptionCodes = {
     check: '`wg show starling-w` shows the last handshake',
     fix: 'Open UDP port 7873 of each host that is not behind NAT.',
   }),
-  /** `outside`: the address at which other sites see this host. */
+  /** `outside` is this host's public address, as hosts beyond its NAT see it. */
   'relay-missing': defineProblem<{ node: NodeId; name: string; outside: string }>({
     meaning:
       'Two hosts are behind NAT at different sites, and have no [relay](../guides/encryption.md#hosts-behind-nat) in common.',
@@ -144,7 +145,10 @@ export const encryptionCodes = {
           : 'this host has no relay',
       ),
   }),
-  /** `outside` is empty if other sites can dial this host. */
+  /**
+   * `outside` is this host's public address if it is behind NAT. It is empty if hosts on other networks can dial this
+   * host.
+   */
   'nat-changed': defineEvent<{ outside: string }>({
     meaning: 'A peer sees this host at another address and cannot dial it, or that has ended.',
     examples: [{ outside: '203.0.113.7' }, { outside: '' }],

@@ -1,4 +1,4 @@
-/** Codes of failed commands and API calls, and about a failed start. */
+/** Error codes for failed commands, failed API calls and failures at agent startup. */
 
 import type { FailureDefinition } from './code.ts'
 

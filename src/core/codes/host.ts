@@ -1,4 +1,4 @@
-/** Codes about the host: its uplink, kernel, bridge, forwarding, firewall and disk. */
+/** Event and problem codes about the host: its uplink, kernel, bridge, forwarding, firewall and disk. */
 
 import type { FirewallBlockage } from '../kernel/resources.ts'
 import type { MissingUplinkReason } from '../kernel/uplink.ts'
@@ -257,7 +257,8 @@ const firewallLosses: Readonly<Record<string, string>> = {
 }
 
 /**
- * Returns advice for permission errors from iptables-legacy, which needs a raw socket that the service may not open.
+ * Returns advice for permission errors from iptables-legacy. It needs a raw socket, which the agent's service is not
+ * permitted to open.
  */
 const legacyFix = (error: string): string | undefined =>
   /^ip6?tables.*Permission denied/.test(error)

@@ -1,4 +1,4 @@
-/** Codes about a change of the cluster key. */
+/** Event and problem codes about rotating the cluster key. */
 
 import type { NodeId } from '../records/record.ts'
 import { formatShortList } from '../text/listed.ts'
@@ -15,7 +15,10 @@ import {
 const line = 'the line that starling key rotate printed'
 
 export const keyCodes = {
-  /** `absent`: nodes that have no record, because they were away for so long that their subnets were freed. */
+  /**
+   * `nodes` and `absent` both list nodes that have not switched to the new key. Those in `absent` have been away for so
+   * long that their records were removed and their subnets freed.
+   */
   'key-rotating': defineProblem<{
     nodes: readonly string[]
     absent: readonly { id: string; name: string }[]

@@ -1,4 +1,4 @@
-/** Codes about nodes: joining, connections, failures, and invalid records. */
+/** Event and problem codes about nodes: joining, connections, failures, and invalid records. */
 
 import type { NodeFailureState, NodeId } from '../records/record.ts'
 import { formatShortList } from '../text/listed.ts'
@@ -19,7 +19,10 @@ import {
   warn,
 } from './code.ts'
 
-/** How this node came to consider itself in sync. `nobody-heard` means that no other node was discovered on the LAN. */
+/**
+ * Why this node considered its initial synchronization with the cluster finished. `nobody-heard` means that no other
+ * node was discovered on the LAN.
+ */
 export type InitialSyncEndReason =
   | 'peer'
   | 'no-seeds'
@@ -64,8 +67,8 @@ export const nodeCodes = {
     check: '`starling status` on a seed',
   }),
   /**
-   * A seed accepts TCP but fails the handshake. A cluster may exist there and hold the subnet that this node would
-   * claim.
+   * Joining is on hold because a seed host accepts TCP but fails the handshake. It may belong to a running cluster,
+   * which may already use the subnet that this node would claim.
    */
   'join-held': defineProblem<{ seeds: readonly string[] }>({
     meaning:
@@ -208,8 +211,8 @@ export const nodeCodes = {
     fix: 'Start the agent, or bring the host back. If it is [gone for good](../guides/troubleshooting.md#a-node-that-does-not-answer), run `starling evict NODE`.',
   }),
   /**
-   * `names` and `nodes` list the nodes that are due for eviction, in the same order. `living` counts how many of the
-   * `known` nodes respond.
+   * `names` and `nodes` are parallel lists of the nodes that are due for eviction. `known` is the number of known
+   * nodes, and `living` is how many of them respond.
    */
   'reclaim-held': defineProblem<{
     names: readonly string[]
@@ -294,7 +297,7 @@ export const nodeCodes = {
       ),
     check: '`starling status` on both hosts',
   }),
-  /** `node`: the first node beyond the limit. */
+  /** `node` is the first node that was ignored because the limit of `most` known nodes was reached. */
   'nodes-full': defineProblem<{ most: number; node: NodeId; from: NodeId; via: string }>({
     meaning:
       'There are more nodes than `nodesMax`, or somebody invents some. This node has no routes to the excess.',

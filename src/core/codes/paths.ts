@@ -1,4 +1,4 @@
-/** Codes about the paths to other hosts. */
+/** Event and problem codes about the network paths to other hosts. */
 
 import type { EncapsulationReason } from '../kernel/route.ts'
 import { mtuMin, tunnelOverhead } from '../paths/candidates.ts'
@@ -30,7 +30,10 @@ const offLink = {
   port: 4790,
 } as const
 
-/** Describes a path that gets no replies. `port` is the UDP port of the tunnel that was also tried, or 0. */
+/**
+ * Describes a path to another host on which probes get no replies. If a tunnel was tried as a fallback, `port` is its
+ * UDP port, and otherwise 0.
+ */
 type PathSilence = Readonly<
   {
     silence: ProbeFailureReason
@@ -78,8 +81,8 @@ export const pathCodes = {
     fix: 'Let the pool or the tunnel pass: see [networks.md](../guides/networks.md).',
   }),
   /**
-   * The route's `mtu` is higher than the path carries. The agent cannot lower it, because it is configured or already
-   * at the minimum for the address family.
+   * The route's `mtu` is higher than the `measured` path MTU. The agent cannot lower it, because the operator has set
+   * it or it is already the minimum for the address family.
    */
   'path-mtu': defineProblem<
     { measured: number; mtu: number; isSetting: boolean } & PathProblemSubject
@@ -163,7 +166,7 @@ function silenceTexts(note: PathSilence): Texts {
       ]
 }
 
-/** Explains why the tunnel does not help. */
+/** Explains why falling back to a tunnel has not repaired a path that gets no replies, and what to do about it. */
 function fallbackTexts(note: PathSilence): Texts {
   const { lack, port } = note
   if (port !== 0) return ['the tunnel does not answer either', openPort(port)]

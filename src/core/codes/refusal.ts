@@ -6,7 +6,7 @@ import { unreachable } from '../step/invariant.ts'
 export type RouteRefusal =
   /** The prefix is outside the accept list, or too broad. */
   | 'accept-list'
-  /** The claim is outside this node's pools, or has another prefix length. */
+  /** The claimed subnet is outside this node's pools, or its prefix length differs from that of the pool's subnets. */
   | 'other-pool'
   /** The route would capture this host's own addresses or next hops. */
   | 'own-address'

@@ -1,4 +1,4 @@
-/** Codes about routes in the kernel, missing routes, and this node's announcements. */
+/** Event and problem codes about routes in the kernel, missing routes, and the prefixes that this node announces. */
 
 import type { NodeId } from '../records/record.ts'
 import { unreachable } from '../step/invariant.ts'
@@ -25,8 +25,9 @@ type RefusedRoute = Readonly<{
 }>
 
 /**
- * Describes a route that overrides ours. `by` is that route as `ip route` prints it. `part` is whether it captures all
- * or some of our prefix. `isInPool` is true if its destination lies inside a pool.
+ * Describes a foreign route that overrides our route to `prefix`. `by` is the foreign route as `ip route` prints it.
+ * `part` says whether it captures all or only some of `prefix`. `isInPool` is true if its destination lies inside one
+ * of our address pools.
  */
 type Shadowing = Readonly<{
   name?: string
@@ -209,8 +210,8 @@ function dockerFix(route = ''): string | undefined {
  */
 function shadowFix(note: Shadowing): string {
   const { prefix, pool, table = 'main', by, isInPool } = note
-  // A rule without a priority is inserted before the existing rules. `suppress_prefixlength 0` makes the rule ignore
-  // default routes, so that other traffic still reaches the existing rules.
+  // The suggested `ip rule` has no priority, so the kernel inserts it before the existing rules. `suppress_prefixlength
+  // 0` makes it ignore default routes, so that other traffic still reaches those rules.
   const rule = `ip${prefix.includes(':') ? ' -6' : ''} rule add to ${pool ?? prefix} lookup ${table} suppress_prefixlength 0`
   if (by.startsWith('no route'))
     return `a rule or a route may reject these packets (ip rule, ip route show table all); to skip a rule, run: ${rule}`

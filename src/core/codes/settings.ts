@@ -1,4 +1,4 @@
-/** Codes about settings whose full effect waits for other hosts. */
+/** Problem codes about changed settings that take full effect only once other hosts are ready for them. */
 
 import { formatShortList } from '../text/listed.ts'
 import { defineEvent, defineProblem, exampleName, exampleOtherName, info, warn } from './code.ts'
@@ -6,7 +6,7 @@ import { defineEvent, defineProblem, exampleName, exampleOtherName, info, warn }
 const example = { setting: 'encrypt', value: 'required' }
 
 export const settingCodes = {
-  /** `nodes` lists the other nodes that are not ready. It is empty if this host is the only one. */
+  /** `nodes` lists the other nodes that are not ready for the new value. It is empty if only this host is not ready. */
   'setting-staged': defineProblem<{ setting: string; value: string; nodes: readonly string[] }>({
     meaning:
       'A setting from `starling set` [takes full effect](../guides/operations.md#change-settings) once all hosts can follow.',

@@ -1,4 +1,4 @@
-/** Codes about this node's subnet, and about networks that no node can claim. */
+/** Event and problem codes about this node's subnet, and about networks that no node can claim. */
 
 import type { NodeId } from '../records/record.ts'
 import {
@@ -21,7 +21,8 @@ interface FullPool {
   readonly wider: string
   readonly prefixLength: number
   /**
-   * The pool of the other address family. The suggested command must repeat it, because one setting holds both pools.
+   * The pool of the other address family. The suggested `starling set` command must include it unchanged, because one
+   * setting holds both pools.
    */
   readonly other?: { readonly pool: string; readonly prefixLength: number }
 }
@@ -104,14 +105,14 @@ export const subnetCodes = {
     ],
     describe: (note) =>
       warn(
-        // Clients of Stellar look for the first half of this text.
+        // Do not reword the text before the colon: clients written for Stellar's API match on it.
         `no available subnets in network configuration: pool ${note.pool} is fully claimed`,
         `evict nodes that are gone for good (starling evict NODE), or ${wideningText(note)}`,
       ),
     check: '`starling peers` shows hosts that are down',
     fix: 'Run `starling evict NODE` for hosts that are gone for good, or [widen the pool](../guides/operations.md#widen-the-pool).',
   }),
-  /** `subject`: the pool. `reason`: the length of its subnets. */
+  /** `subject` is the pool, and `reason` is the prefix length of its subnets. */
   'subnets-cramped': defineProblem<ReportedProblemFields>({
     meaning:
       'The pool was widened, and containers or other nodes kept this host at the small subnets of the earlier one.',
@@ -142,7 +143,7 @@ export const subnetCodes = {
       ),
     check: '`ip route show root 172.16.0.0/12`',
   }),
-  /** The exclusions of another node cover the whole pool. */
+  /** Another node asks that no part of the pool be claimed, because its host's own networks cover all of it. */
   'exclusions-ignored': defineProblem<{ node: NodeId; name: string; pool: string; via: string }>({
     meaning: 'The networks of another host cover the whole pool. Only that host gets no subnet.',
     examples: [
@@ -155,7 +156,7 @@ export const subnetCodes = {
       ),
     check: '`ip route` and `ip -br address` there',
   }),
-  /** `names` lists the nodes that exclude this node's subnet. */
+  /** `names` lists the nodes that asked for this subnet not to be claimed, because it overlaps their own networks. */
   'exclusions-overridden': defineProblem<{ prefix: string; names: string }>({
     meaning:
       "This node's subnet overlaps a network of another host: the network was made later, or no other subnet was free. That host may not reach this one's containers.",

@@ -1,4 +1,7 @@
-/** The codes of the agent itself, without those of features, grouped by topic in reading order. */
+/**
+ * The agent's built-in event and problem codes, grouped by topic in reading order. Optional features define their codes
+ * separately.
+ */
 
 import { addressCodes } from './addresses.ts'
 import { admissionCodes } from './admission.ts'

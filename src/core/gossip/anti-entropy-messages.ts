@@ -31,7 +31,10 @@ export function answerDigestProbe(set: RecordMap, root: string): SyncMessage {
     : { type: 'buckets', root: set.root, buckets: set.buckets }
 }
 
-/** Lists what this node has in the buckets that differ, in messages of bounded size. */
+/**
+ * Answers a peer's bucket digests. For each bucket whose digest differs from ours, lists the ids and versions of our
+ * entries, in messages of bounded size.
+ */
 export function answerBucketDigests(set: RecordMap, theirs: readonly string[]): SyncMessage[] {
   const ours = set.buckets
   const differing = ours.map((_, index) => index).filter((index) => ours[index] !== theirs[index])
@@ -48,8 +51,8 @@ export function answerBucketDigests(set: RecordMap, theirs: readonly string[]): 
 }
 
 /**
- * Builds the reply to a summary. The reply carries the entries that the peer lacks, and requests the entries that this
- * node lacks.
+ * Builds the reply to a peer's summary of its entry ids and versions. The reply carries the entries that the peer
+ * lacks, and requests those that this node lacks.
  */
 export function answerVersionSummary(
   set: RecordMap,
@@ -67,7 +70,10 @@ export function answerVersionSummary(
   return buildDeltaMessages(set, { give, want, last: summary.last }, now)
 }
 
-/** Answers the request in a delta. This ends the exchange if the delta was the last one. */
+/**
+ * Builds the reply to a `delta` message, with the entries that the peer requested. If the request was marked `last`,
+ * the reply ends the anti-entropy exchange.
+ */
 export function answerEntryRequest(
   set: RecordMap,
   request: { readonly want: readonly string[]; readonly last: boolean },
@@ -76,7 +82,7 @@ export function answerEntryRequest(
   return buildDeltaMessages(set, { give: request.want, want: [], last: request.last }, now)
 }
 
-/** Splits entries and requests into messages of bounded size. */
+/** Builds `delta` messages of bounded size that send the entries in `give` and request those in `want`. */
 export function buildDeltaMessages(
   set: RecordMap,
   exchange: { give: readonly string[]; want: readonly string[]; last: boolean },

@@ -1,10 +1,14 @@
 /**
- * Schedules and runs anti-entropy, which repairs whatever gossip has missed. Also compares clocks.
+ * Schedules and runs anti-entropy, which repairs whatever gossip has missed. Also compares wall clocks with peers.
  *
- * This node compares digests on each new connection, periodically with a random peer, and soon after a comparison has
- * brought new entries. It also queries peers whose digest keeps differing from ours, at growing intervals, unless this
- * node is overloaded. Connected nodes therefore converge on the same records even if gossip is lost. The first
- * completed exchange puts a joining node in sync. anti-entropy-messages.ts describes the messages.
+ * This node compares the digest of its records with a peer's:
+ * - on each new connection;
+ * - periodically, with a random peer;
+ * - soon after a comparison has brought new entries;
+ * - at growing intervals while a peer's digest keeps differing, unless this node is overloaded.
+ *
+ * Connected nodes therefore converge on the same records even if gossip is lost. A joining node counts as in sync after
+ * its first completed exchange. anti-entropy-messages.ts describes the messages.
  */
 
 import type { AdmissionControl } from '../admission/admission.ts'
@@ -32,12 +36,16 @@ import type { PeerOverlay } from './overlay.ts'
 import type { EntryReceiver } from './receiver.ts'
 import type { JoinSponsor } from './sponsor.ts'
 
-/** Digests often differ briefly while messages are in flight. Peers are asked only about lasting differences. */
+/**
+ * How long a peer's digest may differ from ours before records are compared. Brief differences are normal while gossip
+ * is in flight.
+ */
 const agreementMs = 1_000
 const spreadMs = 200
 /**
- * Digests rarely match while containers start and stop, so such changes are tolerated for a while. After a match, a
- * peer counts as in sync for `agreesMs`, and is compared again after `askMs`.
+ * Records include container lists, so digests rarely match while containers start and stop. If only those lists have
+ * changed since a peer's digest last matched, the peer counts as in sync for `agreesMs`, and is not compared again for
+ * `askMs`.
  */
 const listChurnTolerance = { askMs: 20_000, agreesMs: 60_000 }
 
@@ -61,7 +69,7 @@ export class AntiEntropy {
   readonly #clocks = new PeerClocks()
   /** The digest last sent to peers. */
   #sentRoot = ''
-  /** Delay before peers that still differ are asked again. */
+  /** The current delay before comparing again with peers whose digests still differ. It grows with each attempt. */
   #agreementMs = agreementMs
   /**
    * When each peer's digest last matched ours. Cleared when a record changes, unless only its container lists changed.
@@ -96,7 +104,8 @@ export class AntiEntropy {
     this.#agreementMs = agreementMs
     this.#agreementTimer.dueIn(agreementMs)
     if (isFirst) admission.compare(peer)
-    // The node with the lower id starts the comparison. A joining node always starts one, because it needs the reply.
+    // One comparison per connection is enough, so the node with the lower id starts it. A joining node always starts
+    // one, because it needs the reply to finish its initial synchronization.
     if (isFirst || !this.#context.isInSync) this.#context.send(peer, digestProbeMessage(records))
   }
 
@@ -132,8 +141,8 @@ export class AntiEntropy {
     const { records, peers, rotation } = this.#deps
     const root = peers.get(peer)?.root
     if (root === undefined) return undefined
-    // Records are expected to differ during a key rotation, which is reported separately. Periodic anti-entropy repairs
-    // any other difference.
+    // A peer with a different cluster key is expected to have different records, so count it as agreeing. The key
+    // rotation is reported separately, and periodic anti-entropy repairs any other difference.
     if (rotation.hasOtherKey(peer)) return true
     return root === records.root || this.#differsByLists(peer, listChurnTolerance.agreesMs)
   }
@@ -160,7 +169,8 @@ export class AntiEntropy {
     this.#context.emit({ type: 'digest', root })
     if (peers.size === 0) return
     const at = now + agreementMs * (0.75 + rng() / 2)
-    // Container lists may change continuously, so their changes must not postpone the comparison.
+    // A change restarts the delay before the comparison, unless only container lists changed. Those may change
+    // continuously, and would postpone it forever.
     if (hasNews) this.#agreementTimer.dueAt(at)
     else this.#agreementTimer.dueBy(at)
   }
@@ -294,7 +304,8 @@ export class AntiEntropy {
     if (isNews && !this.#isOverloaded) this.spreadSoon()
     if (!last) return
     joining.enter('peer')
-    // Compare again only if the delta changed something. Otherwise two nodes that cannot agree would compare forever.
+    // Compare digests again only if the received entries changed our records. Otherwise two nodes that cannot agree
+    // would compare forever.
     if (isNews && want.length === 0 && !this.#isOverloaded)
       this.#context.send(peer, digestProbeMessage(records))
   }
@@ -310,7 +321,10 @@ export class AntiEntropy {
     this.#context.send(peer, { type: 'clock', wallMs })
   }
 
-  /** Reports each wrong clock once, although the measured difference varies with each connection. */
+  /**
+   * Reports a wrong clock, or clears the report if `aheadMs` is 0. An existing report is not updated, because the
+   * measured offset varies with each connection.
+   */
   #reportClock(
     key: string,
     aheadMs: Millis,

@@ -6,7 +6,7 @@
 import type { NodeId } from '../records/record.ts'
 import type { Millis } from '../step/rng.ts'
 
-/** Larger differences within a cluster are reported. */
+/** A clock that differs from the cluster's median by more than this is reported as wrong. */
 const skewMsMax = 5_000
 
 interface ClockReading {
@@ -38,7 +38,7 @@ export class PeerClocks {
     const counts = before !== undefined || aheadMs >= -skewMsMax
     const sends = before?.counts ? now >= before.quietUntil : !counts
     this.#readings.set(peer, {
-      // A delayed message makes a clock look behind, never ahead.
+      // Keep the highest reading, because a delayed message makes a clock look behind, never ahead.
       aheadMs: Math.max(aheadMs, before?.aheadMs ?? aheadMs),
       counts,
       quietUntil: sends ? now + skewMsMax : (before?.quietUntil ?? now),
@@ -48,8 +48,8 @@ export class PeerClocks {
   }
 
   /**
-   * True if the peer's clock appears to be behind, possibly because of delayed messages. It is compared with the
-   * fastest known clock, because delays would distort the median too.
+   * True if the peer's clock appears to be behind, possibly only because of delayed messages. The reference is the
+   * clock that is furthest ahead rather than the median, which delays would distort too.
    */
   seemsBehind(peer: NodeId): boolean {
     const fastest = Math.max(0, ...[...this.#readings.values()].map(({ aheadMs }) => aheadMs))

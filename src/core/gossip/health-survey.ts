@@ -17,13 +17,16 @@ import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import { type HealthMessage, syncLimits } from '../sync-message.ts'
 
-/** The timeout for reports. It grows with the cluster, because each report's signature must be checked. */
+/**
+ * How long to wait for the nodes' health reports. It grows with the cluster's size, because each report's signature
+ * must be checked.
+ */
 const timeout = { baseMs: 2_000, perNodeMs: 1 }
 /** Minimum interval between this node's queries. Callers that arrive in between share the next query. */
 const spacingMs = 500
-/** Reports are collected for this long, so that few messages carry them. */
+/** Health reports are collected for this long before they are forwarded, so that one message carries many. */
 const batchMs = 5
-/** Limit on the queries of all other nodes together. */
+/** Rate limit on incoming health queries, shared by all other nodes. */
 const queryRate = { burst: 32, perMinute: 240 }
 /** How long a query id is remembered. Late duplicates must be recognized, or they would circulate forever. */
 const rememberMs = 60_000
@@ -38,7 +41,10 @@ export interface HealthSurveyDeps {
 /** A query that has reached this node. */
 interface Query {
   readonly startedAt: Millis
-  /** The peer that gets the reports. Undefined for a query of this node. */
+  /**
+   * The peer from which the query arrived, and to which health reports are sent back. Undefined if this node started
+   * the query.
+   */
   readonly upstream: NodeId | undefined
   /** How many reports each peer has sent. */
   readonly counts: Map<NodeId, number>
@@ -73,7 +79,10 @@ export class HealthSurvey {
     this.#batchTimer = context.timer('survey-batch', () => this.#sendReports())
   }
 
-  /** Answers the command once every node that can answer has done so, or at the timeout. */
+  /**
+   * Requests a health report from every node. Replies to the command once all nodes that can answer have done so, or at
+   * the timeout.
+   */
   ask(command: number): void {
     this.#callers.push(command)
     this.#schedule()
@@ -176,8 +185,8 @@ export class HealthSurvey {
     if (!query || this.#context.now - query.startedAt > this.#timeoutMs) return
     const count = (query.counts.get(peer) ?? 0) + reports.length
     query.counts.set(peer, count)
-    // Ignore a peer that sends too many reports. Twice the cluster size is allowed, because some nodes may not be known
-    // here yet.
+    // Ignore a peer that forwards far more reports than there are nodes. Twice the known cluster size is allowed,
+    // because this node may not know all nodes yet.
     if (count > 2 * this.#deps.records.size) return
     if (query.upstream) {
       query.unsent.push(...reports)

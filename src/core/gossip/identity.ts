@@ -19,19 +19,20 @@ import type { RecordPublisher } from './publisher.ts'
 const soonMs = 1_000
 const laterMs = 10_000
 /**
- * For each kind of failure, how many probes must fail before the other host counts as absent. A restarting agent is
- * back within seconds.
+ * How many probes must fail before another host with our identity counts as absent, for each kind of failure. A few
+ * seconds of probing suffice to wait out a restart of its agent.
  */
 const probesMin = { silent: 2, refused: 5, hung: 5, unknown: 1, displaced: 1 } as const
 /**
- * How many probes must fail if the other host was seen before. The number is higher because the host may be rebooting.
+ * How many probes must fail before another host with our identity counts as absent, if it was seen running earlier.
+ * Higher than `probesMin`, because that host may just be rebooting.
  */
 const probesAfterwards = 6
 /** A clone keeps probing this host, so a clone that has been silent for this long is gone. */
 const cloneTimeoutMs = 3 * laterMs
 /**
- * How long a host must run at new addresses before its move is complete, in multiples of `tenureMs`. Until then, the
- * host may be a clone, and yields to the original at the old addresses.
+ * How long a host must run at new IP addresses before it counts as having moved, in multiples of `tenureMs`. Until then
+ * it may be a clone, so it gives up the node's identity if the original turns up at the old addresses.
  */
 const moveTenures = 10
 
@@ -48,7 +49,10 @@ export class DuplicateIdentityGuard {
   readonly #probeTimer: Timer
   readonly #copyTimer: Timer
   readonly #moveTimer: Timer
-  /** This node's record from its last run, until the host's present address is known. */
+  /**
+   * This node's record from its previous run, used to detect a change of address. Cleared once the host's current
+   * addresses are known.
+   */
   #former: NodeRecord | undefined
   /** The record of another host that may use this identity. */
   #rival: NodeRecord | undefined
@@ -57,7 +61,10 @@ export class DuplicateIdentityGuard {
   #probes = 0
   /** True while this host stays offline because another host has the same identity. */
   isYielding = false
-  /** Undefined until the first `go-online` effect. */
+  /**
+   * Whether the transport was last told to be online or offline. Undefined until the first `go-online` effect is
+   * emitted.
+   */
   #isOnline: boolean | undefined
   /** Clones of this node by address, and when each was last seen. */
   readonly #clones = new Map<string, { readonly address: Address; readonly at: Millis }>()
@@ -93,8 +100,8 @@ export class DuplicateIdentityGuard {
   }
 
   /**
-   * Handles an entry for this node's identity that this agent did not write, and that is newer than the agent's own
-   * record.
+   * Handles a record or tombstone that has this node's id and is newer than its current record, but that this agent did
+   * not write.
    */
   handle(foreign: EntryBody): void {
     const { own, publisher } = this.#deps
@@ -117,7 +124,7 @@ export class DuplicateIdentityGuard {
     else publisher.refute(foreign, 'twin')
   }
 
-  /** Handles the result of a check of the other host's addresses. */
+  /** Handles the result of probing another host that may be using this node's identity. */
   probed({ type }: PeerProbeResult): void {
     const rival = this.#rival
     if (!rival) return
@@ -139,8 +146,8 @@ export class DuplicateIdentityGuard {
   }
 
   /**
-   * A move to new addresses is complete only after peers have seen it for a while, so restart that wait when the first
-   * peer connects.
+   * Called when a peer connects. If it is the first peer, restarts any running wait after a change of this host's
+   * addresses. The change counts as complete only once peers have seen it for a while.
    */
   connected(): void {
     if (this.#deps.peers.size === 1 && this.#moveTimer.isSet) this.#beginMove()
@@ -193,7 +200,10 @@ export class DuplicateIdentityGuard {
     return formatAddresses(this.#deps.own.uplink.nextHops)
   }
 
-  /** Publishes the addresses of the copies, so that other nodes know. */
+  /**
+   * Publishes the addresses of this host's clones in its record, so that other nodes know that the identity is
+   * duplicated.
+   */
   #publishClones(): void {
     const { own } = this.#deps
     const copies = [...this.#clones.values()].map(({ address }) => address).sort(compareAddresses)
@@ -207,8 +217,8 @@ export class DuplicateIdentityGuard {
   }
 
   /**
-   * Takes over the identity from a host that has disappeared. Records count how often their host has changed addresses.
-   * This host adopts the higher count, so that its records do not look outdated.
+   * Takes over this node's identity from a host that has disappeared. `moves` counts how often the node has changed
+   * addresses, and a host with a lower count looks like an outdated clone. This host therefore adopts the higher count.
    */
   #takeOverFrom({ moves = 0, nextHops }: NodeRecord): void {
     const { own } = this.#deps

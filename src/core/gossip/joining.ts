@@ -43,7 +43,7 @@ export class ClusterJoiner {
   readonly #seekTimer: Timer
   readonly #entered: () => void
   #neighbours: readonly DiscoveredHost[] = []
-  /** The neighbours and listed hosts that this node dials. */
+  /** The hosts that this node dials. They were discovered on the LAN or listed in the orchestrator's inventory. */
   #dialTargets: readonly DiscoveredHost[] = []
   #discoversAt: Millis | undefined
   /** True if this node knew other nodes in its previous run. */
@@ -52,8 +52,8 @@ export class ClusterJoiner {
   #asksInventory = false
   #areSeedsSelf = false
   /**
-   * True if the join timeout was extended because a peer is connected. It is extended only once, so that a silent peer
-   * cannot block this node.
+   * True if the join timeout was extended to let a connected peer finish synchronizing with us. It is extended only
+   * once, so that a silent peer cannot block this node.
    */
   #hasWaitedForPeer = false
 
@@ -115,8 +115,8 @@ export class ClusterJoiner {
   }
 
   /**
-   * True if this node has ever known another node. Checks the key rotation as well as the records, because a rotation
-   * erases the records of the nodes that it locks out.
+   * True if this node has ever known another node. The records alone cannot tell, because a key rotation erases those
+   * of locked-out nodes. Being on a rotation's member list therefore counts too.
    */
   get #hasKnownOthers(): boolean {
     const { records, rotation } = this.#deps
@@ -176,7 +176,10 @@ export class ClusterJoiner {
       this.#joinTimer.dueAt(now + config.timing.joinTimeoutMs)
   }
 
-  /** Called whenever the uplink was checked. */
+  /**
+   * Starts or updates the discovery of other nodes on the uplink's LAN, if discovery is enabled. Called after every
+   * check of the uplink.
+   */
   discover({ name: link, nextHops }: Uplink): void {
     if (!this.#context.config.discovers) return
     if (nextHops.length > 0) this.#discoversAt ??= this.#context.now
@@ -209,7 +212,8 @@ export class ClusterJoiner {
   }
 
   /**
-   * Returns inventory hosts that serve containers but are not known members, and so must be in a separate partition.
+   * Returns the hosts that serve containers according to the orchestrator's inventory, but are not known members. They
+   * must be in a separate partition of the cluster.
    */
   #servingNonMembers(): DiscoveredHost[] {
     if (!this.#context.config.hasInventory) return []
@@ -258,9 +262,9 @@ export class ClusterJoiner {
   }
 
   /**
-   * Starts alone after nobody has answered in time. Keeps waiting if a seed is reachable but fails the handshake, or if
-   * an inventory host serves containers. A cluster may exist in those cases, and this node might claim a subnet that is
-   * in use.
+   * Starts this node on its own after nobody has answered in time. It keeps waiting instead if there are signs of a
+   * running cluster, because it might claim a subnet that is in use. The signs are a seed that is reachable but fails
+   * the handshake, or a host that the orchestrator lists as serving containers.
    */
   #enterAlone(): void {
     const { config } = this.#context
@@ -284,6 +288,6 @@ export class ClusterJoiner {
   }
 }
 
-/** Formats the address as a multiaddr, as in records. */
+/** Formats a host's address and port as a multiaddr, the form in which node records list addresses. */
 const dialable = ({ address, port }: DiscoveredHost): string =>
   `/ip${address.includes(':') ? 6 : 4}/${address}/tcp/${port}`

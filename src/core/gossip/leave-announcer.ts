@@ -1,6 +1,6 @@
 /**
- * Resends a leaving node's tombstone until a peer confirms it. If gossip lost the tombstone, the node could not resend
- * it after leaving.
+ * When this node leaves the cluster, resends its tombstone until a peer acknowledges it. Gossip alone could lose the
+ * tombstone, and the node would no longer be there to send it again.
  */
 
 import type { Peers } from '../records/peers.ts'
@@ -9,7 +9,7 @@ import type { Context } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
 
 const recipientsMax = 8
-/** The retry schedule, which fits well within the timeout of `leave`. */
+/** How often the tombstone is sent. All attempts fit well within the timeout of the `leave` command. */
 const repeats = { everyMs: 500, timesMax: 4 }
 
 export class LeaveAnnouncer {
@@ -18,7 +18,7 @@ export class LeaveAnnouncer {
   readonly #timer: Timer
   #tombstone: Entry | undefined
   #times = 0
-  /** True once a peer has sent the tombstone back. */
+  /** True once a peer has acknowledged the tombstone by sending it back. */
   isConfirmed = false
 
   constructor(context: Context, peers: Peers) {
@@ -51,7 +51,10 @@ export class LeaveAnnouncer {
     this.#timer.dueIn(repeats.everyMs)
   }
 
-  /** Called for each entry about this node that a peer sends. */
+  /**
+   * Checks whether an entry about this node, received from a peer, is our own tombstone sent back as an
+   * acknowledgement.
+   */
   handle({ hash }: Entry): void {
     if (hash !== this.#tombstone?.hash) return
     this.isConfirmed = true

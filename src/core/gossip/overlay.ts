@@ -1,4 +1,7 @@
-/** Chooses the nodes to stay connected to. Depends only on the list of members. */
+/**
+ * Chooses this node's neighbours in the gossip overlay: the nodes that it stays connected to. The choice depends only
+ * on the list of members.
+ */
 
 import type { WantedPeer } from '../effect.ts'
 import { isNodeDown } from '../liveness/failure-reports.ts'
@@ -13,7 +16,10 @@ import type { Timer } from '../step/timer.ts'
 import { mixedHash } from '../text/fnv1a.ts'
 import type { ClusterJoiner } from './joining.ts'
 
-/** Expected number of additional random neighbours. They keep the network's diameter small. */
+/**
+ * The expected number of random overlay neighbours, in addition to the adjacent nodes on the ring of ids. They keep the
+ * overlay's diameter small.
+ */
 const randomNeighbourCount = 6
 /**
  * In a cluster too large for a full mesh, membership changes are batched for this long before the overlay is
@@ -43,20 +49,21 @@ export function selectOverlayNeighbours(
 const pairHash = (a: NodeId, b: NodeId): number => (a < b ? mixedHash(a + b) : mixedHash(b + a))
 
 /**
- * Delay before an unneeded connection is closed. A new node needs its seed until it has neighbours, and the delay
- * avoids reconnecting when nodes come and go.
+ * Delay before an unneeded connection is closed. It lets a new node stay connected to the host that it joined through
+ * until it has overlay neighbours. It also avoids reconnecting when nodes come and go.
  */
 const releaseMs = 20_000
 /**
- * A joining node postpones dialling its neighbours, because handshakes are the most expensive part of a join.
- * - `calmMs`: dialling starts once the peer that relays the join has been quiet for this long.
+ * A joining node postpones dialling its overlay neighbours, because handshakes are the most expensive part of a join.
+ * Meanwhile, the peer that it joined through relays records for it.
+ * - `calmMs`: dialling starts once that peer has been quiet for this long.
  * - `waitMsMax`: the longest delay. It is shorter than the failure detection time.
- * - `promptMax`: up to this many neighbours are dialled without delay.
+ * - `promptMax`: if there are no more neighbours than this, they are dialled without delay.
  */
 const dialDelay = { calmMs: 1_000, waitMsMax: 3_000, promptMax: 4 }
 /**
- * While nodes keep joining, the cluster may soon be too large for a full mesh. The size limit of a full mesh is
- * therefore lowered to `meshMax` until no node has joined for `calmMs`.
+ * While nodes keep joining, the cluster may soon outgrow a full mesh, and most of its connections would be wasted. A
+ * full mesh is therefore limited to `meshMax` nodes until no node has joined for `calmMs`.
  */
 const growing = { meshMax: 16, calmMs: 30_000 }
 
@@ -74,9 +81,12 @@ export class PeerOverlay {
   readonly #timer: Timer
   /** Connected nodes that are not neighbours, and since when. */
   readonly #unneededSince = new Map<NodeId, Millis>()
-  /** Cached, because hashing thousands of ids would stall every recomputation of the overlay. */
+  /**
+   * The hash of this node's id paired with each other node's. Cached, because hashing thousands of ids would stall
+   * every recomputation of the overlay.
+   */
   readonly #hashes = new Map<NodeId, number>()
-  /** The neighbours that the transport has been given. */
+  /** The nodes that the transport was last told to stay connected to. */
   #selected: ReadonlySet<NodeId> = new Set()
   /** The peer that most recently relayed a joining node's records to us, and when. */
   #sponsor: { readonly peer: NodeId; readonly at: Millis } | undefined
@@ -102,7 +112,10 @@ export class PeerOverlay {
       this.recomputeIn(this.#deps.records.size <= fullMeshNodeLimit ? 0 : burstMs)
   }
 
-  /** Schedules a check whether a new connection is needed, if the cluster is too large for a full mesh. */
+  /**
+   * Called when a peer connects. If the cluster is too large for a full mesh, schedules a check of whether to keep that
+   * connection.
+   */
   connected(): void {
     if (this.#deps.records.size > fullMeshNodeLimit) this.#timer.dueIn(releaseMs)
   }
@@ -113,7 +126,10 @@ export class PeerOverlay {
     if (isSponsor || this.#waitingSince !== undefined) this.#timer.dueIn(0)
   }
 
-  /** Called for each message that a peer sends while relaying a node's join. */
+  /**
+   * Notes that `peer` is still relaying records for a joining node, which postpones dialling new neighbours. Called for
+   * each such message.
+   */
   sponsored(peer: NodeId): void {
     this.#sponsor = { peer, at: this.#context.now }
   }
@@ -167,8 +183,8 @@ export class PeerOverlay {
   }
 
   /**
-   * Returns the nodes to connect to. Publicly reachable nodes form one overlay, and each site behind NAT forms its own.
-   * The connections used for failure detection link these overlays.
+   * Returns the nodes to connect to. Publicly reachable nodes form one overlay, and each group of nodes behind the same
+   * NAT forms its own. The connections used for failure detection link these overlays.
    */
   #wanted(living: readonly NodeId[]): NodeId[] {
     const { self } = this.#context.config
@@ -198,7 +214,7 @@ export class PeerOverlay {
     ]
   }
 
-  /** True if this node is or may be behind NAT. The latter applies if a peer on the same LAN is behind NAT. */
+  /** True if this node is known to be behind NAT, or probably is because a peer on the same LAN is. */
   get #mayBeBehindNat(): boolean {
     const { self, publicAddresses = [] } = this.#context.config
     const isHiddenNeighbour = (peer: NodeId) => {
@@ -241,7 +257,8 @@ export class PeerOverlay {
     // If only the peer can dial, let the peer decide whether the connection is needed.
     if (!sites.canDial(node)) return false
     if (!record || watched.has(node) || this.#deps.liveness.of(node) !== 'alive') return false
-    // The peer may be monitoring this node in place of a ring neighbour that is down. It then needs the connection.
+    // Each node monitors its nearest live neighbours on the ring of node ids. If the peer reports some as down, it may
+    // be monitoring this node in their place, and then needs the connection.
     const misses = new Set(record.observed.map((each) => each.node))
     if (misses.size === 0) return true
     const span = ringNeighbours(node, this.#deps.records.members, (each) => !misses.has(each))

@@ -15,12 +15,12 @@ import type { Timer } from '../step/timer.ts'
 
 /** Minimum time between two publications, so that a burst of changes is published once. */
 const publishMs = 20
-/** Minimum time between two publications about contested prefixes. */
+/** Minimum time between two publications of this node's votes on who holds contested prefixes. */
 const witnessMs = 10_000
 const witnessSpreadMs = 500
 /**
- * Minimum interval between refutations of this node's eviction. Other nodes wait longer than this before they apply an
- * eviction.
+ * Minimum interval between the records that this node publishes to refute its own eviction. The delay is safe, because
+ * other nodes wait longer than this before they apply an eviction.
  */
 const refuteMs = 1_000
 
@@ -30,7 +30,10 @@ export interface RecordPublisherDeps {
   readonly store: OwnStateStore
   readonly tenure: PrefixTenureTracker
   readonly lists: Pick<ListReplication, 'seal'>
-  /** Collects the record's contents from the agent's other components. They apply their pending changes first. */
+  /**
+   * Collects the contents of this node's record from the agent's other components, each of which first applies its
+   * pending changes.
+   */
   contents(): RecordContents
   published(): void
   /** Schedules an early anti-entropy round to propagate the record. */
@@ -115,9 +118,9 @@ export class RecordPublisher {
   }
 
   /**
-   * Publishes this node's reports on who held each contested prefix. All nodes report at the same time, so a large
-   * cluster spreads the reports by anti-entropy. Gossip would deliver each report several times, which an attacker
-   * could use to amplify traffic.
+   * Publishes this node's votes on who held each contested prefix first. All nodes vote at the same time, so a large
+   * cluster spreads the votes by anti-entropy. Gossip would deliver each vote several times, so an attacker could cause
+   * a flood of traffic by contesting a prefix.
    */
   #publishWitnessReports(): void {
     this.#witnessedAt = this.#context.now
@@ -140,7 +143,7 @@ export class RecordPublisher {
     if (!this.own.refute(foreign, what === 'twin', now)) return
     this.#context.note({ code: 'refuted', incarnation: this.own.incarnation, what })
     if (!isInSync || this.#publishTimer.isSet) return
-    // Repeated evictions must not make this node publish without limit.
+    // Rate-limit refutations, so that repeated evictions cannot make this node flood the cluster with records.
     this.#refutedAt = Math.max(now, this.#refutedAt + refuteMs)
     this.#publishTimer.dueAt(this.#refutedAt)
   }
@@ -160,7 +163,7 @@ export class RecordPublisher {
 
   #write(by: 'gossip' | 'comparing'): boolean {
     const { store, tenure, lists } = this.#deps
-    // A node that is not ready publishes nothing. Its changes are kept.
+    // Publish nothing until this node is ready. Pending changes go into a later publication.
     if (!this.#context.isReady) return false
     // Store the incarnation number before publishing. Otherwise a crash could make the node reuse a version for a
     // different record.

@@ -1,6 +1,6 @@
 /**
- * Decides what happens to entries from other nodes: admits or refuses them, merges them, and passes them on if others
- * need them.
+ * Handles the entries (node records and tombstones) that peers send. Admits or refuses each, merges it, and forwards it
+ * if other nodes need it.
  */
 
 import type { AdmissionControl } from '../admission/admission.ts'
@@ -34,8 +34,8 @@ import type { LeaveAnnouncer } from './leave-announcer.ts'
 import type { JoinSponsor } from './sponsor.ts'
 
 /**
- * Rate limits on forwarding entries by gossip. Changes of container lists have their own, higher limit, so that they
- * cannot delay route changes.
+ * Rate limits on forwarding records by gossip. Records in which only the node's published container lists changed have
+ * a separate, higher limit, so that they cannot delay route changes.
  */
 const rates = { news: { burst: 16, perMinute: 16 * 60 }, lists: { burst: 64, perMinute: 64 * 60 } }
 /** Limit on the untrusted nodes that are reported, so that an attacker cannot flood the problem list. */
@@ -72,11 +72,11 @@ export class EntryReceiver {
   readonly #context: Context
   readonly #deps: EntryReceiverDeps
   readonly #credits = { news: new TokenBucket(rates.news), lists: new TokenBucket(rates.lists) }
-  /** The last eviction that was sent to each connected node. */
+  /** For each connected node that somebody tried to evict, the hash of the eviction that we last told it about. */
   readonly #evictionsSent = new Map<NodeId, string>()
   /** For each untrusted node, the timer that clears its report. */
   readonly #distrusted = new Map<NodeId, Timer>()
-  /** True if an entry was ignored because the record map was full, and the map is still full. */
+  /** True from when an entry is ignored because the limit on known nodes is reached, until there is room again. */
   #isFull = false
 
   constructor(context: Context, deps: EntryReceiverDeps) {
@@ -99,7 +99,7 @@ export class EntryReceiver {
     this.#context.emitLast({ type: 'verdict', id, verdict: finalVerdict })
   }
 
-  /** Handles an entry that `from` passed on. Its author may be another node. */
+  /** Handles a record or tombstone received from the peer `from`, which is not necessarily its author. */
   receive({ entry, remainMs }: EntryWithTtl, from: NodeId): Reception {
     const { records, peers, admission, rotation, endings, liveness, members } = this.#deps
     const { body } = entry
@@ -171,8 +171,8 @@ export class EntryReceiver {
   }
 
   /**
-   * Like `isBurst`, for changes of container lists. Always true for a node that publishes too often, so that one node
-   * cannot use up the shared rate limit.
+   * Like `isBurst`, for a record in which only the published container lists changed. Always true if its node publishes
+   * too often, so that one node cannot use up the shared rate limit.
    */
   #isBurstOfLists({ body, envelope }: Entry): boolean {
     if (!this.#deps.lists.isFlooding(body.origin))
@@ -239,8 +239,8 @@ export class EntryReceiver {
       via,
     })
     if (this.#evictionsSent.get(node) === hash) return
-    // Tell the evicted node, so that it publishes a refutation. Nodes without a connection to it would otherwise
-    // believe the eviction.
+    // The evicted node is connected and alive. Send it the eviction, so that it publishes a refutation. Nodes that are
+    // not connected to it would otherwise believe the eviction.
     this.#evictionsSent.set(node, hash)
     const carried = [{ entry, remainMs: 0 }]
     this.#context.send(node, { type: 'delta', carried, want: [], last: false })
@@ -304,7 +304,8 @@ export function admitEntry(entry: Entry, context: AdmissionContext): AdmissionDe
   // An eviction that is older than the node's record cannot remove the node. Admit it anyway, because it also records
   // how often each prefix was freed.
   if (known && compareVersions(body.version, known.body.version) < 0) return admitted
-  // Do not penalize the sender, which may be unable to see that the node is alive.
+  // Ignore the eviction of a node that we know to be alive. `reject` would penalize the sender, which may simply be
+  // unable to reach that node.
   return context.isAlive(body.origin) ? refuse('ignore', 'evicts-the-living') : admitted
 }
 

@@ -1,7 +1,7 @@
 /**
- * Acts as the sponsor of nodes that join through this node, until they have connections of their own. Offers each
- * newcomer a different subnet, relays entries in both directions, and notifies newcomers once all live nodes have seen
- * their claims.
+ * Helps (sponsors) nodes that join the cluster through this node, until they have connections of their own. Offers each
+ * newcomer a different free subnet, and relays records between it and the cluster. Tells newcomers once all live nodes
+ * have seen their subnet claims.
  */
 
 import type { SubnetClaimant } from '../claims/claimant.ts'
@@ -17,7 +17,8 @@ import type { Timer } from '../step/timer.ts'
 import { buildDeltaMessages, digestProbeMessage } from './anti-entropy-messages.ts'
 
 /**
- * How long this node relays entries for a joining peer. Covers the peer's longest dial delay plus the dials themselves.
+ * How long this node relays records for a joining peer. This covers the longest time that the peer may wait before
+ * dialling other nodes, plus the time to connect.
  */
 const sponsorMs = 10_000
 /** Minimum interval between rounds of messages, so that a burst of updates is relayed as one batch. */
@@ -42,11 +43,11 @@ export class JoinSponsor {
   readonly #offers = new Map<NodeId, readonly Prefix[]>()
   /** For each peer, the nodes whose entries still have to be sent to that peer. */
   readonly #queuedUpdates = new Map<NodeId, Set<NodeId>>()
-  /** Peers that have yet to answer a probe. */
+  /** The peers that were asked for the digest of their records and have not answered yet. */
   readonly #awaitedPeers = new Set<NodeId>()
   /**
-   * The last digest for which peers were polled, and the last digest that was announced as agreed. They prevent
-   * duplicate messages.
+   * The digest of our records when peers were last asked for theirs (`#polled`), and when newcomers were last told that
+   * all nodes agree (`#agreed`). Remembered so that neither message is sent twice for one digest.
    */
   #polled = ''
   #agreed = ''
@@ -92,8 +93,9 @@ export class JoinSponsor {
     // has its own connections.
     if (!before && claims.some(({ state }) => state === 'confirmed')) this.#end(node)
     this.#timer.dueBy(Math.max(now, this.#passedAt + relayIntervalMs))
-    // This node's own record needs no relaying, because gossip delivers it to all peers. The same goes for newcomers'
-    // records in a cluster too large for a full mesh.
+    // Do not relay this node's own record, because gossip delivers it to all peers. Other records go to the joining
+    // peers. A record from a joining peer goes to all peers, unless the cluster is too large for a full mesh and gossip
+    // spreads it.
     if (node === config.self) return
     const { records, peers } = this.#deps
     const isForAll = from && this.#newcomers.has(from) && records.size <= fullMeshNodeLimit

@@ -1,4 +1,7 @@
-/** Finds the paths that carry traffic, in a cluster that is too large to test all of them often. */
+/**
+ * Detects which paths to other hosts currently carry traffic. A large cluster has too many paths to probe all of them
+ * often.
+ */
 
 import type { Address } from '../ip/address.ts'
 import { isSubnet } from '../ip/pool.ts'
@@ -19,11 +22,14 @@ import type { KernelResource } from './reconciler.ts'
 import type { Router } from './router.ts'
 
 /**
- * Traffic is tracked only in clusters of at least this size. In smaller clusters, routine tests reach each path soon
- * enough.
+ * Traffic is tracked only in clusters with at least this many nodes. In smaller clusters, routine probing covers the
+ * path to each host often enough.
  */
 const nodesMin = 5
-/** The polling interval is shorter than the kernel's timeout for activity entries, so no packet is missed. */
+/**
+ * Interval between reads of the addresses for which nftables has recently seen traffic. It is shorter than the time
+ * after which the kernel expires them, so no traffic is missed.
+ */
 const readMs = (activityWindowSeconds - 1) * 1_000
 /** Delay before traffic tracking starts, because startup has more urgent work than running nft. */
 const startMs = 10_000
@@ -95,8 +101,8 @@ export class PathActivityMonitor {
   }
 
   /**
-   * Reports a failure only if it repeats, because a single read may find the table missing just before the reconciler
-   * restores it.
+   * Counts failed reads of the nftables table that tracks traffic, and reports a problem from the second in a row. A
+   * single read may find the table missing just before the agent restores it.
    */
   #countRead(error: string | undefined): void {
     this.#failedReads = error === undefined ? 0 : this.#failedReads + 1

@@ -1,4 +1,7 @@
-/** The resource for the container bridge, with the gateway addresses of this node's confirmed subnets. */
+/**
+ * Keeps the containers' Linux bridge configured. The bridge gets one address in each of this node's confirmed subnets,
+ * which containers use as their gateway.
+ */
 
 import { addressBits } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
@@ -20,9 +23,15 @@ import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { KernelResource } from './reconciler.ts'
 
-/** Delay before a removed port is reattached, in case another program is moving it to a different bridge. */
+/**
+ * Delay before reattaching an interface that another program removed from the bridge, in case that program is moving it
+ * to a different bridge.
+ */
 const reattachDelayMs = 1_000
-/** Limit on remembered gateway addresses, which would otherwise accumulate if their bridge never reappears. */
+/**
+ * Limit on the gateway addresses that the agent remembers having added. They would otherwise accumulate if the bridge
+ * that they were on never reappears.
+ */
 const gatewaysMax = 16
 
 interface BridgeResourceDeps {
@@ -35,7 +44,10 @@ interface BridgeResourceDeps {
 
 export class BridgeResource implements KernelResource<BridgeState> {
   readonly backoff = { minMs: 250, maxMs: 10_000 }
-  /** Addresses that this agent or an earlier run put on links. It never removes any others. */
+  /**
+   * The gateway addresses that the agent has added to interfaces, in this run or an earlier one. It never removes any
+   * other address.
+   */
   gateways: readonly LinkAddress[]
   /** The subnets that are being scanned for containers. The scan needs the bridge to have a gateway address in each. */
   searched: readonly Prefix[] = []
@@ -101,7 +113,10 @@ export class BridgeResource implements KernelResource<BridgeState> {
     })
   }
 
-  /** The kernel does not report removed proxy entries, so they are set again after each dump. */
+  /**
+   * Called after each full read of the kernel's state. Makes the proxy NDP entries be written again, because the kernel
+   * sends no notification if they are removed.
+   */
   dumped(): void {
     if (this.#answers.neighbours.length > 0) this.#appliedProxyConfig = undefined
   }
@@ -157,7 +172,7 @@ export class BridgeResource implements KernelResource<BridgeState> {
       this.#context.emitToFeatures({ type: 'bridge-configured' })
       this.#context.note({ code: 'bridge-configured', name, addresses })
     }
-    // The bridge was not wanted, so there are no reattached ports to report.
+    // Without any gateway address the bridge is not needed, so no ports were reattached and there is nothing to report.
     if (addresses.length === 0) return
     if (ports.length > 0) this.#context.note({ code: 'ports-restored', name, ports })
   }

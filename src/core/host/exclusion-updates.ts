@@ -1,4 +1,7 @@
-/** Tells the claimant when to recompute its exclusions: the parts of the pools that this host uses for other purposes. */
+/**
+ * Decides when `SubnetClaimant` recomputes this node's exclusions: the parts of the address pools that this host uses
+ * for other purposes, and that no node should claim.
+ */
 
 import type { SubnetClaimant } from '../claims/claimant.ts'
 import type { KernelChange } from '../kernel/route.ts'

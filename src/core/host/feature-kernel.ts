@@ -1,4 +1,4 @@
-/** The kernel state that a feature may read, and the few changes that it may request. */
+/** Gives optional features, such as DNS and network policy, read access to kernel state and a few ways to change it. */
 
 import type { Prefix } from '../ip/prefix.ts'
 import type { HostInterfaces } from '../kernel/networks.ts'
@@ -25,7 +25,7 @@ export class FeatureKernelAccess {
     this.#kernel = kernel
   }
 
-  /** True after `starling purge` or `starling leave`. Features must then remove their tables. */
+  /** True after `starling purge` or `starling leave`. Features must then remove their nftables tables. */
   get isPurged(): boolean {
     return this.#kernel.router.mode === 'purged'
   }
@@ -62,14 +62,17 @@ export class FeatureKernelAccess {
     return this.#kernel.router.locals.inside(pool)
   }
 
-  /** Takes control of one of the nftables tables that the feature has declared. */
+  /**
+   * Registers the resource that supplies the desired contents of one of the feature's declared nftables tables. The
+   * agent then keeps the table in that state.
+   */
   keepTable(resource: KernelResource & { readonly table: TableDefinition }): void {
     this.#kernel.resources.reconciler.replace(resource.table.name, resource)
   }
 
   /**
-   * Makes packets between the bridge's ports traverse the firewall. The setting is reverted when the feature's table is
-   * removed.
+   * Makes packets between the bridge's ports traverse the firewall. The setting is reverted when the feature's nftables
+   * table is removed.
    */
   filterBridge(): void {
     this.#kernel.resources.bridge.filter('on')
@@ -82,12 +85,15 @@ export class FeatureKernelAccess {
     this.#kernel.resources.survey.isBridgeFiltered = true
   }
 
-  /** Starts checking whether the host's firewall lets containers reach a server of the feature. */
+  /** Starts checking whether the host's firewall lets containers reach a server that the feature runs on this host. */
   surveyInboundTraffic(survey: InboundFirewallCheck): void {
     this.#kernel.resources.survey.inbound = survey
   }
 
-  /** Keeps the routes that the previous run installed for reserved prefixes, until `reserve` is called. */
+  /**
+   * Leaves in place the routes to prefixes that the feature reserved in the agent's previous run, until it calls
+   * `reserve` with the current prefixes.
+   */
   holdReservedRoutes(): void {
     this.#kernel.router.wanted.awaitsReserved = true
   }
@@ -105,7 +111,10 @@ export class FeatureKernelAccess {
     this.#kernel.wake()
   }
 
-  /** Reconciles the kernel at the end of this step, because the feature's desired state may have changed. */
+  /**
+   * Schedules a reconciliation of kernel state once the current event has been handled. Call it when the feature's
+   * desired state may have changed.
+   */
   wake(): void {
     this.#kernel.wake()
   }

@@ -1,6 +1,6 @@
 /**
- * Checks whether other programs' firewall rules block our traffic. It only reads the firewall. It runs while the
- * cluster has other hosts, or while a feature offers a server to containers.
+ * Checks whether other programs' firewall rules block our traffic, without changing them. The check runs while the
+ * cluster has other hosts, or while a feature such as DNS runs a server for containers on this host.
  */
 
 import type { Family } from '../ip/address.ts'
@@ -19,7 +19,10 @@ import { createThrottledCache } from './firewall.ts'
 import type { KernelResource } from './reconciler.ts'
 import type { Router } from './router.ts'
 
-/** How long `--open-forward` has to unblock dropped traffic before the problem is reported. */
+/**
+ * With `--open-forward`, the agent adds rules to let blocked traffic pass. It waits this long for them to take effect
+ * before it reports the blockage.
+ */
 const openingMs = 3_000
 
 export interface InboundFirewallCheck {
@@ -69,7 +72,8 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
       this.#surveyOf(forwardingInterfaces, inbound),
     )
     this.#wasDesired ||= survey !== undefined
-    // This resource writes nothing, so there are no leftovers of an earlier run to remove.
+    // If no check was ever needed, return `undecided` so that no request is made. The check writes nothing, so an
+    // earlier run cannot have left anything to clean up.
     return this.#wasDesired ? survey : 'undecided'
   }
 
@@ -92,7 +96,7 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
     })
   }
 
-  /** A firewall that cannot be read is not a problem. */
+  /** A failure to read the firewall is not reported to the operator. */
   problem(): Problem | undefined {
     return undefined
   }

@@ -1,4 +1,4 @@
-/** The resources for starling's parts of the host's firewall. */
+/** Computes the desired state of starling's own firewall rules, as resources for the reconciler to apply. */
 
 import type { Family } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
@@ -15,7 +15,10 @@ import { isOwnBridge } from '../text/device-names.ts'
 import type { KernelResource } from './reconciler.ts'
 import type { Router } from './router.ts'
 
-/** Minimum interval between firewall updates caused by other nodes, since a thousand nodes may join at once. */
+/**
+ * Minimum interval between firewall updates caused by changes on other nodes. It batches the updates, since a thousand
+ * nodes may join at once.
+ */
 const firewallFollowMs = 1_000
 
 export interface FirewallDeps {
@@ -25,7 +28,7 @@ export interface FirewallDeps {
   readonly survey: { untracked(port: number): Family[] }
   /** The subnets in which this host's containers have addresses. */
   subnets(): readonly Prefix[]
-  /** The subnets that this node still holds. */
+  /** Like `subnets`, but without those that this node has lost to other nodes. */
   served(): readonly Prefix[]
   extras(): readonly Prefix[]
 }
@@ -48,8 +51,9 @@ export function masqueradeResource(
     if (!isInSync && sources.length === 0) return 'undecided'
     const accepted = firewall.accepted.filter((prefix) => !router.locals.touches(prefix))
     const own = [...sources, ...extras(), ...accepted, ...firewall.inside]
-    // Do not wait for peers, so that containers have outbound access right after a restart. Until this node is in sync,
-    // its stored records may be incomplete, so the previous run's routes are included too.
+    // Write the rules without waiting for peers, so that containers have outbound access right after a restart. Until
+    // this node is in sync, it may not know all nodes. The destinations of the previous run's routes therefore also
+    // count as inside the cluster.
     const compute = () => ({
       sources,
       inside: outermostPrefixes([...own, ...router.reachable, ...(isInSync ? [] : router.routed)]),
@@ -78,7 +82,9 @@ export function forwardAcceptRulesResource(
   )
 }
 
-/** Returns the name of the WireGuard device if this host may act as a relay. */
+/**
+ * Returns the name of the WireGuard device if this host may relay traffic between other hosts, and otherwise undefined.
+ */
 export const relayDeviceOf = ({ config }: Context): string | undefined =>
   config.encryption?.offer.isRelay ? config.wireguardDevice : undefined
 
@@ -171,8 +177,8 @@ export function createThrottledCache<T>(
     const isDue = context.isKernelAwaited || context.now >= (last?.until ?? 0)
     if (!last || !isEqual(inputs.own, last.own) || (isStale && isDue)) {
       const fresh = compute()
-      // Keep the old object if nothing changed. The reconciler compares the value in every step, and identical objects
-      // compare instantly.
+      // Keep the old object if the new one is equal. The reconciler compares this value very often, and comparing an
+      // object with itself is instant.
       const value = last && isEqual(last.value, fresh) ? last.value : fresh
       last = { ...inputs, value, until: context.now + followMs }
     } else if (isStale) recheck.dueBy(last.until)

@@ -1,4 +1,4 @@
-/** The resource that enables IP forwarding. The host's settings are left alone until it has traffic to forward. */
+/** Keeps IP forwarding enabled. The host's sysctls are left alone until it has traffic to forward. */
 
 import type { Family } from '../ip/address.ts'
 import type { ForwardingState, ResourceFailure, ResourceOutcome } from '../kernel/resources.ts'

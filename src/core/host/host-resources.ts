@@ -36,7 +36,7 @@ export interface HostResourcesDeps extends RouterDeps {
   readonly claimant: SubnetClaimant
   readonly router: Router
   readonly staleness: StalenessTracker
-  /** Wakes all parts of the agent that depend on the kernel. */
+  /** Schedules an update of every component that depends on kernel state. */
   wake(): void
   requestDump(): void
 }
@@ -78,8 +78,8 @@ export class HostResources {
       mayHaveContainers: () => this.#mayHaveContainers,
     }
     this.activity = new PathActivityMonitor(context, shared)
-    // By default, every feature's table is removed from the kernel. An enabled feature replaces this default with its
-    // own resource.
+    // Give each feature's nftables table a default resource that deletes it, which cleans up after disabled features.
+    // An enabled feature replaces the default with its own resource.
     const featureTables = (context.config.tables ?? []).map((table) => [
       table.name,
       tableResource(context, table, () => undefined),
@@ -128,8 +128,8 @@ export class HostResources {
   }
 
   /**
-   * Sets the subnets that the bridge serves. `searched` lists the subnets that are being scanned for containers without
-   * a lease.
+   * Sets the subnets for which the bridge acts as the containers' gateway. `searched` lists the subnets that are being
+   * scanned for containers without a lease.
    */
   serve({ subnets, searched }: Record<'subnets' | 'searched', readonly Prefix[]>): void {
     if (isEqual(subnets, this.#served) && isEqual(searched, this.bridge.searched)) return
@@ -141,8 +141,8 @@ export class HostResources {
   }
 
   /**
-   * Keeps containers connected whose `subnets` this node has lost to another node. `answers` configures proxy ARP and
-   * proxy NDP on the bridge.
+   * Keeps the bridge working as the gateway for `subnets`, which this node has lost to another node but which its
+   * containers still use. `answers` configures proxy ARP and proxy NDP on the bridge.
    */
   keep(subnets: readonly Prefix[], answers: NeighbourProxyConfig): void {
     this.#kept = subnets

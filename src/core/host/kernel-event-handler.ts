@@ -115,8 +115,8 @@ export class KernelEventHandler {
         else removed += 1
         checks.markStaleAround(change.key.prefix)
       }
-      // Compare the route again, since the desired state may have changed meanwhile. Failed writes are retried only
-      // after another change.
+      // Compare this route with the kernel's again, since the desired route may have changed during the write. This
+      // does not retry a failed write unless something else has changed.
       writer.mark(change.key)
     }
     if (added + removed > 0) {
@@ -143,8 +143,8 @@ export class KernelEventHandler {
   }
 
   /**
-   * True if the prefix is a temporary host route for a path test. Such routes cover one of the first two addresses of a
-   * claimed subnet, which no container has.
+   * True if the prefix is that of a temporary /32 or /128 route for probing a path to another host. Such routes lead to
+   * one of the first two addresses of a claimed subnet, which no container has.
    */
   #isForTests({ family, first, last }: Prefix): boolean {
     const around = first === last ? this.#router.rib.covering(address(family, first)) : []

@@ -16,7 +16,10 @@ import { Router } from './router.ts'
 import { StalenessTracker } from './staleness.ts'
 
 const writeBackoff: Backoff = { minMs: 1_000, maxMs: 60_000 }
-/** The number of changes to assume when notifications were lost. It is high enough to count as heavy churn. */
+/**
+ * The number of kernel changes to assume when netlink notifications were lost. It is high enough to count as heavy
+ * churn, which makes the agent reread kernel state less often.
+ */
 const lostChanges = 1_000
 
 type HostKernelDeps = Omit<HostResourcesDeps, 'router' | 'staleness' | 'wake' | 'requestDump'>
@@ -55,7 +58,10 @@ export class HostKernel {
     })
   }
 
-  /** True if the kernel has and uses exactly the wanted routes, and the bridge serves every confirmed subnet. */
+  /**
+   * True if the kernel has exactly the wanted routes and uses them, and the bridge has a gateway address in each of
+   * this node's confirmed subnets.
+   */
   get isEqual(): boolean {
     const isServed = this.resources.served.length === this.#deps.claimant.confirmed.length
     const isSearching = this.resources.bridge.searched.length > 0
@@ -73,7 +79,10 @@ export class HostKernel {
     return this.#isKnown && this.router.settled && this.resources.reconciler.isSettled
   }
 
-  /** True while kernel changes are pending, or while a claimed subnet is not served on the bridge yet. */
+  /**
+   * True while kernel changes are pending, or while a subnet that this node claims has not been configured on the
+   * bridge yet.
+   */
   get isBusy(): boolean {
     return !this.isSettled || this.resources.served.length < this.#deps.claimant.claims.length
   }
@@ -89,7 +98,7 @@ export class HostKernel {
     this.wake()
   }
 
-  /** Called for a periodic full check and to retry failed writes. */
+  /** Rereads the kernel's state and checks all of it again. Called periodically, and to retry failed writes. */
   resync(): void {
     this.#follower.wantDump()
     this.#markAllStale(1)
@@ -106,8 +115,8 @@ export class HostKernel {
   }
 
   /**
-   * Allows stale routes to be removed, once this node is in sync. An earlier run's stale routes are removed as soon as
-   * the kernel has been read.
+   * Allows stale routes to be removed. Called once this node is in sync with the cluster, and so knows which routes are
+   * stale. Those left by an earlier run are removed as soon as the kernel's routes have been read.
    */
   allowRemovals(): void {
     this.router.mode = 'active'
@@ -159,7 +168,7 @@ export class HostKernel {
     this.#context.emit({ type: 'locate-uplink', subnets })
   }
 
-  // Handles notifications and answers of the kernel and the firewall.
+  // Handles change notifications and request results from the kernel and firewall adapters.
 
   handle(event: KernelAdapterEvent): void {
     const { host } = this.router
@@ -217,7 +226,7 @@ export class HostKernel {
     this.resources.reconciler.flush()
   }
 
-  /** Wakes all parts that depend on the kernel. */
+  /** Schedules an update of every component that depends on kernel state. */
   wake(): void {
     this.#context.wake('kernel', 'host', 'paths')
   }

@@ -22,7 +22,8 @@ interface KillSwitchDeps extends FirewallDeps {
 }
 
 /**
- * Minimum interval between updates caused by other nodes. A host that stops encrypting is cut off for up to this long.
+ * Minimum interval between updates of the plaintext-dropping rules caused by changes on other nodes. A peer that
+ * switches encryption off is therefore cut off for up to this long.
  */
 const followMs = 250
 
@@ -35,11 +36,12 @@ export function killSwitchResource(context: Context, deps: KillSwitchDeps): Kern
     if (!encryption || !device) return undefined
     const { isRequired } = deps.own.wireguard
     const pools = isRequired ? context.config.pools.map(({ prefix }) => prefix) : []
-    // Keep the rules after a purge if encryption is required. Without our routes, containers' packets would take the
-    // default route in plaintext.
+    // If encryption is required, keep the rules even after `starling purge` has removed our routes. Containers' packets
+    // would otherwise take the default route in plaintext.
     if (router.mode === 'purged') return isRequired && mayHaveContainers() ? 'undecided' : undefined
     const { here } = router.paths
-    // Do not wait for sync: the stored records suffice to install the rules before the first peer answers.
+    // Install the rules without waiting to synchronize with the cluster. The node records stored on disk are enough
+    // until the first peer answers.
     const sources = outermostPrefixes([...subnets(), ...router.paths.subnets])
     const gateways =
       bridge === '' ? [] : (context.isInSync ? served() : router.paths.subnets).map(gatewayOf)
@@ -53,8 +55,8 @@ export function killSwitchResource(context: Context, deps: KillSwitchDeps): Kern
     deliveries = [...sources, ...announced].flatMap((prefix) => {
       const isOnBridge = bridge !== '' && sources.some((one) => contains(one, prefix))
       const holders = router.locals.linksOf(prefix)
-      // If a LAN interface has lost its address, keep its previous rule, so that the packets do not leak via the
-      // default route.
+      // No interface has this prefix at present, as when a LAN interface loses its address. Keep the prefix's previous
+      // rule, so that packets to it do not leak via the default route.
       if (!isOnBridge && holders.length === 0)
         return deliveries.filter((one) => one.prefix.text === prefix.text)
       if (isOnBridge && !sources.includes(prefix)) return []

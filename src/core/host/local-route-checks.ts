@@ -1,4 +1,7 @@
-/** Checks that the kernel delivers packets for this host's own prefixes to the interfaces that have them. */
+/**
+ * Checks that the kernel routes packets for this host's own subnets and announced prefixes to the local interfaces on
+ * which those networks are configured.
+ */
 
 import type { Address } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
@@ -12,7 +15,10 @@ export interface LocalRouteChecksDeps {
   readonly locals: LocalNetworks
   /** Returns this host's subnets and announced prefixes. */
   prefixes(): readonly Prefix[]
-  /** True for an address that has a route of its own. */
+  /**
+   * True if the address has a /32 or /128 route of its own, which makes it unsuitable for testing the route to its
+   * prefix.
+   */
   isApart(address: Address): boolean
   poolOf(prefix: Prefix): string | undefined
 }
@@ -24,7 +30,7 @@ export class LocalRouteChecks {
   readonly #context: Context
   readonly #deps: LocalRouteChecksDeps
   #queried = new Set<string>()
-  /** Set when the prefixes or the kernel have changed. */
+  /** True if the route lookups must be repeated, because this host's prefixes or the kernel's state have changed. */
   isStale = false
 
   constructor(context: Context, deps: LocalRouteChecksDeps) {
@@ -33,8 +39,8 @@ export class LocalRouteChecks {
   }
 
   /**
-   * Returns the route lookups to perform. Skips prefixes behind a router, because only the operator knows the right
-   * route to them.
+   * Returns the route lookups to perform. Skips prefixes that are not directly connected, because only the operator
+   * knows the right route to them.
    */
   ask(): EffectiveRouteQuery[] {
     if (!this.isStale) return []

@@ -26,8 +26,8 @@ export function checkProbeReadiness(
   if (!subnet || !own) return 'unready'
   const isCaptured =
     candidate.kind === 'vxlan' && rib.covering(candidate.far).some((prefix) => paths.target(prefix))
-  // The peer's gateway address can also exist on this host. That happens if this host lost the subnet to the peer, but
-  // still has containers in it.
+  // Probes cannot reach the peer's bridge (gateway) address if this host has the same address. That happens if this
+  // host lost the subnet to the peer, but still has containers in it.
   const isLocal = host.has(gatewayOf(subnet)) && !path.sharesGateway
   if (isCaptured || isLocal || checks.usage.bypass(keyOf(subnet))) return 'unable'
   const key = keyOf(testRoute ?? subnet)
@@ -51,8 +51,8 @@ function passesProbes(
     const carries = (prefix: Prefix) =>
       path.trial ? prefix.text === path.testRoute?.text : covers(prefix)
     const peers = reconciler.observed('wireguard')?.peers
-    // Just after a restart, the device's peers have not been read yet. Assume that the previous run configured this
-    // peer, unless the test is for a new endpoint.
+    // Just after a restart, the WireGuard device's peers have not been read yet. Assume that the previous run
+    // configured this peer, unless the probe is trying a new endpoint.
     const hasPeer =
       peers?.some(({ publicKey, allowed }) => publicKey === key && allowed.some(carries)) ??
       !path.trial

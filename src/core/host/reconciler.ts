@@ -1,11 +1,14 @@
 /**
- * Keeps all kernel state other than routes (the resources) in its desired state.
+ * Keeps resources in their desired state. A resource is any piece of kernel state other than routes, such as the bridge
+ * or an nftables table.
  *
  * Each flush compares every resource's desired state with its last observed state, and asks an adapter to apply any
  * difference. A resource has at most one request in flight. It is created after the resources that it `needs`, and
- * removed before them. Failures are retried with backoff, as are changes that another program immediately undoes. A
- * failure makes the state unknown unless the adapter saw that the resource is absent, and an unknown state never causes
- * a removal.
+ * removed before them.
+ *
+ * Failures are retried with backoff, as are changes that another program immediately undoes. After a failure the
+ * resource's state is unknown, unless the adapter saw that it is absent. Nothing is ever removed because a state is
+ * unknown.
  */
 
 import type {
@@ -40,7 +43,7 @@ export interface KernelResource<T = unknown> {
   readonly needs?: readonly string[]
   /** If true, containers get no addresses until the agent has written this resource. */
   readonly withholdsAddresses?: boolean
-  /** Minimum time between two requests. */
+  /** Minimum time between two requests to apply this resource. */
   readonly spacingMs?: Millis
   /** Interval between checks, for state that can change without a notification. */
   readonly recheckMs?: Millis
@@ -69,7 +72,10 @@ interface Slot {
   resource: KernelResource
   desired: unknown
   observed: ObservedResourceState<unknown>
-  /** The request in progress. If `outcome` is set, the request has finished and awaits a kernel dump. */
+  /**
+   * The request in progress. If `outcome` is set, the adapter has replied, but the result has yet to be verified by a
+   * kernel dump.
+   */
   pending?: { readonly desired: unknown; outcome?: ResourceOutcome } | undefined
   /** When to reapply the resource even if no difference is known. */
   dirtyAt: Millis
@@ -145,7 +151,8 @@ export class Reconciler {
     this.markDirty('survey')
     this.markDirty('transit')
     const rules = this.#slots.filter(({ name, resource }) => resource.table || name === 'opening')
-    // Recheck disabled tables too, because restoring a saved ruleset may have brought them back.
+    // If any of our firewall rules are in use, recheck all our nftables tables. That includes disabled ones, which
+    // restoring a saved ruleset may have brought back.
     if (rules.some(({ desired }) => typeof desired === 'object'))
       for (const { name } of rules) this.markDirty(name)
   }
@@ -162,7 +169,10 @@ export class Reconciler {
     this.#context.wake('host')
   }
 
-  /** Must be called only once the kernel has been read. */
+  /**
+   * Recomputes each resource's desired state, and requests the changes that are due. Must not be called before the
+   * first dump of kernel state.
+   */
   flush(): void {
     for (const slot of this.#slots) {
       slot.desired = this.#decide(slot)

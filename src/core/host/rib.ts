@@ -37,13 +37,13 @@ export class Rib {
   readonly #announced: (prefix: Prefix) => PrefixAnnouncements
   readonly #policy: RoutePolicy
   /**
-   * The route limit. It applies separately to announced prefixes and to addresses kept from lost subnets, and not to
-   * claimed subnets.
+   * The maximum number of routes of each limited kind: `extra` (additional prefixes that nodes announce) and `kept`
+   * (single addresses that nodes still use in lost subnets). Routes to claimed subnets are not limited.
    */
   readonly #routedMax: number
   readonly #selected = new Map<string, SelectedRoute>()
   readonly #routed = { extra: 0, kept: 0 }
-  /** Routes beyond the limit, in order of arrival. */
+  /** The routes that were refused because `#routedMax` was reached, in order of arrival. */
   readonly #leftOut = new Map<string, SelectedRoute>()
   readonly #trie = new PrefixTrie<Prefix>()
 
@@ -105,7 +105,7 @@ export class Rib {
       .map(({ prefix }) => prefix)
   }
 
-  /** One report for all routes beyond the limit. */
+  /** A single problem report that covers all routes refused because of the route limit. Undefined if there are none. */
   get problem(): Extract<Note, { code: 'routes-full' }> | undefined {
     const [first] = this.#leftOut.values()
     if (!first) return undefined
@@ -135,8 +135,8 @@ export const isRoutePermitted = (selected: SelectedRoute | undefined): boolean =
   !('refusal' in selected.outcome && selected.outcome.refusal !== 'no-next-hop')
 
 /**
- * True if the route can change although no record or interface has changed. A refused route depends on other routes,
- * and a route across NAT depends on connections.
+ * True if the route can change even though no node record or interface has. That applies to a refused route, which
+ * depends on other routes, and to a route across NAT, which depends on which peers are connected.
  */
 export const needsReevaluation = (
   { outcome }: SelectedRoute,
@@ -178,7 +178,7 @@ export interface RoutePolicy {
   isInNetwork(prefix: Prefix): boolean
   isOwnAddress(address: Address): boolean
   readonly hasBridge: boolean
-  /** True if both the agent and its host are gone. */
+  /** True if the node's whole host is down, not just its agent. */
   isGone(node: NodeId): boolean
   readonly wraps: boolean
   readonly encrypts?: boolean
@@ -217,7 +217,7 @@ interface Holder {
  */
 function holderOf(announced: PrefixAnnouncements, policy: RoutePolicy): Holder | undefined {
   const { winner, announcers, prefix, world } = announced
-  // There are no routes to tentative claims.
+  // A subnet gets a route only once its claim is confirmed.
   if (winner?.claim.state === 'confirmed') return { kind: 'claim', origin: winner.origin }
   const keeper = announced.keeper(policy)
   if (keeper !== undefined) return { kind: 'kept', origin: keeper }
@@ -254,8 +254,8 @@ function evaluateRoute(
   if (!hop) return { refusal: 'no-next-hop' }
   const isGone = policy.isGone(record.origin)
   const isTranslated = record.nat || record.paths?.publicAddresses.length
-  // Refuse a next hop that is this host's own address, unless the announcing node is down. That node is probably this
-  // host's earlier identity, and gets the usual unreachable route.
+  // Refuse a next hop that is this host's own address. A node that is down is exempt: it is probably this same host
+  // under an earlier identity, and gets an `unreachable` route like any other dead node.
   if (!isGone && !isTranslated && policy.isOwnAddress(hop.address))
     return { refusal: 'same-address' }
   return { hop, isGone, record }
@@ -275,7 +275,8 @@ function faultOf(
       return policy.guards(prefix) ? 'own-address' : undefined
     }
     case 'kept':
-      // This address may lie inside our own subnet: a container of the subnet's previous holder may still be using it.
+      // Unlike other routes, this one may lead into our own subnet: a container on the subnet's previous holder may
+      // still be using the address.
       if (!pools.some((pool) => contains(pool.prefix, prefix))) return 'other-pool'
       return policy.isOwnAddress(address(prefix.family, prefix.first)) ? 'own-address' : undefined
     case 'extra':
@@ -286,10 +287,16 @@ function faultOf(
   }
 }
 
-/** `held`: routes are only added, until this node is in sync. `purged`: all our routes must be removed. */
+/**
+ * `held`: routes are added but not removed, because this node is not in sync with the cluster yet. `active`: routes are
+ * added and removed. `purged`: all our routes must be removed.
+ */
 export type RouterMode = 'held' | 'active' | 'purged'
 
-/** The metric of routes that reject packets to unclaimed addresses. Every other route to the pool takes precedence. */
+/**
+ * The metric of the `unreachable` route for a whole pool, which rejects packets to unclaimed addresses. It is so high
+ * that every other route to the pool takes precedence.
+ */
 const refusalMetric = 0xff00_0000
 const reservedMetric = refusalMetric - 1
 
@@ -307,7 +314,8 @@ export class WantedFib {
    */
   reserved: readonly Prefix[] = []
   /**
-   * True until the feature has reported its reserved prefixes. Until then, the previous run's reserved routes are kept.
+   * True while a feature has yet to set `reserved` after startup. Until it does, the routes that the previous run
+   * installed for reserved prefixes are kept.
    */
   awaitsReserved = false
   readonly #config: CoreConfig
@@ -365,7 +373,10 @@ export class WantedFib {
     return bridge && { ...key, target: { type: 'on-link', ifindex: bridge.ifindex } }
   }
 
-  /** Explains why a prefix is unreachable, if its next hop is behind a router and no tunnel to it works. */
+  /**
+   * If the prefix is unreachable because its next hop is behind a router, returns that next hop and the reason why no
+   * tunnel reaches it.
+   */
   offLink = (prefix: Prefix): OffLinkNextHop | undefined => {
     const { rib, paths } = this.#sources
     const outcome = rib.get(prefix)?.outcome

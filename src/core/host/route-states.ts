@@ -48,7 +48,9 @@ export class RouteStateTracker {
     this.#deps = deps
   }
 
-  /** Our routes in the kernel that nobody announces, or that have an outdated metric. */
+  /**
+   * Our routes in the kernel that are stale: no node announces their prefix, or their metric is not the configured one.
+   */
   get leftovers(): KernelRoute[] {
     const { kernel, wanted } = this.#router
     return [...kernel.fib.allOwned()].filter((route) => !wanted.isSelected(route))
@@ -76,7 +78,7 @@ export class RouteStateTracker {
     return [...texts].flatMap((text) => this.#router.rib.get({ text }) ?? [])
   }
 
-  /** True if the kernel uses every route that is not refused, and has no stale routes of ours. */
+  /** True if the kernel uses all routes that our policy accepts, and contains no stale routes of ours. */
   get areInUse(): boolean {
     const areUsed = this.#possiblyFaulty.every((selected) => {
       const state = this.of(selected)
@@ -90,7 +92,10 @@ export class RouteStateTracker {
     return areUsed && this.leftovers.length === 0
   }
 
-  /** Must be called whenever one of the facts about a route may have changed. */
+  /**
+   * Marks the route's state for re-evaluation. Must be called whenever anything that affects that state may have
+   * changed.
+   */
   changed({ text }: Prefix): void {
     this.#changed.add(text)
   }
@@ -107,7 +112,8 @@ export class RouteStateTracker {
       if (!selected) continue
       const state = this.of(selected)
       if (state !== 'installed' || !this.#isChecked(selected)) this.#unused.add(text)
-      // A retry that fails again is not reported.
+      // Ignore the transient `missing` state and a state that was already logged, so that a retry that fails again is
+      // not logged twice.
       if (state === 'missing' || this.#reported.get(text) === state) continue
       this.#reported.set(text, state)
       const problem = this.#problem(selected)
@@ -140,8 +146,8 @@ export class RouteStateTracker {
   #problem(selected: SelectedRoute): Problem | undefined {
     const { prefix, origin, outcome } = selected
     const route = { prefix: prefix.text, origin }
-    // Do not report problems for single addresses kept from a lost subnet, because there may be thousands. The route to
-    // the node's own subnet reports the same next-hop problems.
+    // `kept` routes lead to single addresses that a node still uses in a subnet that it lost. There may be thousands,
+    // so their problems are not reported. A next-hop problem still shows on the route to that node's current subnet.
     const isOneOfMany = selected.kind === 'kept'
     switch (this.of(selected)) {
       case 'refused': {

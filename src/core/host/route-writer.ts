@@ -47,9 +47,10 @@ export class RouteChangePlanner {
     const changes: RouteChange[] = []
     const removals = this.#wanted.mode === 'held' ? 'held' : 'allowed'
     for (const [text, key] of this.#dirty) {
-      // The result of the write in flight will mark the key as dirty again.
+      // Skip a route that is being written. It is compared again when the write's result arrives.
       if (this.#kernel.isInFlight(key)) continue
-      // Leave the key dirty until the replacement route has been written.
+      // Do not remove a route with an outdated metric until its replacement is installed. It stays dirty, so it is
+      // checked again.
       if (removals === 'allowed' && this.#isServing(key)) continue
       this.#dirty.delete(text)
       const wanted = this.#wanted.of(key)
@@ -86,7 +87,8 @@ export class RouteChangePlanner {
     const wanted = this.#wanted.of(route)
     if (!route.owned || !wanted) return
     if (type === 'route-removed') {
-      // Another program may remove a route before the kernel's answer to our write arrives.
+      // Count the removal as drift even if our write of the route is still in flight. Another program may remove the
+      // route before the kernel's acknowledgement reaches us.
       if (!before && !this.#kernel.isInFlight(route)) return
       drifted.push({ prefix: route.prefix, by: 'removed' })
     } else if (before && !sameRouteTarget(route.target, wanted.target)) {

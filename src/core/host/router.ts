@@ -1,4 +1,4 @@
-/** Selects the routes that this host should have, and requests their writes. */
+/** Selects the routes that this host should have, and asks the kernel adapter to install them. */
 
 import type { CoreConfig } from '../config.ts'
 import type { Address } from '../ip/address.ts'
@@ -36,7 +36,7 @@ export class Router {
   readonly wanted: WantedFib
   readonly writer: RouteChangePlanner
   readonly states: RouteStateTracker
-  /** Increases whenever a prefix is evaluated. */
+  /** A counter that increases whenever the route for a prefix is selected anew. */
   selections = 0
   /** The uplink's interface index. Undefined until the kernel has reported it. */
   uplink: number | undefined
@@ -207,7 +207,7 @@ export class Router {
     if (this.kernel.askDump()) this.#context.emit({ type: 'dump-kernel' })
   }
 
-  /** False until it is known which hosts are behind routers. */
+  /** True once this node knows which other hosts are directly reachable and which are behind routers. */
   get knowsPaths(): boolean {
     return this.#context.isInSync && this.uplink !== undefined && this.nextHops.areKnown
   }
@@ -249,7 +249,8 @@ export class Router {
 
   #touch(prefix: Prefix): void {
     this.writer.mark(this.wanted.keyOf(prefix))
-    // Wait for the first kernel dump, which shows the paths that worked before this agent started.
+    // Choose no path to other hosts before the first kernel dump. The routes in it show which paths worked before this
+    // agent started.
     if (!this.#context.isMet('kernel')) return
     const { outcome, kind } = this.rib.get(prefix) ?? {}
     const isReached = outcome && 'hop' in outcome && !outcome.isGone

@@ -12,7 +12,7 @@ export type KernelCacheName =
   | 'fib'
   /** The link that leads to each next hop. Checked by looking up all of them. */
   | 'next-hops'
-  /** Whether the kernel uses our routes. Checked by looking up an address in each route. */
+  /** Whether the kernel actually uses our routes. Checked by a route lookup for an address in each routed prefix. */
   | 'usage'
   /** Like `usage`, but checks only the routes that a newly added route may have affected. */
   | 'marked-usage'
@@ -34,7 +34,10 @@ export type StalenessCause =
   | 'link-went'
   | 'address-came'
   | 'address-went'
-  /** The cause of a failed route may be gone. The kernel does not always report that. */
+  /**
+   * Whatever kept one of our routes from being installed may be gone. The kernel does not always send a notification
+   * for that.
+   */
   | 'obstacle-may-be-gone'
   /** This agent's own writes succeeded. */
   | 'written'
@@ -79,8 +82,8 @@ export const cachesInvalidatedBy: Readonly<Record<StalenessCause, readonly Kerne
 /** Changes within this interval are batched into a single check. */
 const coalesceMs = 50
 /**
- * Minimum interval between two refreshes of the same cached state. The longer interval applies after more than
- * `calmChangesMax` changes.
+ * Minimum interval between two refreshes of the same cached state. `churn` applies if more than `calmChangesMax` kernel
+ * changes have accumulated since the last refresh.
  */
 const spacingMs = { calm: 400, churn: 1_000 }
 const calmChangesMax = 16
@@ -149,7 +152,7 @@ export interface StalenessDeps {
   matters(link: Link): boolean
   /** True if some next hop is not on-link, so that a new link may make it reachable. */
   seeksLinks(): boolean
-  /** True if a route was refused or is blocked. */
+  /** True if a write of one of our routes has failed, or if another program has a route that may be in the way. */
   anyObstacle(): boolean
 }
 
@@ -180,8 +183,8 @@ export function classifyKernelChange(
 }
 
 /**
- * True if the address can affect routing. Ignores link-local addresses on irrelevant links, since every container's
- * link has one.
+ * True if the address can affect routing. Every container's veth has a link-local address, so those count only on
+ * interfaces that matter for routing.
  */
 export function canAddressAffectRouting(
   { address, ifindex }: HostAddress,
@@ -198,8 +201,8 @@ export function canAddressAffectRouting(
 function causesOfLink(link: Link, situation: StalenessDeps): StalenessCause[] {
   const before = situation.link(link.ifindex)
   if (isEqual(before, link)) return []
-  // Treat any change of a known link as a removal. The link may have gone down and up again, which deletes its IPv4
-  // routes.
+  // Treat any change to a known interface like its removal, so that the routes are read again. It may have gone down
+  // and up, which deletes its IPv4 routes.
   if (situation.matters(link)) return [before ? 'link-went' : 'link-came']
   return link.up && situation.seeksLinks() ? ['link-came'] : []
 }

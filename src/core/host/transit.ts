@@ -1,4 +1,7 @@
-/** The resource that stops a Docker host from forwarding unrelated traffic after starling has enabled IP forwarding. */
+/**
+ * Maintains the firewall's forwarding policy on Docker hosts, so that starling's enabling of IP forwarding does not
+ * make the host forward unrelated traffic.
+ */
 
 import { hostPrefix, outermostPrefixes, type Prefix } from '../ip/prefix.ts'
 import type { ForwardPolicyState } from '../kernel/resources.ts'

@@ -1,4 +1,4 @@
-/** The resource for the single tunnel interface, which encapsulates packets for hosts behind routers. */
+/** Maintains the VXLAN device that encapsulates packets for hosts behind routers. One device serves all of them. */
 
 import { gatewayOf } from '../ip/pool.ts'
 import type { DesiredResources, TunnelState } from '../kernel/resources.ts'
@@ -35,7 +35,8 @@ export function tunnelResource(
       if (!router.knowsPaths) return 'undecided'
       if (paths.needsDevice) {
         const mtu = paths.deviceMtu
-        // The kernel disables IPv6 on a device whose MTU is below the minimum.
+        // Leave out subnets whose address family needs a larger MTU. The kernel disables IPv6 on a device with an MTU
+        // below 1280.
         const subnets = paths.subnets.filter(({ family }) => mtu >= mtuMin[family])
         return {
           port: tunnel.port,
@@ -49,8 +50,8 @@ export function tunnelResource(
       recheck.dueBy(unusedSince + lingerMs)
       return 'undecided'
     },
-    // With tunnels disabled, the core does not know the device's name, and cannot check for the device. The adapter
-    // then looks for a leftover device itself.
+    // Compare with the kernel's state only if tunnels are enabled, because the device's name is otherwise unknown here.
+    // With tunnels disabled, the adapter itself looks for a leftover device.
     ...(tunnel && {
       isInKernel: (desired, observed) =>
         desired ? isConfigured(desired) && matchesObservedState(desired, observed) : !paths.device,

@@ -24,7 +24,7 @@ interface RouteUsageChecksDeps {
   readonly staleness: StalenessTracker
   /** This host's subnets and announced prefixes. */
   ownPrefixes(): readonly Prefix[]
-  /** Called when the kernel's use of a route has changed. */
+  /** Called when route lookups show a change in whether the kernel uses our route to the prefix. */
   changed(prefix: Prefix): void
 }
 
@@ -126,8 +126,8 @@ export class EffectiveRouteChecks {
   }
 
   /**
-   * Treats two lookup failures as success, because they are expected: EHOSTUNREACH if we installed an unreachable
-   * route, and a dead route if the bridge has no containers.
+   * Treats two expected lookup failures as proof that our route is in use. One is EHOSTUNREACH for an `unreachable`
+   * route that we installed. The other is a dead route to the bridge, which has no carrier while it has no containers.
    */
   #asWanted(answer: EffectiveRouteResult): EffectiveRouteResult {
     const { question, use } = answer
@@ -142,8 +142,8 @@ export class EffectiveRouteChecks {
   *#insiders(prefix: Prefix): Generator<{ prefix: Prefix; text: string }> {
     const { kernel, host, locals } = this.#deps
     for (const alien of kernel.aliensWithin(prefix)) {
-      // Skip the /128 route that the kernel adds for our gateway address in a lost subnet. It only looks like another
-      // program's route.
+      // The bridge keeps its gateway address in a subnet that this node has lost, and the kernel adds a /128 route for
+      // it. Skip that route, which only looks like another program's.
       if (alien.prefix.first === alien.prefix.last && locals.isLeaving(alien.prefix)) continue
       yield { prefix: alien.prefix, text: formatIpRoute(alien, host.nameOf) }
     }

@@ -24,7 +24,7 @@ export type RouteBypassReason =
 
 interface InnerRoute {
   readonly prefix: Prefix
-  /** As `ip route` prints it. */
+  /** The route as `ip route` prints it. */
   readonly text: string
 }
 
@@ -35,11 +35,14 @@ interface RouteUsageDeps {
   isApart(address: Address): boolean
   /** Called when the lookup results for a route have changed. */
   changed(prefix: Prefix): void
-  /** Returns the pool that contains the prefix. Inside a pool, all routes of other programs are known. */
+  /**
+   * Returns the address pool that contains the prefix, if any. The agent tracks all of other programs' routes only
+   * inside the pools.
+   */
   poolOf(prefix: Prefix): string | undefined
 }
 
-/** Limit on the routes inside one prefix that are checked individually. */
+/** Limit on how many of other programs' more specific routes inside one of our prefixes get a lookup of their own. */
 const innerRoutesMax = 4
 
 export class EffectiveRouteCache {
@@ -90,7 +93,7 @@ export class EffectiveRouteCache {
     this.#surroundings.changed(question.key.prefix)
   }
 
-  /** True if the kernel has answered for all of the route's addresses. */
+  /** True if the kernel has answered the lookups for all of the route's sample addresses. */
   isKnown(key: RouteKey): boolean {
     const answers = this.#answers.get(routeKeyString(key))
     return answers !== undefined && ![...answers.values()].includes(undefined)
@@ -125,8 +128,8 @@ export class EffectiveRouteCache {
       if (insiders.some((inside) => containsAddress(inside, sample))) continue
       if (prefix.first !== prefix.last && isApart(sample)) continue
       found.push(sample)
-      // Inside a pool one sample is enough. Elsewhere other programs' routes are unknown, so several addresses are
-      // sampled.
+      // Inside a pool one sample is enough, because all competing routes there are known. Elsewhere they are not, so
+      // several addresses are sampled to detect them.
       if (poolOf(prefix)) break
     }
     if (found.length === 0) found.push(firstSample(prefix))
@@ -170,7 +173,9 @@ export const isRouteMissing = ({ question, use }: EffectiveRouteResult): boolean
   )
 }
 
-/** Yields addresses to test: the first usable one, and others far away from it. */
+/**
+ * Yields sample addresses for route lookups: the prefix's first usable address, then others spread across the prefix.
+ */
 export function* addressesToTest(prefix: Prefix): Generator<Address> {
   const { family, first, last } = prefix
   yield firstSample(prefix)

@@ -1,4 +1,4 @@
-/** The resource for the WireGuard device and its peers. */
+/** Computes the desired state of the WireGuard device and its peers, for the reconciler to apply. */
 
 import type { Address } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
@@ -53,11 +53,12 @@ export function wireguardResource(
     desired() {
       if (!encryption || router.mode === 'purged') return undefined
       const { here, subnets, encryptedRevision: revision } = paths
-      // Wait until in sync, because the stored records may lack peers that the device already has.
+      // Leave the device alone until this node is in sync with the cluster. The records on disk may be incomplete, so
+      // configuring it from them could remove working peers.
       if (!here || !router.knowsPaths) return 'undecided'
       return follow({ own: [here, subnets], revision }, () => ({
         port: encryption.offer.port,
-        // The kernel disables IPv6 on a device whose MTU is below the minimum.
+        // Never go below IPv6's minimum MTU, or the kernel disables IPv6 on the device.
         mtu: Math.max(mtuMin[6], (here.paths?.mtu || 1_500) - wireguardOverhead),
         gateways: subnets.map(gatewayOf),
         trialAddresses: subnets.map(pathTestAddressOf),
@@ -84,7 +85,10 @@ export function wireguardResource(
   }
 }
 
-/** The public key of the peer that carries the candidate's packets. */
+/**
+ * Returns the public key of the WireGuard peer to which a candidate path sends its packets: the relay if there is one,
+ * and otherwise the destination host.
+ */
 export function wireguardPeerKeyOf(
   { record }: Path,
   candidate: PathCandidate,
@@ -96,8 +100,8 @@ export function wireguardPeerKeyOf(
 }
 
 /**
- * Returns the desired WireGuard peers. A host remains a peer even while its traffic is relayed, so that a test of the
- * direct path finds a session.
+ * Returns the desired WireGuard peers. A host remains a peer even while its traffic goes through a relay, so that a
+ * WireGuard session exists for probing the direct path.
  */
 function peersOf(
   { paths, announced }: Router,
