@@ -1,4 +1,4 @@
-/** Shows the agent's state to the operator and to the simulator's checkers. */
+/** Builds the read-only view of the agent's state, which the operator's API and the simulator's checks read. */
 
 import type { ClusterState } from './claims/cluster.ts'
 import { formatPrefixOwner, validateExtraPrefix } from './claims/extras.ts'

@@ -26,7 +26,10 @@ import type { Millis, Rng } from './step/rng.ts'
 import { type TransportView, transportViewOf } from './transport-view.ts'
 import type { AgentView } from './view.ts'
 
-/** Limit on flushes per step. Reaching it means that components are waking each other in an endless loop. */
+/**
+ * The maximum number of component runs (flushes) while handling one event. It guards against components that wake each
+ * other in an endless loop.
+ */
 const flushesMax = 100
 
 /**
@@ -58,7 +61,10 @@ export class Agent {
     this.#restore(restored)
   }
 
-  /** Never throws, whatever the event. The effects must be performed in order. */
+  /**
+   * Handles one event, and returns the effects that the caller must perform, in order. Never throws, whatever the
+   * event.
+   */
   step(event: Event, now: Millis): Effect[] {
     this.#context.now = now
     this.#dispatch(event)
@@ -78,7 +84,7 @@ export class Agent {
     return this.#parts.joining.progress
   }
 
-  // Events and the parts that handle them
+  // Dispatching events to components
 
   #dispatch(event: Event): void {
     const context = this.#context
@@ -182,7 +188,7 @@ export class Agent {
     }
   }
 
-  // Changes and the parts that they affect
+  // Propagating changes to the components that they affect
 
   #changed(change: RecordChange): void {
     const { cluster, cache, comparison, liveness, features, sponsor, finder, kernel } = this.#parts
@@ -297,9 +303,12 @@ export class Agent {
     if (this.#context.phase === 'left') kernel.wake()
   }
 
-  // The order in which parts run
+  // The order in which components run
 
-  /** Runs each woken part once, however many changes woke it. A part may wake parts that come later in the order. */
+  /**
+   * Runs each component that was scheduled with `context.wake`. It runs once, however many changes woke it, and may
+   * wake components that come later in the run order.
+   */
   #flush(): void {
     let part = this.#context.takeWoken()
     for (let flushes = 0; part; flushes += 1) {
@@ -318,7 +327,8 @@ export class Agent {
       case 'cluster':
         return this.#evaluateChangedPrefixes()
       case 'claims':
-        // Claims must be published first, because only then is it known whether they win.
+        // Review our subnet claims only once they are published. Until then, it is not known whether they win against
+        // other nodes' claims.
         return isReady && publisher.isSettled ? claimant.review() : undefined
       case 'liveness':
         finder.relays.reviewSoon()

@@ -55,7 +55,7 @@ export interface CommandHandlerDeps {
 interface Pending {
   readonly id: number
   readonly until: 'published' | 'settled'
-  /** Called when the wait is over. */
+  /** Builds the command's reply, once the condition in `until` is met or the wait times out. */
   readonly result: () => CommandResult
 }
 
@@ -91,7 +91,10 @@ export class CommandHandler {
     if (isLeaving && kernel.resources.isBridgeSettled && store.isStored) this.#end()
   }
 
-  /** Called when a leaving node has waited long enough for its kernel and disk. */
+  /**
+   * Stops a leaving node whose kernel cleanup or disk write has not finished in time. Pending commands are answered
+   * first.
+   */
   #stopAnyway(): void {
     for (const { id, result } of this.#pending) this.#reply(id, result())
     this.#pending = []
@@ -233,7 +236,7 @@ export class CommandHandler {
         )
   }
 
-  /** Frees a subnet of this node. No container may have an address in it. */
+  /** Frees a subnet of this node. Refuses if any container still has an address in it. */
   #giveUp(prefix: Prefix): CommandResult {
     const { claimant, ipam } = this.#deps
     if (!claimant.claims.some((claim) => claim.prefix.text === prefix.text)) {
@@ -265,7 +268,7 @@ export class CommandHandler {
       return refusalResult('unknown-node', `no node ${node}: starling peers lists the nodes`)
     }
     if (matches.length > 1) {
-      // List the nodes that are down first, because the list may be truncated.
+      // Put the nodes that are down first, because the error message shows only the first few matches.
       const choices = matches
         .map(({ origin, name }) => ({ origin, name, state: liveness.of(origin) }))
         .sort((a, b) => Number(isNodeDown(b.state)) - Number(isNodeDown(a.state)))
@@ -358,7 +361,10 @@ export class CommandHandler {
   }
 }
 
-/** Finds records by node id, name or next hop. An id match takes precedence, because nodes choose their own names. */
+/**
+ * Finds records by node id, name or next hop. An id match takes precedence, because a node could choose another node's
+ * id as its name.
+ */
 function recordsNamed(records: readonly NodeRecord[], text: string): NodeRecord[] {
   const byId = records.filter(({ origin }) => origin === text)
   if (byId.length > 0) return byId

@@ -29,12 +29,15 @@ export interface CoreConfig {
   readonly wallOffsetMs: number
   /** The pools from which subnets are claimed, at most one per address family. */
   readonly pools: readonly Pool[]
-  /** Routes to other nodes' extra prefixes are installed only if they lie inside these prefixes. */
+  /**
+   * Other nodes may announce extra prefixes besides their subnets. This host installs a route to such a prefix only if
+   * it lies inside one of these.
+   */
   readonly accept: readonly Prefix[]
   readonly announce: readonly Prefix[]
-  /** Empty if no bridge is managed. */
+  /** The name of the container bridge. Empty if the agent manages no bridge. */
   readonly bridge: string
-  /** Addresses that are granted only on request. */
+  /** Addresses that are never allocated automatically. A container gets one only by asking for that address. */
   readonly reserve: readonly ReservedRange[]
   /** Absent if starling must not touch the host's firewall. */
   readonly firewall?: FirewallConfig
@@ -50,15 +53,18 @@ export interface CoreConfig {
   readonly publicAddresses?: readonly Address[]
   /** Overrides the measured MTU of all paths. */
   readonly mtu?: number | undefined
-  /** Makes unclaimed addresses of the pools unreachable. Otherwise the host's other routes apply. */
+  /**
+   * If true, pool addresses outside every node's subnet are made unreachable. Otherwise packets to them follow the
+   * host's other routes.
+   */
   readonly refusesUnclaimed?: boolean
   /** The id of the routing table. Absent for the main table. */
   readonly table?: number
-  /** Kernel priority of owned routes. */
+  /** The metric of the routes that the agent installs, by address family. */
   readonly metric: { readonly 4: number; readonly 6: number }
   /** TCP port of the peer protocol, and UDP port of probes. */
   readonly port: number
-  /** True if there are configured or remembered nodes to wait for. */
+  /** True if this node has seeds (nodes to join through), either configured or remembered from an earlier run. */
   readonly seeded: boolean
   readonly discovers?: boolean
   /** The nftables tables of all features, whether enabled or not. */
@@ -88,7 +94,7 @@ export interface AdmissionConfig {
 /** Settings for tunnels to hosts behind routers. */
 export interface TunnelConfig {
   readonly device: string
-  /** Identifies packets of the tunnel. */
+  /** The VXLAN network identifier (VNI) of the tunnel's packets. */
   readonly id: number
   readonly port: number
   /** Use the tunnel also for hosts on the same LAN. */
@@ -116,15 +122,15 @@ export interface CoreLimits {
   /** The maximum number of known nodes. Twice as many tombstones and freed prefixes are remembered. */
   readonly nodes: number
   readonly routes: number
-  /** Maximum total size of all other nodes' lists, in characters. */
+  /** Maximum total size of the container lists that other nodes publish, in characters. */
   readonly listsSize: number
 }
 
 export const defaultLimits: CoreLimits = { nodes: 4_096, routes: 4_096, listsSize: 256 * 2 ** 20 }
 
-/** All in ms. */
+/** The core's delays, intervals and timeouts, all in ms. */
 export interface CoreTiming {
-  /** How long a tentative claim must go unopposed before it is confirmed. */
+  /** How long a node's tentative claim to a subnet must go unopposed before the node confirms it. */
   readonly settleMs: number
   /**
    * How long a node must hold a prefix before its claim is protected against rivals. This is also how long the vote on
@@ -141,7 +147,7 @@ export interface CoreTiming {
   readonly reclaimMs: number
   readonly tombstoneMs: number
   readonly resyncMs: number
-  /** Minimum time between two publications of changed exclusions. */
+  /** Minimum time between two publications of this host's exclusions, the parts of the pools that it cannot route. */
   readonly exclusionMs: number
   /** Delay before changed records are stored. */
   readonly rememberMs: number

@@ -37,7 +37,7 @@ export interface OwnNodeState {
   readonly incarnation: number
   /** Extra prefixes announced by command, without the configured ones. */
   readonly announced: readonly Prefix[]
-  /** Addresses that this agent put on the host's links. */
+  /** The addresses that this agent added to the host's interfaces, as gateways for containers. */
   readonly gateways: readonly LinkAddress[]
   readonly detours?: readonly StoredRelayChoice[]
   readonly certificate?: Uint8Array
@@ -48,7 +48,7 @@ export interface OwnNodeState {
   readonly inEffect?: readonly string[]
 }
 
-/** The lists of one node, by name. */
+/** The container lists that one node publishes, each with its list name. */
 export interface StoredLists {
   readonly node: NodeId
   readonly lists: readonly (readonly [name: string, list: PagedList])[]
@@ -68,7 +68,7 @@ export type CommandResult =
       readonly message: string
       /** The leases that were granted or released. */
       readonly leases?: readonly Lease[]
-      /** The node has left, but none of the others confirmed it. */
+      /** Set in the reply to `leave` if no other node confirmed that this node has left. */
       readonly isUnconfirmed?: true
       /** The health of each node, in reply to the `survey` command. */
       readonly health?: readonly NodeHealth[]
@@ -139,7 +139,7 @@ export type Effect =
   | { readonly type: 'publish'; readonly entry: Entry }
   | { readonly type: 'verdict'; readonly id: number; readonly verdict: GossipVerdict }
   | { readonly type: 'send'; readonly peer: NodeId; readonly message: SyncMessage }
-  /** Closes the peer's connections, because it is not admitted or not needed. */
+  /** Closes all connections to a peer that is not admitted to the cluster, or that this node no longer needs. */
   | { readonly type: 'disconnect'; readonly peer: NodeId }
   | { readonly type: 'digest'; readonly root: string }
   /** The complete list of peers to stay connected to. Others are not redialled. */
@@ -153,7 +153,7 @@ export type Effect =
       readonly link: string
       readonly nextHops: readonly Address[]
     }
-  /** The complete list of neighbours to dial until they are connected. */
+  /** The complete list of discovered hosts that the transport must keep dialling until they are connected. */
   | { readonly type: 'seek'; readonly neighbours: readonly DiscoveredHost[] }
   /** Makes a new connection to the peer, even if there is one. Answered by `peer-probed`. */
   | {
@@ -169,9 +169,12 @@ export type Effect =
   | { readonly type: 'dump-kernel' }
   /** Answered by `next-hops-looked-up`. */
   | { readonly type: 'look-up-next-hops'; readonly questions: readonly NextHopQuery[] }
-  /** Answered by `usage-looked-up`. */
+  /** Asks the kernel which route it actually uses for each destination. Answered by `usage-looked-up`. */
   | { readonly type: 'look-up-usage'; readonly questions: readonly EffectiveRouteQuery[] }
-  /** Answered by `uplink-located` or `kernel-unreadable`. Addresses in this node's `subnets` are never next hops. */
+  /**
+   * Finds the interface and addresses through which other hosts reach this host, ignoring addresses in `subnets`.
+   * Answered by `uplink-located` or `kernel-unreadable`.
+   */
   | { readonly type: 'locate-uplink'; readonly subnets: readonly Prefix[] }
   /** Brings a kernel resource into its desired state, one request at a time per resource. Answered by `reconciled`. */
   | ({ readonly type: 'reconcile' } & ResourceRequest)
@@ -180,7 +183,7 @@ export type Effect =
    * each probe that returns, or by `probes-blocked`.
    */
   | ({ readonly type: 'send-probes' } & ProbeBatch)
-  /** Answered by `activity-read`. */
+  /** Reads which prefixes have had traffic recently. Answered by `activity-read`. */
   | { readonly type: 'read-activity'; readonly families: readonly Family[] }
   | { readonly type: 'reply'; readonly id: number; readonly result: CommandResult }
   | { readonly type: 'feature'; readonly effect: FeatureEffect }

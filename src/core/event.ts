@@ -37,9 +37,9 @@ export type Command =
   /** Frees this node's subnet. The node then stays without a subnet until it receives the `claim` command. */
   | { readonly type: 'give-up'; readonly prefix: Prefix }
   | { readonly type: 'claim' }
-  /** A node id or a unique node name. */
+  /** Removes another node from the cluster. `node` is a node id or a unique node name. */
   | { readonly type: 'evict'; readonly node: string }
-  /** Removes all owned routes from the kernel and writes none until the next `resync`. */
+  /** Removes all of the agent's routes from the kernel, and writes none until the next `resync`. */
   | { readonly type: 'purge' }
   | { readonly type: 'resync' }
   /** Installs this node's certificate, or revocations. */
@@ -50,7 +50,10 @@ export type Command =
   | { readonly type: 'survey' }
   /** Compares records with every connected peer that is not known to be in sync. */
   | { readonly type: 'probe' }
-  /** Answered with the attachment's leases once they are stored. Repeating the request gives the same answer. */
+  /**
+   * Leases addresses to a container interface (attachment). Answered with the leases once they are stored. Repeating
+   * the request gives the same answer.
+   */
   | { readonly type: 'allocate'; readonly request: LeaseRequest }
   /** Releases an attachment's leases. Once that is stored, the reply lists the released leases, if any. */
   | {
@@ -59,7 +62,7 @@ export type Command =
       /** If set, only this address is released, and the command fails if the attachment holds a different address. */
       readonly address: Address | undefined
     }
-  /** Adds details to a lease that the runtime did not supply with its request. */
+  /** Updates a lease with details that the container runtime did not supply when it requested the address. */
   | {
       readonly type: 'describe'
       readonly attachment: Attachment
@@ -145,7 +148,10 @@ export type Event =
       readonly outcome: ResourceOutcome
     }
   | ({ readonly type: 'probe-echoed' } & ProbeEcho)
-  /** This host itself refused to send a probe. `error` is empty in a dry run. */
+  /**
+   * Sending a probe failed on this host, before it reached the network. A dry run sends no probes, and reports this
+   * event with an empty `error`.
+   */
   | { readonly type: 'probes-blocked'; readonly probes: ProbeBatch; readonly error: string }
   /** Datagrams arrive faster than the agent reads them, so the kernel may have dropped probes and echoes. */
   | { readonly type: 'probes-overrun' }
@@ -155,10 +161,13 @@ export type Event =
   /** The last `persist-own` is stored, unless there is an `error`. */
   | { readonly type: 'own-persisted'; readonly error?: string | undefined }
   | { readonly type: 'lists-persisted'; readonly error?: string | undefined }
-  /** All changes of the last `persist-leases` are stored, or none because of `error`. */
+  /**
+   * The result of the last `persist-leases` effect. If `error` is set, none of its changes were stored. Otherwise all
+   * were.
+   */
   | { readonly type: 'leases-persisted'; readonly error?: string | undefined }
   | { readonly type: 'containers-inspected'; readonly answers: readonly ContainerLivenessResult[] }
-  /** The addresses that nobody answered for. */
+  /** The result of `probe-addresses`. `silent` holds the addresses that gave no ARP or NDP reply. */
   | { readonly type: 'addresses-probed'; readonly silent: readonly Address[] }
   /** `scan` is absent if the scan failed. */
   | { readonly type: 'bridge-scanned'; readonly scan?: BridgeScan }
@@ -191,7 +200,7 @@ export interface DiscoveredHost {
 export interface ProblemReport extends ReportedProblemFields {
   readonly code: Extract<Problem, ReportedProblemFields>['code']
   readonly active: boolean
-  /** The subject was discovered on the LAN, not configured. */
+  /** Set if the problem concerns a host that was discovered on the LAN rather than configured. */
   readonly heard?: true
   /** The handshake showed that the two hosts do not have the same cluster key. */
   readonly keysDiffer?: true

@@ -54,9 +54,9 @@ export interface FeaturePart {
   /** Called with the events of all features. */
   handle(event: FeatureEvent): void
   changed(change: RecordChange): void
-  /** Called when a subnet may have another holder, or a host has gone or returned. */
+  /** Called when a subnet may have passed to another node, or a host has gone down or come back. */
   touched(): void
-  /** Called when a path to another host may have fallen silent, or works again. */
+  /** Called when a path to another host may have stopped answering probes, or works again. */
   pathsChanged?(): void
   /**
    * Called after any of these changes:

@@ -13,7 +13,7 @@ export interface HealthReport {
   readonly convergence: ConvergenceStatus
   /** The most severe problems. They travel as text, because the node that asks may not know their codes. */
   readonly problems: readonly DescribedProblem[]
-  /** The number of all problems, including those that are not listed. */
+  /** The total number of problems, including those left out of `problems`. */
   readonly problemCount: number
 }
 
@@ -46,8 +46,8 @@ export interface HealthCodec {
 export const healthLimits = { problems: 3, textLength: 400, reportBytes: 8_192 } as const
 
 /**
- * Builds this node's health report. Omits `node-down` problems and their consequences, because the failed nodes are
- * listed separately.
+ * Builds this node's health report. Omits `node-down` problems and the problems that they cause, because the
+ * cluster-wide health survey already shows each failed node.
  */
 export function buildOwnHealthReport(
   view: AgentView,

@@ -3,7 +3,7 @@
 import type { failureCodes } from './codes/failures.ts'
 import type { baseCodesByTopic } from './codes/topics.ts'
 
-/** Each feature's `codes.ts` adds its table here. */
+/** Each feature's `codes.ts` extends this interface with its own table of message codes. */
 // biome-ignore lint/suspicious/noEmptyInterface: only an interface can be extended from another file
 export interface FeatureCodes {}
 

@@ -45,9 +45,9 @@ import type { Context } from './step/context.ts'
 import { ReportedProblems } from './step/reported-problems.ts'
 
 export interface AgentConfig extends CoreConfig {
-  /** The parts of the features that are on. */
+  /** Factories for the components of the enabled features. */
   readonly parts?: readonly FeaturePartFactory[]
-  /** The checks of the features that are off. */
+  /** For the disabled features, checks that report any problem caused by their being disabled. */
   readonly offChecks?: readonly DisabledFeatureCheck[]
 }
 
@@ -98,7 +98,8 @@ export function createAgentComponents(
   })
   const known = { records, cache, lists, peers, trust, own, store }
 
-  // Add jitter, because all nodes finish a key rotation or a staged setting at about the same time.
+  // Publish after a random delay. All nodes finish a key rotation, or put a cluster-wide setting into effect, at about
+  // the same time, and would otherwise publish at once.
   const publishLater = () => publisher.publishCalmlyIn(spreadMs * context.rng())
   const staged: StagedSettings = new StagedSettings(context, { ...known, publishLater })
 

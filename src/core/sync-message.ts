@@ -14,11 +14,11 @@ export interface VersionStamp {
    * 0.
    */
   readonly version: readonly [number, number]
-  /** The first 16 hex digits of the entry's hash. Empty for a fence. */
+  /** The first 16 hex digits of the entry's hash. Empty if the item is a prefix's reclaim counter. */
   readonly hash: string
 }
 
-/** An entry in transit, with the remaining lifetime of a tombstone. */
+/** A node's record or tombstone as it is sent to peers, together with its remaining lifetime. */
 export interface EntryWithTtl {
   readonly entry: Entry
   /**
@@ -34,14 +34,20 @@ export type SyncMessage =
   | { readonly type: 'match'; readonly root: string }
   /** The records differ. Carries a digest for each bucket. The answer is `summary`. */
   | { readonly type: 'buckets'; readonly root: string; readonly buckets: readonly string[] }
-  /** Lists what the sender has in some buckets. The answer is `delta`. `last`: no more summaries follow. */
+  /**
+   * Lists the versions of the sender's items in the given digest buckets. The answer is `delta`. `last` is true if no
+   * more summaries follow.
+   */
   | {
       readonly type: 'summary'
       readonly buckets: readonly number[]
       readonly stamps: readonly VersionStamp[]
       readonly last: boolean
     }
-  /** Carries entries that the receiver lacks, and asks for others. `last`: no more deltas follow. */
+  /**
+   * Carries records and tombstones that the receiver lacks, and requests those in `want`. `last` is true if no more
+   * deltas follow.
+   */
   | {
       readonly type: 'delta'
       readonly carried: readonly EntryWithTtl[]
@@ -56,8 +62,8 @@ export type SyncMessage =
   /** Offers a joining node free subnets that the sender has offered to no other node. */
   | { readonly type: 'welcome'; readonly subnets: readonly Prefix[] }
   /**
-   * Tells a joining node that all live nodes have reported this digest. They have all seen its claim, so it may confirm
-   * the claim.
+   * Tells a joining node that all live nodes have reported this digest of the records. They have thus all seen its
+   * subnet claim, so it may confirm the claim.
    */
   | { readonly type: 'agreed'; readonly root: string }
   /**
@@ -81,7 +87,10 @@ export type SyncMessage =
   | ListMessage
 
 export type ListMessage =
-  /** Asks for the pages of lists that differ from `hashes`. The answer is `pages`, with the same `id`. */
+  /**
+   * Requests pages of nodes' container lists. `hashes` identifies the pages that the sender already has, so that only
+   * differing pages are returned. The answer is `pages`, with the same `id`.
+   */
   | {
       readonly type: 'want-pages'
       readonly id: number

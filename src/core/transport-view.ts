@@ -5,7 +5,10 @@ import { fullMeshNodeLimit } from './records/peers.ts'
 import type { NodeId } from './records/record.ts'
 
 export interface TransportView {
-  /** True if this node has an entry for `node`. Unknown nodes are dropped first whenever a limit is reached. */
+  /**
+   * True if this node has a record or tombstone for `node`. When the transport reaches a limit, it drops unknown nodes
+   * first.
+   */
   knows(node: NodeId): boolean
   /**
    * True if the node is a known member with an address that can be dialled. False if a different node now answers at
@@ -13,15 +16,15 @@ export interface TransportView {
    */
   hasMember(node: NodeId): boolean
   /**
-   * Returns the member that has this multiaddr, so that a seed need not be dialled again. Always undefined in a small
-   * cluster, where extra dials do no harm.
+   * Returns the cluster member that has this multiaddr, so that the transport need not dial a seed address of a node
+   * that it already knows. Always undefined in a small cluster, where extra dials do no harm.
    */
   memberAt(address: string): NodeId | undefined
-  /** True for the address of a host in the inventory. */
+  /** True if the address belongs to a host in the orchestrator's inventory. */
   isListed(address: string): boolean
-  /** True until this node knows the cluster. */
+  /** True while this node is still joining, and has not yet received the cluster's records. */
   joins(): boolean
-  /** The ids of the cluster keys that work, newest first. */
+  /** The ids of the cluster keys that this node accepts, newest first. */
   keyIds(): readonly string[]
   /** False for a peer that may not use the cluster key with this id. */
   admitsKey(peer: NodeId, keyId: string): boolean

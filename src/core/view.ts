@@ -13,18 +13,18 @@ import type { Problem } from './note.ts'
 import type { OffLinkNextHop, PathView } from './paths/findings.ts'
 import type { Claim, NodeId, NodeRecord } from './records/record.ts'
 
-/** Each property is computed when it is read. */
+/** A read-only view of the agent's state. Each property is computed when it is read. */
 export interface AgentView {
   readonly self: NodeId
   readonly name: string
   readonly cluster: string
   /** Who may join: anybody, holders of the cluster key, or holders of a certificate. */
   readonly admission: AdmissionMode
-  /** The ids of the cluster keys that work, newest first. There are several during a rotation. */
+  /** The ids of the cluster keys that this node accepts, newest first. There are several during a key rotation. */
   readonly keyIds: readonly string[]
   /** The settings that are waiting for other nodes before they take full effect. */
   readonly staged: readonly string[]
-  /** Empty if no bridge is managed. */
+  /** The name of the container bridge. Empty if the agent manages no bridge. */
   readonly bridge: string
   /** The interface that leads to other hosts. Empty until one is found. */
   readonly uplink: string
@@ -47,7 +47,7 @@ export interface AgentView {
   readonly fences: number
   readonly convergence: ConvergenceStatus
   readonly ipam: IpamView
-  /** Leases in subnets that this node has lost. */
+  /** The leases that containers still hold in subnets that this node no longer owns. */
   readonly kept: readonly LostSubnetLeaseView[]
   /** Returns why a feature is preventing containers from starting, or undefined. */
   readonly unready?: () => string | undefined
@@ -60,13 +60,13 @@ export interface AddressTranslation {
   readonly text: string
   /** The addresses to which packets are redirected. Empty if they are rejected. */
   readonly targets: readonly Address[]
-  /** The advice for an address without targets. */
+  /** Advice for the operator if `targets` is empty. */
   readonly fix: string
 }
 
 export interface DiscoveryView {
   readonly link: string
-  /** How many nodes were found there. */
+  /** The number of nodes discovered on the interface `link`. */
   readonly heard: number
 }
 
@@ -91,7 +91,10 @@ export interface IpamView {
   readonly reusedEarly: number
 }
 
-/** `size` = `used` + `resting` + `withheld` + `free` + unused reserved addresses. */
+/**
+ * Address usage in one subnet. `size` is the sum of `used`, `resting` (released and not yet reused), `withheld`, `free`
+ * and the unused reserved addresses.
+ */
 export interface SubnetView {
   readonly prefix: Prefix
   readonly gateway: Address
@@ -118,7 +121,8 @@ export interface ClaimView {
   readonly origin: NodeId
   readonly name: string
   /**
-   * `yielding`: another claim has precedence. `fenced`: the claim lost, and was made before the prefix was last freed.
+   * Whether the claim wins its prefix. `yielding`: it loses to another claim. `fenced`: it loses, and was made before
+   * the prefix was last freed.
    */
   readonly standing: 'winner' | 'yielding' | 'fenced'
   /** The winner's name and the rule that decided. Undefined if this claim won. */
@@ -131,14 +135,14 @@ export interface RouteView {
   readonly origin: NodeId | undefined
   readonly name: string
   readonly kind: 'claim' | 'extra' | 'kept' | 'leftover'
-  /** The target that the route should have. Undefined if it is refused. */
+  /** The target that the route should have. Undefined if the agent refuses to install the route. */
   readonly wanted: RouteTarget | undefined
   readonly kernel: KernelRoute | undefined
   readonly state: RouteState
   readonly refusal: RouteRefusal | undefined
   /** What a refused route conflicts with, if another node is involved. */
   readonly refusedFor: string
-  /** Undefined if no tunnel is used. */
+  /** Why the route uses a tunnel. Undefined if it uses none. */
   readonly wrapped?: EncapsulationReason | undefined
   readonly path?: PathView | undefined
   readonly offLink?: OffLinkNextHop | undefined

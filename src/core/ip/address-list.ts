@@ -50,7 +50,7 @@ export const areAddressListsEqual = (
 const textOf = (list: AddressList | undefined): string =>
   list ? `${list.prefix.text} ${list.packed.join()}` : ''
 
-/** Yields undefined and stops where the list is malformed. */
+/** Decodes a packed address list into integers. At the first malformed item, it yields undefined and stops. */
 function* valuesIn(prefix: Prefix, packed: Uint8Array): Generator<bigint | undefined> {
   let value = prefix.first
   for (let at = 0; at < packed.length; ) {

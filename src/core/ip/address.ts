@@ -33,7 +33,7 @@ export function parseAddressRange(text: string): { first: Address; last: Address
     first.family === 4
       ? Validator.isValidIPv4RangeString(text)
       : Validator.isValidIPv6RangeString(text)
-  // ip-num rejects a range that contains only one address.
+  // Also accept a range of a single address, which ip-num's validator rejects.
   return isValid || first.text === last.text ? { first, last } : undefined
 }
 
@@ -91,7 +91,7 @@ function parseV4(text: string): Address | undefined {
 
 function parseV6(text: string): Address | undefined {
   const [isValid] = Validator.isValidIPv6String(text)
-  // ip-num accepts a zone, such as `%eth0`, which has no meaning on other hosts.
+  // Reject a zone such as `%eth0`. ip-num accepts it, but it has no meaning on other hosts.
   if (!isValid || text.includes('%')) return undefined
   return address(6, BigInt(`0x${expandIPv6Number(text).replaceAll(':', '')}`))
 }

@@ -8,7 +8,7 @@ export interface Pool {
   readonly subnetLength: number
 }
 
-/** A bigint because an IPv6 /8 holds 2^56 subnets of /64. */
+/** Counts the subnets in a pool. The result is a bigint, because an IPv6 /8 holds 2^56 subnets of /64. */
 export const subnetCount = (pool: Pool): bigint =>
   1n << BigInt(pool.subnetLength - pool.prefix.length)
 
@@ -25,7 +25,7 @@ export function subnetIndex(pool: Pool, value: bigint): bigint {
 export const isSubnet = (pool: Pool, candidate: Prefix): boolean =>
   candidate.length === pool.subnetLength && contains(pool.prefix, candidate)
 
-/** The first address after the network address. */
+/** Returns the containers' gateway in a subnet: the first address after the network address. */
 export const gatewayOf = (subnet: Prefix): Address => address(subnet.family, subnet.first + 1n)
 
 /**

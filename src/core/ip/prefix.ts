@@ -44,7 +44,7 @@ export function parseInterfaceAddress(
   const parsed = parseAddress(text.slice(0, slash))
   const lengthText = text.slice(slash + 1)
   const length = Number(lengthText)
-  // ip-num would accept a length with leading zeros.
+  // Reject a length with leading zeros, which ip-num would accept.
   if (!parsed || String(length) !== lengthText) return undefined
   // Validate the address in its canonical form, because ip-num rejects valid spellings such as `::ffff:10.0.0.0/104`.
   const cidr = `${parsed.text}/${length}`

@@ -1,4 +1,4 @@
-/** Chooses the pool of a new cluster, or of one that has outgrown its pool. */
+/** Chooses the address pool for a new cluster, or for a cluster that has outgrown its pool. */
 
 import { contains, overlaps, type Prefix, parsePrefix, prefix } from './prefix.ts'
 

@@ -49,8 +49,8 @@ export class KernelRoutes {
   }
 
   /**
-   * True if some route was refused or may be blocked by another program's route. The cause may disappear without a
-   * notification.
+   * True if a route write has failed, or another program has a route that may block ours. Either obstacle may disappear
+   * without a kernel notification.
    */
   get anyObstacle(): boolean {
     return this.#failures.size > 0 || !this.#fib.allAliens().next().done
@@ -121,8 +121,8 @@ export class KernelRoutes {
     const before = this.#fib.owned(route)
     if (type === 'route-removed') this.#fib.drop(route)
     else {
-      // The other program's route either replaced ours or was appended after it. The notifications look the same, so a
-      // dump is needed.
+      // Another program added a route with the same key as ours. It either replaced our route or was appended after it.
+      // The notification does not say which, so request a dump.
       if (before && !route.owned && route.otherTable === undefined) {
         this.#fib.drop(before)
         this.needDump()
@@ -245,8 +245,8 @@ export class FibView {
 }
 
 /**
- * Returns a map key for the route. The default metric is omitted, because building and hashing a new string costs more
- * than the lookup.
+ * Returns a map key for the route. With the default metric, the key is just the prefix's existing string, because
+ * building and hashing a new string would cost more than the map lookup.
  */
 export const routeKeyString = ({ prefix, metric }: RouteKey): string =>
   metric === (prefix.family === 4 ? 0 : 1_024) ? prefix.text : `${prefix.text}#${metric}`
@@ -299,8 +299,8 @@ export function makeBeforeBreak(
   const add = changes.at(-1)
   if (add?.type !== 'add' || !before) return changes
   const targets = [before, add.target]
-  // A plain route changes only if its next hop has moved. The old route is then dead already, so it needs no temporary
-  // route.
+  // The old route may still carry traffic if a tunnel or an MTU is involved. A plain `via` route changes only when its
+  // next hop has moved, so it is already dead and needs no temporary route.
   const isLive =
     targets.every(({ type }) => type === 'via' || type === 'tunnel') &&
     targets.some((target) => target.type === 'tunnel' || 'mtu' in target)
@@ -312,7 +312,10 @@ export function makeBeforeBreak(
   return [{ ...add, key }, ...changes, { type: 'remove', key }]
 }
 
-/** IPv6 may have merged our route with another program's. Naming the next hop removes only ours. */
+/**
+ * Returns the changes that remove one of our routes. For IPv6 they name the next hop, because the kernel may have
+ * merged our route with another program's, whose next hops must stay.
+ */
 function removals({ prefix, metric, target }: KernelRoute): RouteChange[] {
   const key = { prefix, metric }
   const hops =

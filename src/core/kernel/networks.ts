@@ -31,7 +31,7 @@ export class HostInterfaces {
   readonly #addresses = new PrefixTrie<Map<number, HostAddress>>()
   /** By interface, then by address. */
   readonly #byLink = new Map<number, Map<string, HostAddress>>()
-  /** Cached, because each route is checked against it. Undefined after a change. */
+  /** The cached result of `addresses()`, against which every route is checked. Reset to undefined after a change. */
   #listed: readonly HostAddress[] | undefined
   #routable: readonly HostAddress[] | undefined
 
@@ -177,7 +177,10 @@ export class LocalNetworks {
     return this.#bridge()?.carrier ? this.subnets : []
   }
 
-  /** Returns the destinations inside the pool that this host itself uses. */
+  /**
+   * Returns the prefixes that this host already uses for other purposes: other programs' routes that overlap the pool,
+   * and the host's own addresses. Anything on the container bridge is left out.
+   */
   inside(pool: Prefix): Prefix[] {
     const locals: Prefix[] = []
     for (const { prefix, target } of this.#fib().aliensOverlapping(pool)) {
@@ -227,8 +230,8 @@ export class LocalNetworks {
   }
 
   /**
-   * True if this agent itself put the network on the bridge. The agent removes the network when another node takes the
-   * prefix, so there is no conflict.
+   * True if `candidate` is a network that this agent itself put on the bridge. It does not conflict with a route to
+   * another node, because the agent removes it once that node takes over the prefix.
    */
   isLeaving(candidate: Prefix): boolean {
     const bridge = this.#bridge()?.ifindex

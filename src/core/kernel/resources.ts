@@ -29,7 +29,7 @@ export type FirewallRequest = ResourceRequest<'opening' | 'survey' | 'transit'>
 
 interface TableRequest extends Request<string, unknown> {
   readonly table: TableDefinition
-  /** Asks to write everything, even if no change of the table is known. */
+  /** Makes the adapter rewrite the whole nftables table, even if it considers the table up to date. */
   readonly isResync?: true
 }
 
@@ -47,7 +47,7 @@ export interface ResourceOutcome {
   readonly isProgramMissing?: boolean
   /** The parts of the resource that the adapter found disabled or missing, and restored. */
   readonly restored?: readonly string[]
-  /** Set if the adapter removed a table that filtered bridge traffic. */
+  /** Set if the adapter removed an nftables table that filtered bridge traffic. */
   readonly wasRemoved?: true
   readonly findings?: FirewallSurveyFindings
   /** The WireGuard device belongs to wireguard-go. */
@@ -74,7 +74,10 @@ export interface BridgeState {
   /** Addresses that this agent added to any link, and that must be removed. */
   readonly former: readonly LinkAddress[]
   readonly answers: NeighbourProxyConfig
-  /** The indexes of ports known to have been detached from the bridge. The adapter reattaches all detached ports. */
+  /**
+   * The interface indexes of container ports that are known to have been detached from the bridge. The adapter
+   * reattaches all detached ports.
+   */
   readonly strays?: readonly number[]
   /**
    * Whether packets between the bridge's ports traverse the host's firewall. If absent, the setting is left unchanged.
@@ -120,8 +123,8 @@ export interface TunnelState {
   readonly port: number
   readonly mtu: number
   /**
-   * The gateway addresses to assign to the device. Masquerading uses them as source addresses, which is necessary
-   * because other hosts accept only sources inside this node's subnets.
+   * This host's container gateway addresses, to be assigned to the tunnel device too. Masquerading then picks them as
+   * source addresses. Other hosts would drop any source outside this node's subnets.
    */
   readonly gateways: readonly Address[]
   /** The addresses used for probing alternative paths. The kernel must never pick them as a source by itself. */
@@ -141,7 +144,7 @@ export interface WireguardPeer {
   readonly endpoints: readonly { readonly address: Address; readonly port: number }[]
   /** 0 disables keepalives. */
   readonly keepaliveSeconds: number
-  /** Increases with each test that the peer fails. */
+  /** The number of path tests to this peer that have failed. */
   readonly failures: number
 }
 
@@ -157,7 +160,7 @@ export interface FirewallSurveyRequest {
   readonly inbound?: readonly InboundTraffic[]
 }
 
-/** TCP and UDP from a network of containers to a port of this host. */
+/** Describes TCP and UDP traffic from a container network to a port on this host. */
 export interface InboundTraffic {
   readonly bridge: string
   readonly from: Prefix
@@ -178,10 +181,13 @@ export interface FirewallSurveyFindings {
   readonly inboundBlockage?: Required<Pick<FirewallBlockage, 'family' | 'bridge' | 'rule'>>
 }
 
-/** A rule or policy that drops all connections from the bridge to `link`, or back. */
+/**
+ * A firewall rule or chain policy that drops all connections from the bridge to the interface `link`, or in the
+ * opposite direction.
+ */
 export interface FirewallBlockage {
   readonly family: 4 | 6
-  /** Set if the packets come from another interface than the bridge. */
+  /** The interface that the dropped packets come from, if it is not the agent's container bridge. */
   readonly bridge?: string
   readonly link: string
   readonly rule: string
@@ -191,7 +197,10 @@ export interface FirewallBlockage {
 
 /** Lets packets to and from the bridge pass although other programs' rules would drop them. */
 export interface ForwardAcceptRules {
-  /** Packets that enter and leave by this device pass too. */
+  /**
+   * The WireGuard device, if this host relays traffic for other nodes. Packets that both enter and leave through it are
+   * accepted too.
+   */
   readonly relay?: string
   readonly bridge: string
   /** Set if the operator supplied the bridge. On a Docker host, the firewall is then opened only for these prefixes. */

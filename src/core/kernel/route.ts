@@ -6,7 +6,7 @@ import type { Prefix } from '../ip/prefix.ts'
 /** Identifies a route within the table that the agent writes to. */
 export interface RouteKey {
   readonly prefix: Prefix
-  /** The kernel's priority. IPv6 uses 1024 instead of 0. */
+  /** The route's priority in the kernel. The default is 0 for IPv4 and 1024 for IPv6. */
   readonly metric: number
 }
 
@@ -64,7 +64,7 @@ export const isEncapsulating = (target: RouteTarget | undefined): boolean =>
 
 export type EncapsulationReason =
   | 'behind-router'
-  /** The host has no next hop of the prefix's family. */
+  /** The other host has no next hop in the address family of the routed prefix. */
   | 'other-family'
   /** This host's settings require the tunnel. */
   | 'always'
@@ -151,7 +151,10 @@ export type KernelChange =
   | { readonly type: 'forwarding-changed' }
   | { readonly type: 'link-changed'; readonly link: Link }
   | { readonly type: 'link-removed'; readonly ifindex: number; readonly name: string }
-  /** A port was removed from the container bridge. The deletion of the port itself is reported separately. */
+  /**
+   * An interface was detached from the container bridge. If the interface was also deleted, that is reported as a
+   * separate change.
+   */
   | { readonly type: 'port-left'; readonly ifindex: number; readonly name: string }
   | { readonly type: 'address-added'; readonly address: HostAddress }
   | { readonly type: 'address-removed'; readonly address: HostAddress }
@@ -192,7 +195,7 @@ export interface EffectiveRouteResult {
   readonly use: /** The kernel uses our route. */
     | { readonly type: 'ours' }
     | { readonly type: 'dead' }
-    /** Another route. `route` is what `ip route` prints. */
+    /** The kernel uses a route other than ours. `route` is that route as `ip route` prints it. */
     | {
         readonly type: 'other'
         readonly route: string

@@ -6,7 +6,7 @@ import type { Address } from '../ip/address.ts'
 export interface Uplink {
   readonly ifindex: number
   readonly name: string
-  /** At most one per family. */
+  /** The addresses through which other hosts route to this host, at most one per family. */
   readonly nextHops: readonly Address[]
   /** Other addresses at which a tunnel may reach this host. */
   readonly alternates?: readonly Address[]

@@ -1,4 +1,4 @@
-/** Stores every node's lists on disk, so that they are available right after a restart. */
+/** Stores the container lists that all nodes publish on disk, so that they are available right after a restart. */
 
 import type { StoredLists } from '../effect.ts'
 import type { NodeId } from '../records/record.ts'
@@ -13,9 +13,14 @@ import type { Timer } from '../step/timer.ts'
 const ownDelayMs = 1_000
 /** Delay before other nodes' lists are stored again. It is long because they change constantly in a large cluster. */
 const othersDelayMs = 60_000
-/** The rate limit on disk writes. Each file is charged at least `charactersMin` characters. */
+/**
+ * The rate limit on disk writes, measured in characters written. A smaller file still counts as `charactersMin`
+ * characters.
+ */
 const pace = { charactersPerMs: 256, charactersMin: 8_192 }
-/** Delay between attempts, because nothing signals that the disk is writable again. */
+/**
+ * Delay before a failed write is retried. A timer is needed, because nothing signals that the disk is writable again.
+ */
 const retryMs = 5_000
 
 export class PersistedListCache {
@@ -23,7 +28,7 @@ export class PersistedListCache {
   readonly #read: (node: NodeId) => StoredLists['lists']
   readonly #timer: Timer
   readonly #dueAt = new Map<NodeId, Millis>()
-  /** The nodes that have a file. */
+  /** The nodes whose lists have a file on disk. */
   readonly #stored: Set<NodeId>
   #writing: StoredLists | undefined
   #restsUntil: Millis = 0

@@ -13,7 +13,10 @@ import { linesOf, truncateLinesToLimit } from './pages.ts'
  * list from a single string in the node's record, truncated at `bytesMax`.
  */
 export interface ListDefinition extends LegacyListField {
-  /** Builds the legacy string. `lines` must be in the order in which the feature set them. */
+  /**
+   * Builds the single string from which older agents read the list. `lines` must be in the order in which the feature
+   * set them.
+   */
   toText(lines: readonly string[]): LegacyListText
   fromText(text: string): readonly string[]
 }
@@ -34,7 +37,10 @@ export const definePlainList = (field: LegacyListField): ListDefinition => ({
   fromText: linesOf,
 })
 
-/** True if the node publishes the list, either as pages or as a legacy string. */
+/**
+ * True if the node publishes this container list in either form: as pages that peers fetch, or as a single string in
+ * its record for older agents.
+ */
 export const publishesList = (record: NodeRecord | undefined, list: LegacyListField): boolean =>
   record?.lists?.some(({ name }) => name === list.name) ||
   legacyListTextOf(record, list) !== undefined

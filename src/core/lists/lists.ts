@@ -40,7 +40,7 @@ export interface ListChange {
 export interface ListReplicationDeps {
   readonly records: RecordMap
   readonly peers: Peers
-  /** True until the kernel has all routes. */
+  /** True while some routes still have to be installed in the kernel. */
   isRouting(): boolean
   isAlive(node: NodeId): boolean
 }
@@ -53,14 +53,20 @@ interface Follower {
   readonly stale: Set<NodeId>
 }
 
-/** Characters passed to a feature per batch, which takes it a few milliseconds to process. */
+/**
+ * How many characters of changed lists are passed to a feature at a time. The feature needs a few milliseconds to
+ * process such a batch.
+ */
 const batchSize = 131_072
 /**
  * After startup, fetching pages waits until the routes are installed. The wait is limited, in case a route cannot be
  * written.
  */
 const routesFirst = { withinMs: 3_000, everyMs: 10 }
-/** How long to wait for a missing list. Its node may have died before any peer received the list. */
+/**
+ * How long to wait for a node's container list to be fetched. The wait is limited, because the node may have died
+ * before any peer received the list.
+ */
 const awaitedMs = 5_000
 /** How long to wait for a list's pages. After that, the possibly truncated copy in the node's record is used. */
 const textAfterMs = 1_000
@@ -99,8 +105,8 @@ export class ListReplication {
     }
     const replicas = new ListReplicas(context, { records, kinds: this.#kinds, changed })
     const others = stored.filter(({ node }) => node !== self)
-    // Ignore the stored pages if the previous run was an older agent. That agent did not update them, so they are
-    // stale.
+    // Ignore the lists on disk if the previous run was an older agent without paged lists. That agent did not update
+    // the files, so they are stale.
     const former = recordOfEntry(restored.own.entry)
     for (const { node, lists } of former && !former.lists ? [] : others)
       for (const [name, list] of lists) replicas.restore(node, name, list)
@@ -112,7 +118,7 @@ export class ListReplication {
     this.#cache = new PersistedListCache(context, stored, (node) => this.#toStore(node))
   }
 
-  // For features
+  // Methods that features call
 
   /**
    * True once the features have received all lists that existed when this node joined. Until then, features must not
@@ -150,7 +156,7 @@ export class ListReplication {
     return publishesList(record, list) && isShown && !this.#replicas.lacks(record.origin, list.name)
   }
 
-  // For the rest of the core
+  // Methods that the rest of the core calls
 
   /** True while some list is still being fetched or has not been passed to the features. */
   get isPending(): boolean {
@@ -221,8 +227,8 @@ export class ListReplication {
   }
 
   /**
-   * Reports lists that have been missing for too long. Dead nodes are skipped, because their last change cannot be
-   * recovered.
+   * Reports container lists that could not be fetched for too long. Lists of dead nodes are skipped, because their last
+   * change may have been lost with the node.
    */
   problems(): Problem[] {
     const { records, isAlive } = this.#deps

@@ -1,4 +1,7 @@
-/** One list of this node: the lines that a feature has set, and the version that was last published. */
+/**
+ * One container list that this node publishes. Holds both the lines that a feature has set and the version that was
+ * last published.
+ */
 
 import type { LegacyListValue, ListHead } from '../records/record.ts'
 import { difference } from '../step/difference.ts'
@@ -21,7 +24,10 @@ import {
   utf8LengthUpperBound,
 } from './pages.ts'
 
-/** How long a change is repeated in later records, so that a node that missed a record need not fetch pages. */
+/**
+ * How long this node's records keep repeating a list change. A peer that missed one record can then catch up from the
+ * next, without fetching the list's pages.
+ */
 const repeatedMs = 2_000
 const repeatedBytesMax = 1_024
 
@@ -38,7 +44,7 @@ export class PublishedList {
   #current: PagedList
   #published: PagedList
   #lines: readonly string[]
-  /** The number of lines that the pages have no room for. */
+  /** The number of lines that were dropped because their page of the list was full. */
   #overflow = 0
   #text: LegacyListText | undefined
   /** Recent changes by key, oldest first. */

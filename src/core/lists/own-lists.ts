@@ -1,4 +1,4 @@
-/** Adds this node's lists to its record, and requests a new record when they change. */
+/** Adds this node's container lists to its record, and requests a new record when they change. */
 
 import type { StoredState } from '../effect.ts'
 import {
@@ -34,7 +34,7 @@ export class ListPublisher {
   readonly #timer: Timer
   /** The lists, most important first. */
   readonly #lists: PublishedList[] = []
-  /** The nodes that run an older agent without support for pages. */
+  /** The nodes that run an older agent, which cannot fetch lists in pages. */
   readonly #older = new Set<NodeId>()
   readonly #former: { record: NodeRecord | undefined; lists: ReadonlyMap<string, PagedList> }
   #hasTexts = false
@@ -76,8 +76,9 @@ export class ListPublisher {
   }
 
   /**
-   * Adds the lists to the record and signs it. Other nodes reject an oversized record, so it is shrunk if necessary:
-   * first the recent changes are dropped, then the legacy strings of the least important lists.
+   * Adds the container lists to the record and signs it. Other nodes reject an oversized record, so it is shrunk if
+   * necessary. The lists' recent changes are dropped first. Next go the copies of the lists that are embedded for older
+   * agents, least important first.
    */
   seal(record: NodeRecord): Entry {
     const { config, now } = this.#context

@@ -1,9 +1,9 @@
 /**
- * Decides when this node may publish a change of its lists.
+ * Rate-limits how often this node publishes changes to its container lists.
  *
- * Every node receives every change, so each can measure the cluster's load. In a calm cluster a node may publish five
- * times a second. As the load nears its limit, that slows to the node's equal share of the limit. A token bucket lets a
- * few changes pass at once, and keeps its last tokens for containers that stop.
+ * Every node receives every change, so each can measure the cluster-wide rate of changes (the load). At low load, a
+ * node may publish five times a second. As the load nears its limit, each node slows down to an equal share of that
+ * limit. A token bucket allows short bursts, and reserves its last tokens for announcing stopped containers.
  */
 
 import type { NodeId } from '../records/record.ts'
@@ -11,8 +11,10 @@ import { TokenBucket } from '../step/bucket.ts'
 import type { Millis, Rng } from '../step/rng.ts'
 
 /**
- * How urgent a list change is. `stop`: connections from other hosts fail until they learn of it. `start`: other hosts
- * are missing something new. `cleanup`: other hosts have harmless stale data.
+ * How urgent a change to a container list is.
+ * - `stop`: a container has stopped, and connections from other hosts fail until they learn of it.
+ * - `start`: other hosts are missing something new.
+ * - `cleanup`: other hosts have stale data that does no harm.
  */
 export type ListChangeUrgency = 'stop' | 'start' | 'cleanup'
 
@@ -28,7 +30,10 @@ const load = { calm: 25, most: 50 }
 const averageMs = 2_000
 /** The size that counts as one record in rate limits. Larger records cost proportionally more. */
 const bytesPerRecord = 6_000
-/** Per-node limit on the changes that are forwarded and counted as load. Correct agents stay below it. */
+/**
+ * Rate limit on the list changes received from any one node. Changes beyond it are neither forwarded nor counted as
+ * cluster load. Correct agents stay below it.
+ */
 const allowance = { burst: 48, perMinute: 16 * 60 }
 
 export const rateLimitCostOf = (envelope: Uint8Array): number =>
@@ -48,8 +53,8 @@ export class ListPublishRateLimiter {
   /** The token bucket's state at the last publication. One token is added every `spacingMs`. */
   #last = { at: Number.NEGATIVE_INFINITY, tokens: bursts.stop, spacingMs: spacingMsMin }
   /**
-   * The longest delay for announcing a stopped container. Network isolation depends on this bound, because it
-   * quarantines a reused address only for a fixed time.
+   * The longest delay for announcing a stopped container. Network isolation quarantines a reused address only for a
+   * fixed time, so other hosts must learn of the stop within that time.
    */
   #stopWaitMsMax: Millis = spacingMsMin
 
@@ -68,7 +73,7 @@ export class ListPublishRateLimiter {
     if (!origin.isExcessive) this.#addLoad(cost, now)
   }
 
-  /** True if the node's last change was beyond its allowance. */
+  /** True if the node's last list change exceeded the per-node rate limit. */
   isExcessive(node: NodeId): boolean {
     return this.#origins.get(node)?.isExcessive ?? false
   }

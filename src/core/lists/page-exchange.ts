@@ -1,9 +1,9 @@
 /**
- * Requests the pages of missing lists from peers, and answers their requests.
+ * Fetches the missing pages (chunks) of other nodes' container lists from peers, and answers peers' requests for pages.
  *
- * A request lists the hashes of the pages that the node already has, and is answered by a single message. The exchange
- * is therefore stateless: a lost message does no harm, and any peer can answer the next request. It also delays records
- * on the same connection by at most one message.
+ * A request carries the hashes of the pages that the sender already has, and is answered by a single message. The
+ * exchange is therefore stateless: a lost message does no harm, and any peer can answer the next request. Node records
+ * that share the connection wait behind at most one such message.
  */
 
 import type { Peers } from '../records/peers.ts'
@@ -24,14 +24,17 @@ type Answer = Extract<ListMessage, { type: 'pages' }>
 const requestsMax = 8
 /** The request timeout. It grows while a peer does not answer, so that even an overloaded peer can reply in time. */
 const timeouts = { minMs: 1_000, maxMs: 8_000 }
-/** The first retries are quick, because the peer is usually fetching the same pages. */
+/**
+ * Backoff between requests for a list's pages. The first retries are quick, because a peer that lacks the pages is
+ * usually fetching them itself and will soon have them.
+ */
 const retries = { minMs: 25, maxMs: 30_000 }
 /** Per-peer byte rates. Both are below the connection's read limit, so that heartbeats are never delayed. */
 const rates = {
   asking: { burst: 16 * 2 ** 20, perMinute: 15 * 2 ** 20 },
   answering: { burst: 20 * 2 ** 20, perMinute: 20 * 2 ** 20 },
 }
-/** The bytes that a list or a page takes in a message, beside its text. */
+/** The encoding overhead of each list and each page in a message, in bytes. */
 const overheadBytes = { list: 128, page: 8 }
 
 interface Partner {
@@ -67,7 +70,9 @@ export class PageExchange {
     this.#timer = context.timer('pages', () => context.wake('lists'))
   }
 
-  /** The responsive peers whose agents support pages. */
+  /**
+   * The peers from which list pages can be fetched: those that are responsive and whose version supports paged lists.
+   */
   get sources(): NodeId[] {
     const { peers, records } = this.#deps
     return peers.ids().filter((peer) => peers.isResponsive(peer) && records.record(peer)?.lists)
@@ -124,7 +129,7 @@ export class PageExchange {
     else this.#answered(peer, message)
   }
 
-  /** Returns the number of requests that still wait for their answers. */
+  /** Fails the requests that have timed out. Returns the number of requests that still await an answer. */
   #expireRequests(): number {
     let awaited = 0
     for (const partner of this.#partners.values()) {
@@ -207,7 +212,10 @@ export class PageExchange {
   }
 }
 
-/** Returns as many of the pages that differ as fit into one message. */
+/**
+ * Builds the reply to a request for list pages. It holds the pages whose hashes differ from the requester's, as many as
+ * fit into one message.
+ */
 export function answerPageRequest(
   { id, lists: wanted }: Request,
   whole: PageExchangeDeps['whole'],

@@ -15,9 +15,12 @@ export const listLimits = {
   pages: 64,
   pageBytes: 32_768,
   pageLines: 256,
-  /** Limit on the change that a record carries for one list. */
+  /** The maximum size of one list's recent changes in a node's record. */
   changeBytes: 16_384,
-  /** Lists per request. This many fit into one message even with the hashes of all their pages. */
+  /**
+   * The maximum number of lists in one request for pages. This many fit into one message, even with the hashes of all
+   * their pages.
+   */
   wants: 24,
 } as const
 

@@ -24,8 +24,8 @@ import {
 } from './pages.ts'
 
 /**
- * Nodes whose lists total at most this many characters are exempt from the global size limit. Nodes with large lists
- * therefore cannot crowd them out.
+ * A node whose lists total at most this many characters is exempt from the size limit on all nodes' lists. Small lists
+ * are thus accepted even when large lists have used up that limit.
  */
 const smallSize = 36_864
 /** Rate limit on the characters fetched for a single node's lists. */
@@ -36,15 +36,18 @@ const fetchedRate = { burst: 8 * 2 ** 20, perMinute: 8 * 2 ** 20 }
  */
 const appliedRate = { burst: 16 * 2 ** 20, perMinute: 60 * 2 ** 20 }
 /**
- * Each change costs at least this fraction of the list's size, because even a no-op change may require reading every
- * page.
+ * In the rate limit, each change costs at least this fraction of the list's size, because even a change without effect
+ * may require reading every page.
  */
 const touchedShare = 1 / 16
 const draftsMax = 32
 
 export interface ListReplica {
   readonly list: PagedList
-  /** Set if the list was read from the copy that the record embeds for older agents. Holds that copy. */
+  /**
+   * A record may embed a list as a single string for older agents. If `list` was parsed from such a string, this is
+   * that string.
+   */
   readonly text?: string
 }
 
@@ -68,7 +71,7 @@ interface NodeLists {
   readonly missing: Map<string, ListAwaitingFetch>
   readonly fetched: TokenBucket
   readonly applied: TokenBucket
-  /** The earliest time at which this node's pages may be requested again. */
+  /** The earliest time at which the rate limit allows another request for pages of these lists. */
   restsUntil: Millis
 }
 
@@ -80,12 +83,12 @@ export interface ListReplicasDeps {
 }
 
 export class ListReplicas {
-  /** Oldest first. */
+  /** The lists whose pages must be fetched, oldest first. */
   readonly missing = new Set<ListAwaitingFetch>()
   readonly #context: Context
   readonly #deps: ListReplicasDeps
   readonly #byNode = new Map<NodeId, NodeLists>()
-  /** Least recently used first. */
+  /** The partly fetched lists, least recently used first. */
   readonly #drafts = new Map<ListAwaitingFetch, PagedList>()
   #size = 0
 
@@ -189,7 +192,8 @@ export class ListReplicas {
     const replica = this.of(node).get(name)
     const { missing: byName, applied } = this.#listsOf(node)
     const { now } = this.#context
-    // If the node exceeds its rate limit, ignore the changes in its record. Its pages are fetched later.
+    // If the node changes its lists faster than the rate limit allows, do not apply the changes in its record. The
+    // replica catches up later by fetching pages.
     const usable = applied.owe(0, now) > 0 ? withoutRecentChanges(head) : head
     const before = replica?.list ?? emptyList
     const list = this.#completed(before, usable)
@@ -204,7 +208,8 @@ export class ListReplicas {
     missing.source = source
     missing.isRefused ||= list !== undefined
     if (!replica || replica.text !== undefined) this.useLegacyText(missing)
-    // Keep backing off if the list is too large, or if no peer can serve its pages. A new record changes neither.
+    // A new record normally resets the backoff for fetching the list. Skip that if the list is too large or no peer can
+    // serve its pages, because a new record fixes neither.
     if (this.isStandingIn(missing) || missing.isRefused) return
     missing.failures = 0
     if (Number.isFinite(missing.dueAt)) missing.dueAt = Math.min(missing.dueAt, now)

@@ -1,6 +1,6 @@
 /**
- * An index from words to the list pages that contain them, across all nodes. Callers search those pages as plain
- * strings, because parsing a million lines into objects would take ten times the memory.
+ * An index from each word to the pages (chunks) of all nodes' container lists that contain it. Callers search those
+ * pages as plain strings, because parsing a million lines into objects would take ten times the memory.
  */
 
 import type { NodeId } from '../records/record.ts'

@@ -34,11 +34,11 @@ import type { LivenessTracker, NodeOutage } from './liveness.ts'
  * seconds.
  */
 const postponeMs = 5_000
-/** Delay before evicting a node whose host was reinstalled, in case the reports are wrong. */
+/** Delay before evicting a node whose host was reinstalled, in case the failure reports about it are wrong. */
 const replacedMs = 5_000
 /** The minimum time that a node gets to refute its eviction, as a share of `tenureMs`. */
 const refutationShareMin = 1 / 6
-/** Interval at which overdue evictions are reconsidered, for example while this node is in a minority. */
+/** How often to retry evictions that are due but blocked, for example because this node is in a minority partition. */
 const retryMs = 10_000
 
 export interface EvictionTrackerDeps {
@@ -90,13 +90,15 @@ export class EvictionTracker {
     // The host was reinstalled, so the old node cannot refute anything.
     if (this.#isReplaced(node)) return answerMs
     const missedAt = isNodeDown(liveness.of(node)) ? liveness.missed.get(node)?.since : undefined
-    // Without a full mesh, a connection may have been closed on purpose, so only failure reports show when contact was
-    // lost.
+    // Find out when contact with the node was lost. In a full mesh, that is when its connection closed. Larger clusters
+    // also close connections on purpose, so use the failure reports there.
     const lostAt = records.size <= fullMeshNodeLimit ? peers.lostAt(node) : missedAt
     return Math.max(answerMs, (lostAt ?? now) + tenureMs - now)
   }
 
-  /** True for the eviction of a node that may be about to return. */
+  /**
+   * True if the entry is an eviction that must be held back, because the evicted node may still return and refute it.
+   */
   mustWait({ body }: Entry): boolean {
     if (body.kind === 'record' || body.reason === 'left') return false
     const known = this.#deps.records.record(body.origin)
@@ -134,7 +136,7 @@ export class EvictionTracker {
       via,
       ...own,
     } as const
-    // Do not report the eviction of a host that was reinstalled or deleted.
+    // Do not show the eviction as a problem if the host was reinstalled or deleted, because it is then expected.
     const isExpected = this.#isReplaced(node) || this.#deps.inventory.deletedAt(node) !== undefined
     this.#context.report(`evicting/${node}`, !isExpected && problem)
     return true
@@ -199,7 +201,7 @@ export class EvictionTracker {
     const { config, isReady, phase } = this.#context
     const isCutOff = peers.size === 0 && records.size > 2
     const isBlind = isCutOff || liveness.observed.length >= recordLimits.observed
-    // A purged node evicts nobody, because it is about to be removed from the cluster itself.
+    // After `starling purge`, this node evicts nobody, because it is about to be removed from the cluster itself.
     const { deleted = [], overdue = [] } = Object.groupBy(
       isReady && phase === 'in-sync' ? this.#overdue() : [],
       ({ body }) => (inventory.deletedAt(body.origin) === undefined ? 'overdue' : 'deleted'),
@@ -223,7 +225,7 @@ export class EvictionTracker {
     if (Number.isFinite(nextMs)) this.#reclaimTimer.dueIn(nextMs)
   }
 
-  /** Returns the records of nodes that have been gone long enough. */
+  /** Returns the records of nodes that have been gone long enough to be evicted. */
   #overdue(): Entry<NodeRecord>[] {
     const { records, peers, liveness } = this.#deps
     return [...liveness.missed]
@@ -243,8 +245,8 @@ export class EvictionTracker {
     const { displacedMs, reclaimMs } = config.timing
     const deletedAt = this.#deps.inventory.deletedAt(node)
     if (deletedAt !== undefined && isNodeDown(state)) {
-      // Live nodes take turns in ring order, so that the host is evicted even if the first node has missed its
-      // deletion.
+      // Stagger the eviction times of the live nodes in ring order. If the first node has missed that the orchestrator
+      // deleted the host, the next one evicts it.
       return Math.max(since, deletedAt) + this.#turnAfter(node) * retryMs - now
     }
     if (state === 'displaced') {
@@ -284,8 +286,8 @@ export class EvictionTracker {
     const states = records.members.map((node) => liveness.of(node))
     const { sites } = liveness
     const standing = records.members.filter((node) => !isNodeDown(liveness.of(node)))
-    // Only public nodes can report failures behind another NAT. If no public node is alive, do not count the nodes
-    // behind other NATs as alive.
+    // We learn about failures behind another site's NAT only from public nodes (those not behind NAT). If no public
+    // node is alive, the state of the nodes at other sites is unknown, so they do not count as alive.
     const hasNews = standing.some((node) => !sites.isHidden(node))
     const living = standing.filter((node) => hasNews || sites.canConnect(node)).length
     const replaced = states.filter((state) => state === 'displaced').length

@@ -26,7 +26,10 @@ export interface LivenessReport {
   readonly observed: FailureReport
 }
 
-/** How many reports count as proof. A single reporter may itself be cut off. */
+/**
+ * How many failure reports are needed to consider a node down. One is not enough, because the reporter may itself be
+ * cut off.
+ */
 const quorum = 2
 
 export type NatSitesView = Pick<NatSites, 'canDial' | 'isHidden' | 'openCount'>

@@ -1,4 +1,7 @@
-/** The hosts that an orchestrator lists. They are only hints: membership and routes come from signed records. */
+/**
+ * Tracks the hosts that an orchestrator such as Kubernetes knows. This inventory is only a hint: membership and routes
+ * come from the nodes' signed records.
+ */
 
 import type { DiscoveredHost, InventoryHost } from '../event.ts'
 import { isSubnet, type Pool } from '../ip/pool.ts'
@@ -47,7 +50,7 @@ export class HostInventory {
     if (deletedAt.size > 0) this.#deleted()
   }
 
-  /** True while the first list is missing. */
+  /** True while this node is waiting for the orchestrator's first list of hosts. */
   get isAwaited(): boolean {
     return this.#context.config.hasInventory === true && this.#hosts === undefined
   }
@@ -79,8 +82,8 @@ export class HostInventory {
   }
 
   /**
-   * Returns a few hosts that already serve containers. To spread the load, each node picks the hosts that follow its
-   * own name.
+   * Returns a few hosts that already serve containers. To spread the load, each node picks the hosts whose names sort
+   * just after its own.
    */
   serving(except: ReadonlySet<string> = new Set()): DiscoveredHost[] {
     const hosts = this.#others('serving').filter(({ name }) => !except.has(name))

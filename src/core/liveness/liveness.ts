@@ -45,8 +45,8 @@ const rememberMs = 100
 /** Delay before a failure report is withdrawn. This is not urgent, because no route depends on it. */
 const retractMs = 4_000
 /**
- * Delay that batches recomputations of the overlay. The hosts of a site change their records together, and the hosts of
- * a rack fail together.
+ * Delay before recomputing which peers to connect to. It batches changes that come in bursts, as when all hosts behind
+ * one NAT update their records, or a whole rack fails.
  */
 const redrawMs = 100
 /** Backoff between refutations of failure reports about this node. */
@@ -57,7 +57,7 @@ export interface LivenessTrackerDeps {
   readonly peers: Peers
   readonly own: OwnRecord
   readonly cache: RecordCache
-  /** Returns the nodes whose eviction is pending, which are probed too. */
+  /** Returns the nodes whose eviction is pending. They are probed in addition to the ring neighbours. */
   ending(): Iterable<NodeId>
   /** Called with prefixes whose routes may have to change. */
   reselect(prefixes: readonly Prefix[]): void
@@ -149,8 +149,8 @@ export class LivenessTracker {
   }
 
   /**
-   * True if the node is monitored with frequent heartbeats. A connected node is not dialled, so only heartbeats reveal
-   * its failure.
+   * True if the node must be monitored with frequent heartbeats. Nodes are not probed by dialling while they are
+   * connected, so only missed heartbeats reveal their failure.
    */
   needsHeartbeats(node: NodeId): boolean {
     return this.#watch.nearest.has(node) || this.#doubted.has(node)
@@ -172,14 +172,17 @@ export class LivenessTracker {
     this.#watch.restored(observed)
   }
 
-  /** Restarts the downtime of every failed node, because stored reports may be long outdated. */
+  /**
+   * Called once this node has synchronized with the cluster. Counts every failed node's downtime from now, because the
+   * failure reports restored from disk may be long outdated.
+   */
   enteredSync(): void {
     const since = this.#context.now
     for (const [node, { state }] of this.#missed) this.#missed.set(node, { state, since })
     this.#context.wake('liveness')
   }
 
-  /** Handles a changed entry, which may contain new failure reports. */
+  /** Handles a change to a node's record or tombstone, which may bring new failure reports. */
   changed(change: RecordChange): void {
     const { node, before, after } = change
     const isMoved = hasUnderlayChanged(change) && this.sites.moved(node)
@@ -250,7 +253,10 @@ export class LivenessTracker {
     this.#watch.starved(this.#context.now)
   }
 
-  /** Watches the neighbours on the ring, dials silent ones, and publishes what it finds. */
+  /**
+   * Checks this node's neighbours on the ring of node ids, dials those that are unresponsive, and publishes the
+   * resulting failure reports.
+   */
   flush(): void {
     const context = this.#context
     if (!this.#context.isReady) return

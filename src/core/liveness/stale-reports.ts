@@ -19,7 +19,10 @@ export class StaleReportTracker {
   readonly #context: Context
   readonly #reevaluate: (node: NodeId) => void
   readonly #timer: Timer
-  /** The nodes that were known when this node reconnected, and that have not failed a dial since. */
+  /**
+   * The nodes whose failure reports may be outdated: those that were known when this node reconnected. A node is
+   * removed once a dial to it fails.
+   */
   #known = new Set<NodeId>()
   /** For each node in `#known`, the incarnation that was reported as down. */
   readonly #reported = new Map<NodeId, number>()
@@ -50,7 +53,8 @@ export class StaleReportTracker {
     const old = recordOfEntry(before)
     const record = recordOfEntry(after)
     const next = old && { ...old.version, seqno: old.version.seqno + 1 }
-    // The reports are certainly recent if the record came by gossip and directly follows the version that we had.
+    // Skip a record that came by gossip and directly follows the version that we had. Its failure reports are certainly
+    // recent.
     if (!record || (this.#context.isByGossip && isEqual(record.version, next))) return
     for (const { node, incarnation, state } of record.observed) {
       const isNewest = incarnation >= (this.#reported.get(node) ?? 0)

@@ -36,9 +36,9 @@ export type PeerProbeResult =
 export interface RingFailureDetectorDeps {
   readonly self: NodeId
   readonly sites: Pick<NatSites, 'rings' | 'isHidden' | 'canDial' | 'canConnect'>
-  /** True if the node is connected and not overdue. */
+  /** True if the node is connected and has not missed a heartbeat. */
   isResponsive(node: NodeId): boolean
-  /** True if the node was connected, and is now overdue or disconnected. */
+  /** True if the node was connected, but has since missed a heartbeat or disconnected. */
   isLost(node: NodeId): boolean
   /** True if the node's record has an address to dial. */
   isDialable(node: NodeId): boolean
@@ -77,7 +77,7 @@ interface ReportBackoff {
 
 /** How many probes must show the same failure before it is reported. */
 const evidenceMin = 2
-/** Time for a node to connect before it is dialled from here. */
+/** How long a watched node gets to connect before this node probes it by dialling. */
 const graceMs = 5_000
 /**
  * A shorter grace period for a node whose ring neighbour has just failed, since both may have failed together. These
@@ -112,7 +112,8 @@ const reportBackoff: Backoff = { minMs: 5_000, maxMs: 600_000 }
 const sufficientReports = 3
 /**
  * An overloaded cluster produces false failure reports, which add to its load. Overload is assumed if two reports are
- * refuted within about `eachMs`. A hung agent is then reported only after `hungTimeoutMs`.
+ * refuted within about `eachMs`. An agent that accepts connections but does not answer is then reported only after
+ * `hungTimeoutMs`.
  */
 const reportDamping = { eachMs: 10_000, hungTimeoutMs: 60_000 }
 
@@ -300,7 +301,8 @@ export class RingFailureDetector {
       if (target.probing || target.dueAt > now) continue
       target.probing = true
       if (target.canDial) due.push(node)
-      // A node that cannot be dialled is treated as a hung agent, because its host's state is unknown.
+      // For a node that we cannot dial, record the result `hung`. That blames only its agent, since the state of its
+      // host is unknown.
       else this.answered(node, { type: 'hung' }, now)
     }
     return due
@@ -370,7 +372,7 @@ export class RingFailureDetector {
     const observer = this.#deps.incarnation()
     const isSame = before?.state === state && before.incarnation === incarnation
     if (isSame && before.observer === observer) return
-    // The node is outside our watched range, and enough other nodes already report it.
+    // Add no failure report if we do not watch the node and enough other nodes already report it.
     if (!before && !this.#span.has(node) && this.#deps.missedBy(node) >= sufficientReports) return
     if (!before && this.#observed.size >= recordLimits.observed) return
     const detour = this.#reportBackoffs.get(node)
@@ -402,8 +404,8 @@ export class RingFailureDetector {
   }
 
   /**
-   * Delays the withdrawal of our report about a recovered node: returns true for `delayMs` after the first call. During
-   * that time, the cluster ignores the reports that the node wrote while it was cut off.
+   * Delays the withdrawal of our failure report about `node`: returns true for `delayMs` after the first call. While a
+   * recovered node is still reported as down, the cluster ignores the failure reports that it wrote while cut off.
    */
   #isTooSoon(node: NodeId, now: Millis, delayMs: Millis): boolean {
     const at = this.#retractAt.get(node) ?? now + delayMs

@@ -1,4 +1,7 @@
-/** Lists the possible paths between two hosts, best first. Both hosts come to the same order and the same ids. */
+/**
+ * Lists the possible paths (candidates) between two hosts, best first. Both hosts independently compute the same order
+ * and the same path ids.
+ */
 
 import {
   type Address,
@@ -39,7 +42,10 @@ export type EncryptedCandidate = Extract<PathCandidate, { kind: 'wireguard' | 'r
  * that the kernel reserves for an Ethernet header.
  */
 export const tunnelOverhead = { 4: 50, 6: 70 } as const
-/** Allows for an outer IPv6 header, because a WireGuard peer may roam from IPv4 to IPv6. */
+/**
+ * WireGuard's overhead per packet, in bytes. It always allows for an outer IPv6 header, because a peer may roam from
+ * IPv4 to IPv6.
+ */
 export const wireguardOverhead = 80
 export const mtuMin = { 4: 576, 6: 1_280 } as const
 /** The upper limit on a path's MTU, because a probe must fit into one UDP datagram. */
@@ -58,14 +64,16 @@ export function tunnelCandidates(
   if (!here.tunnel) return 'off'
   if (!there.tunnel) return 'not-offered'
   if (there.tunnel.port !== here.tunnel.port) return 'other-port'
-  // An older agent, whose record lacks `paths`, knows only our next hops and not our other endpoints.
+  // If the other host runs an older agent (its record lacks `paths`), use only our next hops as endpoints. That agent
+  // does not know our other addresses.
   const ours = endpointsOf(there.paths ? here : { nextHops: here.nextHops })
   const theirs = endpointsOf(there)
   const pairs = ours
     .flatMap((own, a) =>
       theirs.map((far, b) => ({ own, far, rank: a + b, tie: here.origin < there.origin ? a : b })),
     )
-    // Skip addresses that both hosts have, such as that of Vagrant's first interface.
+    // Skip addresses that exist on both hosts, since they cannot lead from one to the other. For example, all Vagrant
+    // VMs have the same address on their first interface.
     .filter(
       ({ own, far }) =>
         own.family === far.family && !includesAddress(ours, far) && !includesAddress(theirs, own),
@@ -101,7 +109,8 @@ export function encryptedCandidates(
   { here, there }: Record<'here' | 'there', UnderlayInfo>,
   facts: EncryptedCandidateInputs,
 ): EncryptedCandidate[] | 'no-relay' | 'no-address' {
-  // Outer packets may be fragmented, so even an uplink with a small MTU carries the family's minimum.
+  // Never go below the address family's minimum MTU. That works even on an uplink with a small MTU, because WireGuard's
+  // outer packets may be fragmented.
   const mtu = Math.max(mtuMin[family], uplinkMtu(here, there) - wireguardOverhead)
   const { ifindex, placeOf } = facts
   const far = there.nat?.outside ?? endpointsOf(there)[0]
@@ -172,7 +181,7 @@ export function commonRelays(...hosts: readonly [UnderlayInfo, UnderlayInfo]): r
     .sort((x, y) => rank(x) - rank(y) || (x < y ? 1 : -1))
 }
 
-/** True if a single fault would break both candidates. */
+/** True if a single fault would break both candidate paths: they are of the same kind, or both use WireGuard. */
 export const sharePointOfFailure = (
   a: PathCandidate | undefined,
   b: PathCandidate | undefined,

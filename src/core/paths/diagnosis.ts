@@ -27,7 +27,7 @@ export function diagnoseOffLinkNextHop(
     : { lack: 'silent', port, silence: path.silence }
 }
 
-/** Returns the problems that `diagnoseOffLinkNextHop` does not cover. */
+/** Returns the path's problem, if any. The lack of a working tunnel is covered by `diagnoseOffLinkNextHop` instead. */
 export function findPathProblem(
   path: Path,
   here: UnderlayInfo | undefined,
@@ -86,7 +86,10 @@ export function pathChangedNote(path: Path, records: RecordMap): Note {
   }
 }
 
-/** Detects NAT by finding a host that is seen at an address missing from its record. This host is checked first. */
+/**
+ * Detects whether either host is behind NAT, checking this host first. A host is behind NAT if the other host sees it
+ * at an address that its record does not list.
+ */
 export function detectNat(
   hosts: Record<DetectedNat['nat'], UnderlayInfo | undefined>,
   seen: Record<DetectedNat['nat'], Address | undefined>,

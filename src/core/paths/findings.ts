@@ -18,10 +18,10 @@ export interface DetectedNat {
   readonly seenAt: string
 }
 
-/** A next hop that is on no link of this host. */
+/** Describes another node's next hop that is not directly connected to this host, and so needs a tunnel. */
 export interface OffLinkNextHop extends Partial<DetectedNat> {
   readonly nextHop: string
-  /** Absent if the kernel itself rejected the next hop. */
+  /** Why no tunnel is available. Absent if the kernel itself rejected the next hop. */
   readonly lack?: NoTunnelReason
   readonly port?: number
   readonly silence?: ProbeFailureReason
@@ -67,6 +67,6 @@ export interface PathView {
   readonly untested: 'older-agent' | 'no-gateway' | 'agent-down' | 'not-yet' | undefined
   readonly mtu: number
   readonly rttMs: number | undefined
-  /** Wall clock in ms since 1970, or 0 before the first answer. */
+  /** When a probe was last answered, in ms since 1970, or 0 before the first answer. */
   readonly answeredAtMs: number
 }

@@ -1,4 +1,7 @@
-/** Finds the largest probe that a path carries. A lost probe delays the result but does not lower it. */
+/**
+ * Measures a path's MTU by finding the largest probe that gets through. A randomly lost probe delays the result but
+ * does not lower it.
+ */
 
 /** A probe size that is small enough for any working path. */
 export const probeBytesMin = 128
@@ -19,7 +22,10 @@ export class MtuSearch {
   #confirmations = 1
   #isFirst = true
 
-  /** `known` is the result of an earlier search. One round without a larger answer is enough to confirm it. */
+  /**
+   * `known` is the MTU that an earlier search found. It is confirmed after a single round in which no larger probe is
+   * answered.
+   */
   constructor({ ceiling, known = 0 }: { readonly ceiling: number; readonly known?: number }) {
     this.#ceiling = ceiling
     this.largest = known
@@ -29,7 +35,10 @@ export class MtuSearch {
     return this.largest >= this.#ceiling || this.#confirmations <= 0
   }
 
-  /** Returns the sizes for the next round, largest first. Each round finds the next bit of the result. */
+  /**
+   * Returns the probe sizes for the next round, largest first. They exceed the largest answered size by powers of two,
+   * so each round finds the next bit of the MTU.
+   */
   takeRound(): number[] {
     const { largest } = this
     const isFirst = this.#isFirst

@@ -6,7 +6,10 @@ import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { NextHopAnswer, NextHopQuery } from '../kernel/route.ts'
 import { kernelRequestBatchSize } from '../step/backlog.ts'
 
-/** `unknown`: the kernel has not answered yet. */
+/**
+ * The interface on which a next hop is directly reachable, or `off-link` if there is none. `unknown` means that the
+ * kernel has not answered the lookup yet.
+ */
 export type NextHopReachability = { readonly ifindex: number } | 'off-link' | 'unknown'
 
 /**
@@ -147,7 +150,7 @@ export class NextHopCache {
     return { questions: [...questions.values()], lost }
   }
 
-  /** Handles an answer. Returns the next hops whose link changed. */
+  /** Stores the result of a kernel lookup. Returns the next hops whose interface has changed. */
   answer({ question, ifindex }: NextHopAnswer): Address[] {
     const moved: Address[] = []
     for (const text of this.#trie.get(hostPrefix(question.nextHop)) ?? []) {
@@ -158,7 +161,7 @@ export class NextHopCache {
     return moved
   }
 
-  /** Returns true if the next hop's link changed. */
+  /** Records the interface that leads to the next hop. Returns true if it has changed. */
   #settle(hop: Known, ifindex: number | undefined): boolean {
     if (linkOf(hop.reach) === (ifindex ?? 'off-link')) return false
     this.#count(hop.reach, -1)

@@ -1,4 +1,7 @@
-/** Finds the path to each other host: connects the paths with their tests, with NAT detection and with relays. */
+/**
+ * Finds a working network path to each other host, by wiring together the table of paths, path probing, NAT detection
+ * and relay selection.
+ */
 
 import type { Address } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
@@ -36,7 +39,7 @@ export interface PathFinderDeps {
   readonly liveness: LivenessTracker
   readonly host: HostInterfaces
   routes(): Routes
-  /** Checks whether this host's kernel would send and accept probes of the candidate. */
+  /** Checks whether this host's kernel is set up to send and accept probes over the candidate path. */
   readiness(path: Path, candidate: PathCandidate): ProbeReadiness
   isBusy(): boolean
 }
@@ -123,7 +126,7 @@ export class PathFinder {
       this.#reselect(this.paths.prefixesThrough(node))
   }
 
-  /** Called when this node's record has something new about NAT or WireGuard. */
+  /** Called when the NAT state or WireGuard settings that this node advertises have changed. */
   offerChanged(): void {
     const { own, routes } = this.#deps
     this.relays.review()

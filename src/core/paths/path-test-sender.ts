@@ -1,4 +1,7 @@
-/** Sends the probes, control messages and dials of path tests. */
+/**
+ * Does the sending for path tests: emits UDP probes, sends control messages to the other agent, and dials it when
+ * necessary.
+ */
 
 import type { Address } from '../ip/address.ts'
 import { fullMeshNodeLimit, type Peers } from '../records/peers.ts'
@@ -63,8 +66,8 @@ export class PathTestSender {
     const mayRelay = isOfRelay || test.dial === 'silent' || !sites.canDial(path.node)
     const isAsked = peers.has(path.node) || (mayRelay && !!this.#firstHop(path.node))
     if (isAsked) this.sendStep(test, purpose === 'try' ? 'try' : 'check')
-    // If traffic is unanswered, dial even a connected peer. The connection may have broken along with the path, which
-    // takes 25 s to detect.
+    // An existing connection is normally enough. But if traffic on the path gets no replies, dial anyway: the
+    // connection may have broken along with the path, which would take 25 s to detect.
     if (peers.has(path.node) && occasion !== 'unanswered') return 'requested'
     const isWorthIt = isRoutine ? now >= this.#mayDialAt : occasion !== 'traffic'
     const mayDial = !isOfRelay && sites.mayDial(path.node) && isWorthIt

@@ -15,11 +15,11 @@ export type PathTestResult = 'works' | ProbeFailureReason | 'differs' | 'unable'
 export interface PathTestPlan {
   readonly path: Path
   readonly candidate: PathCandidate
-  /** `check` tests the current candidate, `try` tests an alternative candidate, and `widen` looks for a larger MTU. */
+  /** `check` tests the candidate path in use, `try` tests an alternative, and `widen` looks for a larger MTU. */
   readonly purpose: 'check' | 'try' | 'widen'
   /** If true, the other agent takes part from the first round. This is implied when the purpose is `try`. */
   readonly isJoint?: true
-  /** The candidates to try next. */
+  /** The candidate paths to try next if this one fails. */
   readonly rest?: readonly PathCandidate[]
 }
 
@@ -52,7 +52,7 @@ const progressTimeoutMs = 6_000
  * `together` rounds, the path has failed.
  */
 const missesMax = { alone: 3, together: 10 }
-/** How many probes must be answered before traffic moves to a candidate. */
+/** How many probes must be answered on a candidate path before traffic moves to it. */
 const answersMin = 3
 const roundsMax = 100
 
@@ -63,7 +63,7 @@ export class PathTest {
   readonly startedAt: Millis
   result: PathTestResult | undefined
   dueAt: Millis
-  /** The other agent takes part. */
+  /** True if the agent at the other end of the path takes part in the test. */
   isJoint: boolean
   /** The state of the dial to the other agent. */
   dial: 'pending' | 'silent' | undefined

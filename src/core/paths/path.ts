@@ -1,4 +1,7 @@
-/** The path to one remote host for one address family: its candidates, the choice, and what probes showed. */
+/**
+ * The network path to one remote host for one address family. Holds the possible ways to reach the host (candidates),
+ * which of them is in use, and the results of probing it.
+ */
 
 import { type Address, address, type Family } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
@@ -16,17 +19,19 @@ export class Path {
   record: NodeRecord
   /** The prefixes that take this path. */
   readonly prefixes = new Map<string, Prefix>()
-  /** The host's subnet, whose gateway answers probes. */
+  /** The remote host's container subnet. The host answers probes at this subnet's gateway address. */
   subnet: Prefix | undefined
   /** The possible ways to reach the host, best first. */
   candidates: readonly PathCandidate[] = []
   /** True if a better candidate has appeared, and no test of it is scheduled yet. */
   hasNewCandidate = false
-  /** Why no tunnel is among the candidates. */
+  /** Why no tunnel to the host is possible, if that is so. */
   lack: NoTunnelReason | undefined
-  /** Why there is no candidate at all. */
+  /** Set if encryption is needed but not possible, which leaves no way to reach the host. Gives the reason. */
   refusal: NoEncryptionReason | undefined
-  /** True if both hosts are behind NAT and have different site numbers. */
+  /**
+   * True if both hosts are behind NAT and their site numbers differ, which suggests that they are on different LANs.
+   */
   crossesSites = false
   /** Counts the tests that an encrypted path has failed. */
   failures = 0
@@ -36,15 +41,24 @@ export class Path {
   dialledAt: Address | undefined
   /** The reason to report if this path uses a tunnel. */
   wrapReason: EncapsulationReason = 'direct-silent'
-  /** True while the agent looks for the next hop or for its own uplink. */
+  /**
+   * True while no candidate path can be chosen, because the remote host's next hop or this host's uplink is still being
+   * looked up.
+   */
   isUndecided = true
   /** The candidate that carries the traffic. */
   current: PathCandidate | undefined
   /** The candidate under test. It carries only probes, between addresses that no container uses. */
   trial: PathCandidate | undefined
-  /** The previous candidate. The tunnel firewall accepts it until the other host has switched too. */
+  /**
+   * The candidate path that was in use before `current`. The tunnel firewall keeps accepting its packets until the
+   * other host has switched too.
+   */
   former: PathCandidate | undefined
-  /** True during a search for a larger MTU. The peer's gateway then has a temporary route that allows larger probes. */
+  /**
+   * True during a search for a larger MTU. A temporary route to the peer's probe address then lets larger probes
+   * through.
+   */
   isWidened = false
   /**
    * True if both hosts have the same gateway address, because one of them lost its subnet to the other. Probes then use
@@ -122,7 +136,7 @@ export class Path {
     this.answeredAt = undefined
   }
 
-  /** Moves the traffic to a candidate that has passed its trial. */
+  /** Moves the traffic to a candidate path that was probed successfully. */
   switchTo(candidate: PathCandidate): void {
     const { current, measuredMtu } = this
     this.former = current

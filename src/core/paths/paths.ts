@@ -38,7 +38,7 @@ export interface PathTableDeps {
   readonly host: HostInterfaces
   readonly nextHops: NextHopCache
   readonly peers: Peers
-  /** Returns the target of the owned route that the kernel has. */
+  /** Returns the target of our route to the prefix, as currently installed in the kernel. */
   installed(prefix: Prefix): RouteTarget | undefined
   /** Called when the route to this prefix may have changed. */
   rerouted(prefix: Prefix): void
@@ -48,7 +48,7 @@ export interface PathTableDeps {
   detoursChanged(): void
 }
 
-/** A prefix that is routed to a living host. */
+/** The live host to which a prefix is routed. */
 export interface PathDestination {
   readonly record: NodeRecord
   readonly hop: AnnouncedNextHop
@@ -76,7 +76,7 @@ export class PathTable {
   /** Paths that need the tunnel device. */
   readonly #tunnelled = new Set<Path>()
   readonly #byRemoteEndpoint = new PrefixTrie<Set<Path>>()
-  /** Routes to single addresses, which exist only during a test. */
+  /** The temporary host routes that carry the probes of running tests, each with the path under test. */
   readonly #testRoutes = new Map<string, Path>()
 
   readonly #detours: Map<string, StoredRelayChoice>
@@ -200,7 +200,10 @@ export class PathTable {
     )
   }
 
-  /** Sets where `prefix` leads, and reviews the candidates of its path. */
+  /**
+   * Sets the host to which `prefix` is routed, and recomputes the possible paths to that host. If `to` is undefined,
+   * the prefix is removed.
+   */
   put(prefix: Prefix, to: PathDestination | undefined): void {
     const before = this.of(prefix)
     if (before && before.node !== to?.record.origin) this.#remove(prefix, before)
@@ -347,7 +350,10 @@ export class PathTable {
   }
 }
 
-/** The parts of a path that other state is derived from. */
+/**
+ * Takes a snapshot of the path's fields from which routes, firewall rules and indexes are derived, so that `change` can
+ * tell what to update.
+ */
 function consequencesOf(path: Path) {
   const { current, trial, subnet, prefixes, measuredMtu, state, silence, lack, isUndecided } = path
   const admitted = admittedBy(path)

@@ -1,4 +1,4 @@
-/** Probes, and the messages by which two agents test a path together. */
+/** Types for UDP path probes, and for the messages by which two agents test a path together. */
 
 import type { Address, Family } from '../ip/address.ts'
 import type { NodeId } from '../records/record.ts'
@@ -32,7 +32,7 @@ export type ProbeReadiness = 'ready' | 'unready' | 'unable'
  */
 export type ProbeFailureReason = 'dropped' | 'unrouted' | 'unreached'
 
-/** docs/internals/protocol.md explains each step. */
+/** The kinds of message that two agents exchange during a path test. docs/internals/protocol.md explains each. */
 export const pathTestSteps = [
   'check',
   'try',

@@ -24,7 +24,10 @@ import { PathTestSchedule, type TrafficDirection } from './test-schedule.ts'
 import { PathTester, type PathTesterDeps } from './tester.ts'
 
 const testsMax = 32
-/** The maximum random delay of a test, per node in the cluster. It keeps all nodes from dialling a new node at once. */
+/**
+ * Some tests start after a random delay of up to this much times the number of nodes, so that not all nodes dial a new
+ * node at once.
+ */
 const spreadMs = 100
 
 export class PathProber {
@@ -123,7 +126,7 @@ export class PathProber {
     this.#context.wake('paths')
   }
 
-  /** Called when the agent is starved, or its socket may have dropped probes. */
+  /** Called when the agent is short of CPU time, or its UDP socket may have dropped probes. */
   overrun(): void {
     this.#overload.noticed(this.#context.now)
     this.#context.wake('paths')
@@ -155,7 +158,8 @@ export class PathProber {
       if (path.hasNewCandidate) this.#schedule.add(path, 'retry')
       path.hasNewCandidate = false
       const delayMs = () => spreadMs * records.size * this.#context.rng()
-      // The hosts have different NAT site numbers, yet use a direct path. Schedule a check that the path still works.
+      // The hosts appear to be behind different NATs (their site numbers differ), yet use WireGuard without a relay.
+      // Schedule a check that the path still works.
       if (path.crossesSites && current.kind === 'wireguard')
         this.tester.limit(path, 'split', delayMs())
       if (path.state !== 'untested') continue

@@ -1,4 +1,4 @@
-/** Takes part in the tests that another agent leads. */
+/** Responds to the path tests that another host's agent has started. */
 
 import type { NodeId } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
@@ -30,7 +30,7 @@ export class PathTestResponder {
   readonly #schedule: PathTestSchedule
   readonly #outbox: PathTestSender
   readonly #overload: OverloadTracker
-  /** Since when this host has not been ready for the other agent's latest test. */
+  /** For each path, the id of the other agent's latest test, and when this host first was not ready for it. */
   readonly #unready = new WeakMap<Path, { readonly test: number; readonly since: Millis }>()
 
   constructor(context: Context, deps: PathTestResponderDeps) {
@@ -108,15 +108,16 @@ export class PathTestResponder {
     if (sharesGateway !== path.sharesGateway) return 'unable'
     const leads = this.#tester.tests.get(path)?.test.plan.purpose === 'try'
     if (step === 'check' && path.trial && !leads) {
-      // We missed the result of the other agent's last trial. This request names the candidate that it now uses, so
-      // follow its choice.
+      // We missed the message that ended the other agent's test of an alternative path. This request names the
+      // candidate path that it now uses, so follow its choice.
       if (id === path.trial.id) this.#tester.use(path, path.trial)
       else this.#tester.change(path, { trial: undefined })
     }
     const candidate = (step === 'try' ? path.candidates : [path.current]).find(
       (one) => one?.id === id,
     )
-    // Encrypted candidates are derived only from records, so a mismatch disappears once the records converge.
+    // If we do not know the requested encrypted path, reply `unready` so that the other agent retries. Both hosts
+    // derive these paths from node records alone, so they will agree once the records converge.
     if (isEncrypted(path.current) && !path.candidates.some((one) => one.id === id)) return 'unready'
     if (!candidate) return 'differs'
     if (step === 'try') {
@@ -148,8 +149,8 @@ export class PathTestResponder {
       case 'works':
         if (path.state !== 'works') return this.#schedule.add(path, 'news')
         if (isCurrent || isEncrypted(path.current)) return
-        // The two hosts use different candidates, so the tunnel firewall will soon drop their traffic. Keep checking
-        // until they agree.
+        // The two hosts use different candidate paths, so the tunnel firewall will soon drop their traffic. Keep
+        // testing until both use the same one.
         this.#tester.owed.add(path)
         return this.#tester.limit(path, 'doubted', startMs)
       case 'dropped':

@@ -22,7 +22,10 @@ const trafficMs = { 'one-way': 7_000, 'both-ways': 19_000 }
 /** How long an unanswered test counts as evidence that current traffic is being lost. */
 const missedMs = 12_000
 const sampleMs = 4_000
-/** Minimum interval between two tests of a peer's path for the same cause. */
+/**
+ * During one incident, the path to a connected peer may be tested repeatedly. This is the minimum interval between
+ * those tests.
+ */
 const restMs = 1_500
 const retryBackoff: Backoff = { minMs: 2_000, maxMs: 60_000 }
 const silentBackoff: Backoff = { minMs: 2_000, maxMs: 15_000 }
@@ -30,7 +33,10 @@ const silentBackoff: Backoff = { minMs: 2_000, maxMs: 15_000 }
  * When one path changes, similar paths are tested too. At most this many of those tests may require a new connection.
  */
 const similarMax = 4
-/** Findings within this interval are treated as one incident, during which each similar path is tested once. */
+/**
+ * Path changes that are found within this interval of each other count as one incident. This avoids testing all similar
+ * paths again for each change.
+ */
 const incidentMs = 10_000
 
 export class PathTestSchedule {
@@ -39,7 +45,10 @@ export class PathTestSchedule {
   readonly #paths: PathTable
   /** All testable paths with the time of their last test, oldest first. */
   readonly #testedAt = new Map<Path, Millis>()
-  /** Paths that are silent, or not on their best candidate or MTU, in the order of their retries. */
+  /**
+   * The degraded paths, in the order in which they will be retested. A path is degraded if it fails its probes, uses a
+   * fallback candidate, or has a reduced MTU.
+   */
   readonly #degraded = new Set<Path>()
   /**
    * The nodes whose path was degraded when it was removed. If such a node returns, its new path needs an early test.
@@ -154,7 +163,7 @@ export class PathTestSchedule {
       now + backoffMs(queues.has(true) ? silentBackoff : retryBackoff, this.#retries + 1, rng)
   }
 
-  /** Returns the next due path that is free, and counts it as tested. */
+  /** Dequeues the next path that is due for a test and passes `isFree`, and records it as tested now. */
   take(isFree: (path: Path) => boolean): readonly [Path, PathTestReason] | undefined {
     for (const [path, occasion] of this.#due) {
       if (!isFree(path)) continue

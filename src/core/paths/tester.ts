@@ -21,9 +21,9 @@ import type { ProbeBatch, ProbeFailureReason, ProbeReadiness } from './probe.ts'
 import type { PathTestReason, PathTestSchedule } from './test-schedule.ts'
 
 export interface PathTesterDeps extends PathTestSenderDeps {
-  /** Checks whether this host's kernel would send and admit probes of the candidate. */
+  /** Checks whether this host's kernel is set up to send and accept probes over the candidate path. */
   readiness(path: Path, candidate: PathCandidate): ProbeReadiness
-  /** True once the kernel has this host's gateway in the subnet. */
+  /** True once the subnet's gateway address is configured on this host. */
   hasGateway(subnet: Prefix): boolean
   /** True while this host still works on its subnets, routes or devices. */
   isBusy(): boolean
@@ -43,8 +43,9 @@ const repeatBackoff: Backoff = { minMs: 4_000, maxMs: 30_000 }
 const repeatsMax = 8
 
 /**
- * Timeouts for the temporary states of a path. A `trial` must outlast the test that the other agent leads. When
- * `doubted` or `split` expires and its cause remains, the path is checked again.
+ * Timeouts for the temporary states of a path. `trial` (probing an alternative) must outlast the test that the other
+ * agent leads. `doubted` and `split` only delay a recheck: when they expire, the path is tested again if the cause
+ * remains.
  */
 const lifetimeMs = { trial: 15_000, former: 2_000, searching: 5_000, doubted: 0, split: 0 } as const
 type TemporaryCondition = keyof typeof lifetimeMs
@@ -56,16 +57,16 @@ export class PathTester {
   readonly #outbox: PathTestSender
   readonly tests = new Map<Path, { readonly test: PathTest; readonly occasion: PathTestReason }>()
   readonly expiries = new Map<Path, Map<TemporaryCondition, Millis>>()
-  /** Paths that are new or suspect, until their next test ends. */
+  /** New or suspect paths whose next test result is still awaited. */
   readonly awaited = new Set<Path>()
-  /** Paths whose last test reached neither the gateway nor the agent. */
+  /** Paths whose last test got no answer at all, either to its probes or from the other agent's TCP port. */
   readonly #unreached = new WeakSet<Path>()
   /** The paths whose next successful test must be reported to the other agent with a `works` message. */
   readonly owed = new WeakSet<Path>()
   /** How many checks in a row have ended without a verdict. */
   readonly #inconclusive = new WeakMap<Path, number>()
   #ids = 0
-  /** Probes that this host refused to send since the path's last test began. */
+  /** For each path, how many probes failed to be sent from this host since its last test began, and the error. */
   readonly #refusals = new WeakMap<Path, { readonly count: number; readonly error: string }>()
   readonly #tools: PathTestDeps = {
     readiness: ({ plan }) => this.readiness(plan.path, plan.candidate),
@@ -185,7 +186,8 @@ export class PathTester {
         if (condition === 'doubted' || (condition === 'split' && path.crossesSites))
           this.#schedule.add(path, 'news')
         if (condition !== 'trial' || !path.trial || this.tests.has(path)) continue
-        // The other agent never sent the result of its trial. It may have switched paths, so test again.
+        // The other agent was testing an alternative path, but never sent the result. It may have switched to that
+        // path, so test again.
         this.change(path, { trial: undefined })
         this.#schedule.add(path, 'news')
       }
@@ -239,10 +241,10 @@ export class PathTester {
     if (mtu !== before) {
       this.#context.note(pathChangedNote(path, this.#deps.records))
       this.#testSimilarPaths(path, mtu > before ? 'retry' : 'news', (other) => other.mtu === before)
-      // The other agent must measure its direction too.
+      // The MTU has changed. Start a joint test, so that the other agent measures the opposite direction too.
       this.start({ path, candidate, purpose: 'check', isJoint: true }, 'news')
     } else if (occasion === 'retry' && purpose === 'check') {
-      // One candidate at a time keeps the cost of a retry low.
+      // Try just one of the better candidate paths, chosen at random, to keep each retry cheap.
       const at = better.length > 1 ? Math.floor(this.#context.rng() * better.length) : 0
       this.#improve(path, better.slice(at, at + 1))
     }
@@ -279,7 +281,7 @@ export class PathTester {
       )
   }
 
-  /** Tries these candidates in turn, and then a larger MTU. */
+  /** Tests these candidate paths in turn. When none is left, probes for a larger MTU on the current path. */
   #improve(path: Path, [candidate, ...rest]: readonly PathCandidate[]): void {
     const { current, state, measuredMtu, mtu } = path
     if (candidate) this.start({ path, candidate, purpose: 'try', rest }, 'retry')

@@ -1,4 +1,7 @@
-/** Updates a path's candidates, and chooses the candidate to use until probes find a better one. */
+/**
+ * Recomputes the possible ways to reach a host (a path's candidates), and chooses which to use until probes find a
+ * better one.
+ */
 
 import type { CoreConfig } from '../config.ts'
 import type { HostInterfaces } from '../kernel/networks.ts'
@@ -26,7 +29,7 @@ export interface PathCandidateInputs {
   readonly here: UnderlayInfo | undefined
   readonly hop: AnnouncedNextHop
   readonly reach: NextHopReachability
-  /** The target of the owned route that the kernel has. */
+  /** The target of our route to the host, as currently installed in the kernel. */
   readonly installed: RouteTarget | undefined
   /** The relay that probing chose for this path, in this run or the previous run. */
   readonly detour: NodeId | undefined
@@ -41,7 +44,8 @@ export function updatePathCandidates(path: Path, facts: PathCandidateInputs): vo
   if ((ours && theirs) || ours?.isRequired || theirs?.isRequired) reviewEncrypted(path, facts)
   else reviewPlain(path, facts)
   const { current, candidates, trial } = path
-  // Refresh the candidate under test. Its id stays the same when the other host's address changes.
+  // Replace the candidate path under test with its recomputed version. It has the same id, but the other host's address
+  // may have changed.
   path.trial = trial && candidates.find(({ id }) => id === trial.id)
   const own = facts.here?.nat
   const other = path.record.nat
@@ -56,7 +60,8 @@ function reviewEncrypted(path: Path, facts: PathCandidateInputs): void {
   const { config, peers, here, reach, detour } = facts
   path.isUndecided = !here || reach === 'unknown'
   if (!here || path.isUndecided) return
-  // Keep the address after the connection closes, because traffic continues while an agent is stopped.
+  // Remember the address at which we reached the peer even after the connection closes, because container traffic
+  // continues while an agent is stopped.
   path.dialledAt = peers.dialledAt(path.record) ?? path.dialledAt
   const found = encryptedOf(path, here, facts)
   const candidates = typeof found === 'string' ? [] : found
@@ -124,7 +129,9 @@ function reviewPlain(path: Path, facts: PathCandidateInputs): void {
   if (current && path.better.length > rank) path.hasNewCandidate = true
 }
 
-/** True if the host's next hop is another site's private address. */
+/**
+ * True if NAT separates the remote host from this host, so that its next hop is a private address on another network.
+ */
 function isAtOtherSite(
   { record, lack, state, current }: Path,
   { here, peers }: PathCandidateInputs,
@@ -133,8 +140,8 @@ function isAtOtherSite(
   if (state === 'works' && !isEncrypted(current)) return false
   const isTranslated = ({ nat, paths }: UnderlayInfo) => !!nat || !!paths?.publicAddresses.length
   if (isTranslated(here) && isTranslated(record)) return true
-  // Conclude this only once the peer is connected. It might be a LAN neighbour that does not know yet that it is behind
-  // NAT too.
+  // Only one of the hosts is known to be behind NAT. Treat them as separated only once the peer is connected: they
+  // might share a LAN, with the other host yet to detect the NAT.
   return peers.has(record.origin) || lack === 'behind-nat'
 }
 

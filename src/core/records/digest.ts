@@ -12,7 +12,10 @@ export class Digest {
   readonly #buckets: Sum[] = Array.from({ length: syncLimits.buckets }, () => ({ high: 0, low: 0 }))
   readonly #root: Sum = { high: 0, low: 0 }
   readonly #ids: readonly Set<string>[] = this.#buckets.map(() => new Set())
-  /** Cached, because it is needed after every step. Undefined after a change. */
+  /**
+   * The digest of the whole set as a string. Cached, because the agent reads it after every event. Undefined after a
+   * change.
+   */
   #rootText: string | undefined
 
   toggle(id: string, hash: string): void {

@@ -1,4 +1,6 @@
-/** Fits names of up to 253 characters, which Kubernetes allows, into a record. */
+/**
+ * Shortens node names to the length that a node's record allows. Kubernetes node names can have up to 253 characters.
+ */
 
 import { mixedHash } from '../text/fnv1a.ts'
 import { recordLimits } from './record.ts'

@@ -1,6 +1,6 @@
 /**
- * Builds this node's own record, and manages its version, its extra prefixes and its refutations of entries that it did
- * not write.
+ * Builds the record that this node publishes about itself, and manages its version and announced prefixes. Also
+ * overrides (refutes) records and evictions that others have written under this node's id.
  */
 
 import type { CoreConfig, TunnelConfig } from '../config.ts'
@@ -37,7 +37,7 @@ const incarnationsAhead = 16
  */
 const refuteMs = 10_000
 
-/** The fields that other parts of the agent provide. */
+/** The fields of this node's record that other components provide. */
 export type RecordContents = Pick<
   NodeRecord,
   'claims' | 'exclusions' | 'witnessed' | 'observed' | 'kept' | 'awarded'
@@ -126,7 +126,7 @@ export class OwnRecord {
     return !isEqual(before, this.underlay)
   }
 
-  /** The part that must survive a restart. */
+  /** The state that must be stored to survive a restart. */
   get state(): Omit<OwnNodeState, 'gateways'> {
     const { credentials } = this.#trust
     return {
@@ -153,7 +153,7 @@ export class OwnRecord {
     return [...all.values()].sort(comparePrefixes)
   }
 
-  /** Returns false if the limit is reached. */
+  /** Adds an extra prefix to announce. Returns false if the record already has the maximum number of them. */
   announce(prefix: Prefix): boolean {
     if (this.#requested.length >= recordLimits.extras && !this.#announced.has(prefix.text))
       return false
@@ -165,13 +165,13 @@ export class OwnRecord {
     return this.#announced.delete(prefix.text)
   }
 
-  /** Returns the record with its next version. */
+  /** Increments the sequence number, and builds this node's record. */
   record(contents: RecordContents): NodeRecord {
     this.#seqno += 1
     return { ...this.preview(contents) }
   }
 
-  /** Returns the record with its present version. */
+  /** Builds this node's record without incrementing its version. */
   preview({ claims, exclusions, witnessed, observed, kept, awarded }: RecordContents): NodeRecord {
     return {
       kind: 'record',

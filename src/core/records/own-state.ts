@@ -1,4 +1,7 @@
-/** Stores what must survive a restart, and delays replies until that is on the disk. */
+/**
+ * Stores the node's own state that must survive a restart, and delays replies to commands until their changes are on
+ * disk.
+ */
 
 import type { Effect, OwnNodeState } from '../effect.ts'
 import type { Context } from '../step/context.ts'
@@ -6,7 +9,9 @@ import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 
 const writeTimeoutMs = 2_000
-/** Delay between attempts, because nothing signals that the disk is writable again. */
+/**
+ * Delay before a failed write is retried. A timer is needed, because nothing signals that the disk is writable again.
+ */
 const retryMs = 5_000
 
 interface Held {

@@ -1,4 +1,4 @@
-/** The connected nodes, and the latest digest of each. */
+/** Tracks the connected nodes (peers), and the digest of all records that each of them last reported. */
 
 import {
   type Address,

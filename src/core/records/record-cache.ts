@@ -16,7 +16,9 @@ import type { RecordChange, RecordMap } from './record-map.ts'
 const listsStoreMs = 60_000
 /** Beyond this many records, the write delay grows proportionally, so that the disk load stays constant. */
 const recordsPerWrite = 256
-/** Delay between attempts, because nothing signals that the disk is writable again. */
+/**
+ * Delay before a failed write is retried. A timer is needed, because nothing signals that the disk is writable again.
+ */
 const retryMs = 5_000
 
 export class RecordCache {
@@ -52,8 +54,8 @@ export class RecordCache {
     if (before?.body.kind === 'tombstone' || after?.body.kind === 'tombstone')
       this.#tombstoneTimer.dueAt(this.#records.nextExpiry())
     if (node === self && fences.length === 0) return
-    // If the record mentions a new list, store the record promptly. After a restart, a list is restored only if the
-    // stored record mentions it.
+    // Store the record promptly if the node has started to publish another container list. After a restart, a list is
+    // restored only if the stored record names it.
     const hasNewList =
       (recordOfEntry(after)?.lists?.length ?? 0) > (recordOfEntry(before)?.lists?.length ?? 0)
     if (haveOnlyListsChanged(change) && !hasNewList) this.#storeTimer.dueIn(listsStoreMs)

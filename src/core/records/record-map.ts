@@ -1,6 +1,6 @@
 /**
- * The replicated state: the latest entry of each node, merged as a join-semilattice. Also holds each prefix's fence, a
- * counter that tombstones raise whenever the prefix is freed.
+ * The replicated state: each node's latest entry (its record or tombstone), merged as a join-semilattice. Also holds
+ * each prefix's fence, a counter that a tombstone raises when it frees the prefix.
  */
 
 import type { Address } from '../ip/address.ts'
@@ -100,7 +100,10 @@ export class RecordMap {
     return kind === 'record' ? this.size < nodes : this.tombstones < remembered
   }
 
-  /** True if an item that a neighbour offers should be requested. */
+  /**
+   * True if an item that a peer offers during anti-entropy should be requested. `id` is a node id or a freed prefix.
+   * Unknown nodes are requested only while there is room for more records.
+   */
   takes(id: string): boolean {
     const isFence = id.includes('/')
     return isFence || this.#entries.has(id as NodeId) || this.hasRoom('record')
@@ -150,7 +153,7 @@ export class RecordMap {
     return (this.#names.get(name) ?? 0) < 2 ? name : (nextHops[0]?.text ?? node)
   }
 
-  /** Returns the first other node at the same site that has one of the addresses of `former`. */
+  /** Finds a node that has taken over one of the addresses of `former`. Nodes behind a different NAT do not count. */
   successorOf(former: NodeRecord): AddressTakeover | undefined {
     const { origin, nextHops } = former
     for (const record of this.records()) {
@@ -305,8 +308,8 @@ export class RecordMap {
   }
 
   /**
-   * Makes room in `#fences` by dropping a prefix outside our pools. Returns the dropped prefixes, or undefined if there
-   * is no room.
+   * Makes room for the fence (reclaim counter) of `prefix`, if necessary by dropping that of a prefix outside our
+   * pools. Returns the dropped prefixes, or undefined if no room can be made.
    */
   #makeRoom(prefix: Prefix): readonly Prefix[] | undefined {
     const { remembered, isOurs } = this.#limits

@@ -10,8 +10,8 @@ import { isEqual } from '../step/equal.ts'
 export type NodeId = string & { readonly brand: 'NodeId' }
 
 /**
- * Compared by incarnation, then seqno. Only the origin raises them: the incarnation at each start or refutation, the
- * seqno at each change.
+ * A record's version, compared by incarnation and then by seqno. Only the node that owns the record raises them. The
+ * incarnation rises at each start, and when the node refutes a report or eviction. The seqno rises at each change.
  */
 export interface RecordVersion {
   readonly incarnation: number
@@ -24,7 +24,7 @@ export interface Claim {
   readonly state: 'tentative' | 'confirmed'
   /** True once an address in the subnet has been leased. */
   readonly used: boolean
-  /** The origin's wall clock in ms since 1970, or 0 while tentative. */
+  /** When the claim was confirmed, by the claiming node's wall clock in ms since 1970. 0 while tentative. */
   readonly confirmedAtMs: number
 }
 
@@ -52,11 +52,11 @@ export interface FailureReport {
 }
 
 /**
- * Assigns individual addresses in the author's subnet to a node. This is needed after a subnet changes hands, while the
- * previous holder's containers still use it.
+ * A decision by a subnet's owner that certain addresses in it belong to `node`. This is needed after a subnet changes
+ * hands, while the previous owner's containers still use addresses in it.
  */
 export interface AddressAward extends AddressList {
-  /** The owner of the addresses. This is the author itself if its own containers use them. */
+  /** The node that gets the addresses. This is the subnet's owner itself if its own containers use them. */
   readonly node: NodeId
 }
 
@@ -76,7 +76,10 @@ export interface AdvertisedTunnel {
 
 /** Lets other nodes find and test a path to the host. */
 export interface AdvertisedPathInfo {
-  /** The UDP port on which the host's gateways answer probes. 0 if it has no gateway. */
+  /**
+   * The UDP port on which the host answers path probes, at its container gateway addresses. 0 if it has no such
+   * address.
+   */
   readonly probePort: number
   /** The MTU of the host's uplink, or 0 if unknown. */
   readonly mtu: number
@@ -91,7 +94,8 @@ export interface NatLocation {
   /** The host's external address. For IPv6, the first address of its /64. */
   readonly outside: Address
   /**
-   * A random site number. Hosts that reach each other directly agree on it, even if their external addresses differ.
+   * A random number that identifies the host's site: the group of hosts behind NAT that reach each other directly. They
+   * share the number even if their external addresses differ.
    */
   readonly site: number
   /**
@@ -99,7 +103,10 @@ export interface NatLocation {
    * of older agents.
    */
   readonly isSeen?: true
-  /** Numbers that this site used earlier. They identify dead neighbours, whose records still have an old number. */
+  /**
+   * Earlier values of `site`. A dead host's record still has an old number, and these show that it belongs to this
+   * site.
+   */
   readonly former?: readonly number[]
 }
 
@@ -123,20 +130,20 @@ export interface AdvertisedWireguard extends PublicKeyWithProof {
 
 /** Shows which cluster keys a node has. */
 export interface ClusterKeyProofs {
-  /** The serial of the node's last rotation, or 0. */
+  /** The serial number of the node's last cluster key rotation, or 0. */
   readonly serial: number
   /** One MAC of the node's id for each key that the node accepts, newest first. */
   readonly proofs: readonly string[]
 }
 
-/** A setting whose full effect waits for other nodes. */
+/** A setting that takes full effect only once the other nodes are ready for it. */
 export interface StagedSetting {
   readonly setting: string
   /** True if the node itself is ready for the setting to take effect. */
   readonly isReady: boolean
 }
 
-/** Identifies the current version of one of a node's lists, and carries its recent changes. */
+/** Identifies the current version of a container list that a node publishes, and carries the list's recent changes. */
 export interface ListHead {
   readonly name: string
   readonly root: string
@@ -169,7 +176,10 @@ export interface NodeRecord {
   readonly witnessed: readonly PrefixWitnessReport[]
   /** Failure reports about the nodes that this node monitors, at most one per node. Usually empty. */
   readonly observed: readonly FailureReport[]
-  /** Addresses of lost subnets that the node's containers still use. At most one list per prefix, usually none. */
+  /**
+   * Addresses that the node's containers still use in subnets that the node has lost. At most one list per prefix,
+   * usually none.
+   */
   readonly kept: readonly AddressList[]
   /**
    * If containers on other nodes still use addresses in this node's subnet, says which node gets each address. At most
@@ -199,9 +209,15 @@ export interface NodeRecord {
   readonly keys?: ClusterKeyProofs
   /** The settings that are waiting for other nodes before they take full effect, if any. */
   readonly staged?: readonly StagedSetting[]
-  /** Absent in records of older agents that do not support paged lists. */
+  /**
+   * The current version of each container list that the node publishes. Absent in records of older agents, which cannot
+   * fetch lists in pages.
+   */
   readonly lists?: readonly ListHead[]
-  /** The lists as plain strings, for older agents that do not support pages. Absent if no such agent exists. */
+  /**
+   * The container lists embedded as plain strings, for older agents that cannot fetch them in pages. Absent if the
+   * cluster has no such agent.
+   */
   readonly extensions?: readonly LegacyListValue[]
   /** The node's certificate as the operator signed it. */
   readonly certificate?: Uint8Array
@@ -268,7 +284,8 @@ export interface LegacyListField {
 export type LegacyListValue = readonly [name: string, text: string]
 
 /**
- * Returns the field's string. An oversized value is treated as absent, because older versions forward values unchecked.
+ * Returns the copy of a container list that the record embeds for older agents. An oversized copy is treated as absent.
+ * The size is checked here, because older versions forward values unchecked.
  */
 export function legacyListTextOf(
   record: NodeRecord | undefined,
@@ -296,7 +313,7 @@ export function haveOnlyListsChanged({
   return isEqual(rest(was), rest(is))
 }
 
-/** True for the versions that can neither report their health nor rotate the key. */
+/** True for starling 0.1 and 0.2, which can neither report their health nor rotate the cluster key. */
 export const predatesHealthAndKeyRotation = (software: string): boolean =>
   /^0\.[12]\./.test(software)
 
@@ -403,7 +420,7 @@ export function tombstoneOf(
     kind: 'tombstone',
     origin,
     cluster,
-    // A tombstone replaces a record of the same version.
+    // The record's version can be reused, because a tombstone wins over a record of the same version.
     version,
     fences: claims
       .filter(({ state }) => state === 'confirmed')

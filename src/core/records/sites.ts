@@ -31,8 +31,8 @@ export function inferExternalAddress(here: Place, all: readonly Place[]): Addres
   if (publicOf(here).length > 0 || here.nextHops.every(({ family }) => family === 6))
     return undefined
   const entrances = all.filter(({ nat }) => !nat).flatMap(publicOf)
-  // A host with confirmed NAT counts as remote even if it shares a public address with a cluster host. It may be on a
-  // separate guest network.
+  // Look for a host behind NAT at another location. If a peer has confirmed its NAT, it counts even if its external
+  // address belongs to a public cluster host, because it may be on a separate guest network.
   const isRemote = ({ nat }: Place) =>
     nat && !isPrivate(nat.outside) && (nat.isSeen || !includesAddress(entrances, nat.outside))
   return all.some(isRemote) ? entrances.sort(compareAddresses)[0] : undefined
@@ -73,8 +73,8 @@ export class NatSites {
   }
 
   /**
-   * The sorted rings on which this node monitors its neighbours. A node behind NAT has two: the public nodes, and its
-   * own site.
+   * The rings (sorted lists of node ids) on which this node monitors its neighbours. A node behind NAT has two: one of
+   * the public nodes, and one of the nodes behind its own NAT.
    */
   get rings(): readonly (readonly NodeId[])[] {
     const { members } = this.#records
@@ -113,7 +113,7 @@ export class NatSites {
     return this.mayDial(node) || this.mayDial(this.#self, node)
   }
 
-  /** Filters the node's multiaddrs down to those that are meaningful from this host. */
+  /** Returns those of the node's multiaddrs that are worth dialling from this host, given any NAT between the two. */
   dialable(node: NodeId, addresses: readonly string[]): readonly string[] {
     if (!this.mayDial(node)) return []
     const mapped = this.#records.record(node)?.paths?.publicAddresses ?? []

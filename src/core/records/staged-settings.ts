@@ -1,9 +1,9 @@
 /**
- * Holds back the full effect of a setting until every node can follow.
+ * Rolls out a setting in two stages, holding back its full effect until every node is ready for it.
  *
- * Until then the node takes only the first step: it offers encryption without requiring it, or lists its containers
- * without isolating them. Each node decides from the records alone when to take the second step. It stores that
- * decision first, so that neither a restart nor a newcomer without the setting can undo it.
+ * In the first stage, a node offers encryption without requiring it, or publishes its containers without isolating
+ * them. Each node decides from the nodes' records alone when to enter the second stage. It stores that decision first,
+ * so that neither a restart nor a newcomer without the setting can undo it.
  */
 
 import type { Problem } from '../note.ts'
@@ -15,7 +15,7 @@ import type { OwnStateStore } from './own-state.ts'
 import type { NodeRecord } from './record.ts'
 import type { RecordMap } from './record-map.ts'
 
-/** The rules for one setting. */
+/** Defines when one setting may take full effect, and how to put it into effect. */
 export interface StagedSettingRules {
   readonly setting: string
   readonly value: string
@@ -57,8 +57,8 @@ export class StagedSettings {
   }
 
   /**
-   * Registers a setting before the agent starts. Does nothing if the setting is not staged, or is already in full
-   * effect.
+   * Registers a setting that must wait for all nodes to be ready. Call it before the agent starts. Does nothing if the
+   * setting is not in `config.staged`, or is already in full effect.
    */
   add(stage: StagedSettingRules): void {
     const { staged = [] } = this.#context.config
@@ -77,7 +77,9 @@ export class StagedSettings {
     return this.#reached.size > 0 ? { inEffect: [...this.#reached] } : {}
   }
 
-  /** Called when this node's state was written. */
+  /**
+   * Called once this node's state is on disk. Applies the waiting settings that the stored state marks as in effect.
+   */
   persisted(): void {
     const { inEffect = [] } = this.#deps.store.stored
     const due = this.#waiting.filter(({ setting }) => inEffect.includes(setting))

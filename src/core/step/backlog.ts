@@ -1,4 +1,4 @@
-/** Spreads work on thousands of items over several steps, so that containers' requests are served in between. */
+/** Processes thousands of items in small batches, so that the agent can serve containers' requests in between. */
 
 import type { Timer } from './timer.ts'
 
@@ -19,7 +19,10 @@ export class Backlog<Item extends { readonly text: string }> {
     return !this.#timer.isSet
   }
 
-  /** The first batch runs at once. An item that is already waiting keeps its place. */
+  /**
+   * Queues the items. If the backlog was idle, the first batch runs at once. An item that is already queued keeps its
+   * place.
+   */
   add(items: Iterable<Item>): void {
     for (const item of items) this.#items.set(item.text, item)
     if (this.#items.size > 0 && this.isIdle) this.#next()

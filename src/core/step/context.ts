@@ -1,4 +1,7 @@
-/** Shared by all parts of the agent: the time of the step, requested effects, timers, and lasting problems. */
+/**
+ * The context that all of the agent's components share: the current time, the effects requested while handling this
+ * event, timers, and ongoing problems.
+ */
 
 import type { CoreConfig } from '../config.ts'
 import type { Effect, FeatureEffect } from '../effect.ts'
@@ -10,7 +13,7 @@ import { isEqual } from './equal.ts'
 import type { Millis, Rng } from './rng.ts'
 import { type Deadlines, Timer } from './timer.ts'
 
-/** The parts that run at the end of a step if they were woken, in this order. */
+/** The agent's components, in the order in which they run after each event. Only those scheduled with `wake` run. */
 export const partsInRunOrder = [
   'record',
   'cluster',
@@ -40,7 +43,7 @@ export type AgentPrecondition =
   | 'admission'
   /** No other host is known to use this node's identity. */
   | 'identity'
-  /** The node has not left. */
+  /** This node has not left the cluster. */
   | 'membership'
 
 export type ProblemsByTopic = Map<string, readonly Problem[]>
@@ -53,7 +56,7 @@ export class Context {
   readonly rng: Rng
   readonly startedAt: Millis
   now: Millis
-  /** The peer whose message caused this step. */
+  /** The peer whose message is being handled, if any. */
   from: NodeId | undefined
   isByGossip = false
   /**
@@ -124,7 +127,7 @@ export class Context {
     for (const part of woken) this.#woken.add(part)
   }
 
-  /** Removes and returns the first part that is scheduled to run. */
+  /** Dequeues the next component that is scheduled to run. */
   takeWoken(): AgentPartName | undefined {
     if (this.#woken.size === 0) return undefined
     const next = partsInRunOrder.find((part) => this.#woken.has(part))
@@ -137,7 +140,7 @@ export class Context {
     return this.#lacking.size === 0
   }
 
-  /** True once the records were compared with another node's, or no other node exists. */
+  /** True once this node has synchronized its records with another node, or knows that no other node exists. */
   get isInSync(): boolean {
     return this.isMet('cluster')
   }

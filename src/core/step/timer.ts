@@ -6,7 +6,7 @@ import type { Millis } from './rng.ts'
 export type Deadlines = Map<Timer, Millis>
 
 export class Timer {
-  /** Appears in traces. */
+  /** Identifies the timer in traces. */
   readonly name: string
   readonly run: () => void
   readonly #clock: { readonly now: Millis }

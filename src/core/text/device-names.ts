@@ -1,4 +1,7 @@
-/** Names the agent's VXLAN and WireGuard devices, and its firewall tables. Agents with different route protocols can share a host. */
+/**
+ * Names the agent's VXLAN and WireGuard devices, and its firewall tables. The names depend on the route protocol
+ * number, so that agents with different numbers can share a host.
+ */
 
 export const tunnelDeviceName = (protocol: number): string => `starling-x${suffixOf(protocol)}`
 

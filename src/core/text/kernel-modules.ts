@@ -26,7 +26,10 @@ export function parseMissingModules(text: string): MissingModules | undefined {
 export const missingModulesAdvice = ({ release, modules }: MissingModules): string =>
   `on the host, run modprobe -a ${modules.join(' ')}; if that fails, reboot after a kernel upgrade, or ${moduleInstallAdvice(release)}`
 
-/** Returns the fix if `error` names missing modules. `loss` names what does not work without them. */
+/**
+ * If `error` is about missing kernel modules, returns advice on getting them. `loss` says what does not work until
+ * then.
+ */
 export function moduleAdviceForError(error: string, loss?: string): string | undefined {
   const lack = parseMissingModules(error)
   return lack && `${missingModulesAdvice(lack)}${loss ? `; until then, ${loss}` : ''}`

@@ -1,4 +1,4 @@
-/** The shared message for an nft that crashes because it is too old for the sets on the host. */
+/** The error message for an `nft` binary that crashes on nftables sets created by a newer version. */
 
 export const nftCrashMessage = {
   cause:

@@ -22,7 +22,7 @@ import { type TunnelSnat, tunnelSnatChains, tunnelSnatSets } from './tunnel-snat
 export interface TunnelGuardState extends TunnelSnat {
   readonly port: number
   readonly senders: readonly { readonly address: Address; readonly prefix: Prefix }[]
-  /** False if outer packets bypass connection tracking. */
+  /** False if the tunnel's outer UDP packets bypass connection tracking. */
   readonly isTracked: boolean
 }
 
@@ -58,7 +58,8 @@ function contentsOf(wanted: TunnelGuardState): TableContents {
     chains: [
       ...filterChains(guard),
       ...tunnelSnatChains(guard),
-      // nft 1.0.2 cannot combine an address and raw bits in one key, so each sender has a chain.
+      // Each sender gets its own chain to check the inner source address. A single set lookup will not do, because nft
+      // 1.0.2 cannot combine an address and raw payload bits in one key.
       ...[...bySender].map(([name, own]) => ({
         name,
         rules: own.map(({ prefix }) => accepting(prefix)),

@@ -1,4 +1,4 @@
-/** The table that drops the cluster's packets if they would leave or arrive in plaintext. */
+/** The kill switch: an nftables table that drops the cluster's packets if they would leave or arrive in plaintext. */
 
 import type { Prefix } from '../../ip/prefix.ts'
 import {

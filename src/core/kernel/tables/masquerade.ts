@@ -1,4 +1,4 @@
-/** The table that gives containers' packets the host's address when they leave the cluster. */
+/** The nftables table that masquerades containers' packets when they leave the cluster. */
 
 import type { Prefix } from '../../ip/prefix.ts'
 import { prefixSets, type TableContents, type TableDefinition } from './table.ts'
@@ -10,7 +10,7 @@ export interface MasqueradeState {
   readonly inside: readonly Prefix[]
   /** Packets that stay on this bridge are not changed. */
   readonly bridge: string
-  /** The host's own UDP packets from this port are never translated. */
+  /** The UDP port of path probes. Packets that the host itself sends from this port are never translated. */
   readonly probePort: number
 }
 
@@ -37,8 +37,8 @@ function contentsOf(masquerade: MasqueradeState): TableContents {
 }
 
 /**
- * Exempts this host's probes from masquerading; `iif 0` matches locally generated packets. The rule avoids sets,
- * because they lag behind cluster changes.
+ * Exempts this host's path probes from masquerading; `iif 0` matches locally generated packets. The rule matches on the
+ * UDP port, because the table's address sets lag behind cluster changes.
  */
 const probeExemptionRule = (port: number): string => `iif 0 udp sport ${port} return`
 

@@ -13,15 +13,21 @@ export interface TableDefinition<State = unknown> {
   readonly frames?: 'bridge' | 'arp'
   /** Set if the table needs packets between the bridge's ports to traverse the firewall. */
   readonly filtersBridge?: true
-  /** Set if a slow update of this table loses packets. The adapter then starts nft in advance of the next update. */
+  /**
+   * Set if packets are lost while an update of this table is pending. To save time, the adapter then starts the nft
+   * process before the next update is needed.
+   */
   readonly isUrgent?: true
   contents(state: State): TableContents
 }
 
 export interface TableContents extends TableObjects {
-  /** Matches the table's essential rule in nft's listing. */
+  /**
+   * A pattern for the table's essential rule in `nft list` output. If a write fails and the pattern does not match, the
+   * table counts as missing.
+   */
   readonly marker: RegExp
-  /** The bridge that the rules name. */
+  /** The name of the bridge that the rules refer to. */
   readonly bridge?: string
   /** The contents of the companion layer-2 table. Both tables are updated in one transaction. */
   readonly frames?: TableObjects
@@ -59,7 +65,10 @@ export const nftFamilyKeyword = { 4: 'ip', 6: 'ip6' } as const
 export const isInterfaceNameUsableInRules = (link: string): boolean =>
   /^[A-Za-z0-9_.@-]*$/.test(link)
 
-/** Returns two sets for each list: `sources4` and `sources6`, for example. */
+/**
+ * Builds an IPv4 and an IPv6 nftables set from each named list of prefixes. For example, `sources` gives `sources4` and
+ * `sources6`.
+ */
 export const prefixSets = (
   lists: Readonly<Record<string, readonly Prefix[]>>,
 ): TableContents['sets'] =>

@@ -28,7 +28,7 @@ export interface TunnelSnat {
   readonly gateways: readonly Address[]
   readonly device: string
   readonly bridge: string
-  /** The host's own UDP packets from this port are never translated. */
+  /** The UDP port of path probes. Packets that the host itself sends from this port are never translated. */
   readonly probePort: number
 }
 
@@ -68,14 +68,16 @@ function natChain({ device, bridge, gateways, probePort }: TunnelSnat): TableCha
     const match = `oifname "${device}" iifname != { "${bridge}", "${device}" } ${nftFamilyKeyword[family]} saddr != @inside${family}`
     const snat = `snat ${nftFamilyKeyword[family]} to`
     return [
-      // Rewrite the source port too, or the packet would look like a probe.
+      // If the packet happens to come from the path probes' UDP port, rewrite its source port too. Otherwise it would
+      // look like one of our probes.
       `${match} udp sport ${probePort} ${snat} ${family === 4 ? text : `[${text}]`}:61000-65535`,
       `${match} ${snat} ${text}`,
     ]
   })
   return {
     name: 'postrouting',
-    // Runs after other programs' NAT rules, because kube-proxy's rule must run to clear its mark.
+    // Run after other programs' NAT rules, because only the first matching NAT rule applies. kube-proxy's rule must not
+    // be skipped, since it also clears kube-proxy's packet mark.
     base: 'type nat hook postrouting priority 110',
     rules: [...toHosts, ...foreign],
   }

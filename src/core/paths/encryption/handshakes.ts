@@ -37,7 +37,10 @@ export class WireguardHandshakeMonitor {
     return [...this.#seen.values()].every(({ state }) => state !== 'new')
   }
 
-  /** When to read the counters again. Undefined if there is no hurry. */
+  /**
+   * The delay before WireGuard's counters should be read again. Undefined if all peers answer, so that no early read is
+   * needed.
+   */
   get readInMs(): Millis | undefined {
     if (!this.isSettled) return 1_000
     return [...this.#seen.values()].some(({ state }) => state === 'silent') ? 5_000 : undefined

@@ -8,7 +8,7 @@ import { isEqual } from '../../step/equal.ts'
 
 export type PeerEndpoint = WireguardPeer['endpoints'][number]
 
-/** A peer as the device has it. */
+/** A peer's current state, as read from the WireGuard device. */
 export interface WireguardDevicePeer
   extends Pick<WireguardPeer, 'publicKey' | 'allowed' | 'keepaliveSeconds'> {
   readonly endpoint: PeerEndpoint | undefined
@@ -35,8 +35,8 @@ interface History {
 }
 
 /**
- * A dummy peer used to remove prefixes: they are moved to it, and it is then deleted. Replacing a real peer's prefix
- * list would lose packets.
+ * The key of a dummy peer that is used to remove allowed IPs from a real peer. The prefixes are moved to the dummy,
+ * which is then deleted. Replacing the real peer's whole list would lose packets.
  */
 const throwawayKey = 'starling+throwaway+peer+000000000000000000A='
 
@@ -46,7 +46,10 @@ const requestsMax = 8
 export class WireguardPeerPlanner {
   #history = new Map<string, History>()
 
-  /** The changes must be applied in order. */
+  /**
+   * Returns the changes that turn the peers `found` on the device into the `desired` peers. They must be applied in
+   * order.
+   */
   take(
     desired: readonly WireguardPeer[],
     found: readonly WireguardDevicePeer[],

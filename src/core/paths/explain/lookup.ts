@@ -15,7 +15,7 @@ export interface Packet {
 export interface RouteLookup {
   /** `own`: this host has the address. `none`: no route, or one that rejects packets. */
   readonly type: 'link' | 'gateway' | 'tunnel' | 'own' | 'none'
-  /** The matching table entry as `ip route` prints it, or empty. */
+  /** The matching route as `ip route` prints it, or empty. */
   readonly route: string
   readonly isOwned: boolean
   /** The link is down or has no carrier. */

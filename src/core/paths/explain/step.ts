@@ -35,7 +35,7 @@ export const traceStep = (
   mend: fix,
 })
 
-/** One host's findings for one direction. */
+/** The steps that the traced packet takes through one host, in one direction. */
 export interface TraceHop {
   readonly direction: 'there' | 'back'
   readonly name: string

@@ -20,7 +20,7 @@ export interface HostPacketFacts {
   readonly ends: { readonly from: boolean; readonly to: boolean }
   /** This host's subnet that contains `to`, or empty. */
   readonly subnet: string
-  /** True if `to` is behind another node and the agent has a route there. */
+  /** True if `to` belongs to another node and the agent has a route to it. */
   readonly isRouted: boolean
   /** The route back to the sender, which shows the interface on which the packet arrives. */
   readonly back: RouteLookup
@@ -30,7 +30,7 @@ export interface HostPacketFacts {
   /** Forwarding on the interface where the packet arrives. */
   readonly forwarding: 'on' | 'off' | 'unknown'
   readonly firewall: FirewallVerdict
-  /** State of the next hop, or of `to` if it is on the link. */
+  /** The ARP or NDP state of the next hop, or of `to` itself if it is on-link. */
   readonly neighbour: NeighbourState
   readonly tables?: TableTraceInputs
   /** True if probes to the host of `to` get no answer. */
@@ -108,7 +108,8 @@ function subnetStep({ to, subnet, ahead, lease }: HostPacketFacts): TraceStep {
   if (ahead.type === 'own')
     return traceStep('subnet', 'ok', `${to.text} is an address of this host`)
   if (subnet !== '') return traceStep('subnet', 'ok', `${to.text} lies in its subnet ${subnet}`)
-  // The subnet may belong to another node by now, while the container keeps its address.
+  // A lease shows that the address is on this host, even outside its subnet. A container keeps its address when its
+  // subnet passes to another node.
   if (lease !== '') return traceStep('subnet', 'ok', lease)
   return traceStep('subnet', 'ok', `${to.text} lies in a further prefix that it announces`)
 }

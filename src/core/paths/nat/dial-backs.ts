@@ -23,16 +23,16 @@ export interface DialBackDeps {
 }
 
 /**
- * Delay between the first retries. It is short, so that a new node learns that it is behind NAT before other nodes
- * start probing it 5 s later.
+ * Delay between the first retries of a failed dial-back. It is short, because a new node must learn that it is behind
+ * NAT within 5 s, when other nodes start probing it.
  */
 const quickRetryMs = 1_000
 const quickRetriesMax = 4
 /** Backoff after a failed dial-back. */
 const failedBackoff: Backoff = { minMs: 15_000, maxMs: 300_000 }
 /**
- * Backoff between dial-backs while a reachable peer still believes that it is behind NAT. It may have missed the
- * result. All other reachable peers are dialled at the maximum interval.
+ * Backoff after a successful dial-back to a peer whose record still says that it is behind NAT. The dial is repeated in
+ * case the peer missed the result. Other reachable peers are dialled back every `maxMs`.
  */
 const passedBackoff: Backoff = { minMs: 15_000, maxMs: 1_800_000 }
 /** Minimum interval between repeated dial-backs across all peers, so that the cost does not grow with their number. */
@@ -133,7 +133,8 @@ export class DialBackProber {
     const { peers, own, isOnNetwork } = this.#deps
     const from = peers.ipOf(record.origin)
     if (!from || !record.paths || record.paths.publicAddresses.length > 0) return false
-    // A home router does not translate IPv6 addresses, but still blocks inbound connections.
+    // A public IPv6 address outside our LAN needs a dial-back too. A home router does not translate such addresses, but
+    // still blocks inbound connections.
     const mayCrossFirewall = from.family === 6 && !isPrivate(from) && !isOnNetwork(from)
     return (
       mayCrossFirewall || !includesAddress(endpointsOf(record), from) || (!!record.nat && !own.nat)

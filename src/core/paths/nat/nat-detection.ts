@@ -111,7 +111,8 @@ export class NatDetection {
       this.#openSince = undefined
       return outside ? { outside, isSeen: true } : (before ?? this.#presumed())
     }
-    // Restart the wait while any public node is down. That node might report NAT once it is back.
+    // Before concluding that this host is not behind NAT, wait for `openAfterMs`. Restart the wait while any public
+    // node is down, because that node might fail to dial us once it is back.
     if (this.#openSince === undefined || [...liveness.missed.keys()].some(isOpen))
       this.#openSince = now
     if (now >= this.#openSince + openAfterMs) return this.#presumed()
@@ -119,7 +120,7 @@ export class NatDetection {
     return before
   }
 
-  /** True if all members are at this host's NAT site. */
+  /** True if all cluster members are behind the same NAT as this host. */
   get #isOnlySite(): boolean {
     const { records, own } = this.#deps
     const isHere = (node: NodeId) => records.record(node)?.nat?.site === own.nat?.site

@@ -24,7 +24,7 @@ export interface RelaySelectorDeps {
   readonly paths: PathTable
   readonly records: RecordMap
   readonly liveness: LivenessTracker
-  /** Called when the list has changed. */
+  /** Called when the list of relays that this host accepts has changed. */
   changed(): void
 }
 
@@ -69,8 +69,8 @@ export class RelaySelector {
   }
 
   /**
-   * Chooses the relays with the lowest ids, so that all hosts' lists overlap. New relays are appended, so that existing
-   * traffic does not move.
+   * Chooses the relays with the lowest node ids, so that all hosts have relays in common. New relays go after those
+   * already chosen, so that existing traffic stays on its relay.
    */
   #choose(before: readonly NodeId[]): NodeId[] {
     const { records, paths, liveness } = this.#deps

@@ -1,6 +1,6 @@
 /**
- * Chooses the site number of a host behind NAT. Hosts that reach each other directly form a site, and converge on the
- * lowest number among them.
+ * Chooses the site number of a host behind NAT. A site is a group of such hosts that reach each other directly. Each
+ * host draws a random number, and all adopt the lowest one in the group as the site's id.
  */
 
 import { type Address, includesAddress } from '../../ip/address.ts'
@@ -32,18 +32,21 @@ export type ExternalAddress = Omit<NatLocation, 'site' | 'former'>
 /** How long the live hosts of a site get to adopt a new site number. */
 const followMs = 10_000
 const abandonedNumbersMax = 16
-/** The range of site numbers. New numbers start high, because a site that splits moves to a lower number. */
+/**
+ * The range of the numbers that identify NAT sites. New numbers start high to leave room below, because hosts that
+ * split off from a site take a lower number.
+ */
 const numbers = { min: 2 ** 30, max: 2 ** 52, count: 2 ** 31, step: 2 ** 16 }
 
 export class NatSiteNumberChooser {
   readonly #context: Context
   readonly #deps: NatDetectionDeps
   readonly #timer: Timer
-  /** Site numbers that this host has given up since the timer last ran. */
+  /** The NAT site numbers that this host has stopped using since `#keepFormer` last ran. */
   #abandonedNumbers: number[] = []
   /**
-   * Rate-limits site splits. Without a limit, two hosts that cannot reach each other but share a neighbour would split
-   * and merge forever.
+   * Limits how often this host splits off from its NAT site. Two hosts that cannot reach each other, but both reach a
+   * third, would otherwise split and merge forever.
    */
   readonly #splits = new TokenBucket({ burst: 3, perMinute: 1 })
 
@@ -73,8 +76,8 @@ export class NatSiteNumberChooser {
   }
 
   /**
-   * Leaves the site if the other node has our site number but is behind a different NAT. Only its record can reveal
-   * that, because hosts with the same private address never dial each other.
+   * Takes a new site number if the other node has ours but is behind a different NAT. This is detected from its record
+   * rather than from a failed dial, because hosts with the same private address never dial each other.
    */
   met(there: NodeRecord): void {
     const { own } = this.#deps
@@ -108,8 +111,8 @@ export class NatSiteNumberChooser {
   }
 
   /**
-   * Remembers the numbers that this site used before, so that a dead neighbour whose record still has an old number is
-   * recognized. Skips numbers that a live node uses.
+   * Remembers the numbers that this NAT site used before. A dead neighbour's record still has an old number, and must
+   * still be recognized as part of this site. Numbers that a live node uses are skipped.
    */
   #keepFormer(): void {
     const { own, records, liveness } = this.#deps
@@ -137,8 +140,8 @@ export class NatSiteNumberChooser {
   }
 
   /**
-   * Picks a random site number above all known numbers. The lowest number in a site wins, so a high number leaves
-   * existing neighbours unaffected.
+   * Picks a random site number above all known numbers. Hosts behind one NAT adopt the lowest number among them, so a
+   * high number does not force existing neighbours to renumber.
    */
   #chooseNewNumber(): number {
     const known = this.#deps.records.records().map(({ nat }) => nat?.site ?? 0)
