@@ -1,4 +1,7 @@
-/** Runs the DNS server on this host's gateway addresses, and rebinds it when they change. */
+/**
+ * Runs the DNS server on the gateway addresses (this host's own addresses on the container bridge), and rebinds it when
+ * they change.
+ */
 
 import { clusterDomain, clusterNameserver } from '../../core/addresses/naming.ts'
 import type { Address } from '../../core/ip/address.ts'
@@ -36,7 +39,8 @@ export async function start(
   /** For each gateway address, its listener or the error code of the failed bind. */
   const listeners = new Map<string, DnsListener | string>()
 
-  // Returns the addresses to listen on. Includes the gateways of lost subnets, which their containers still query.
+  // Returns the addresses to listen on: the gateway of each local subnet. This includes subnets that the node no longer
+  // owns, because containers that remain in them still query the old gateway.
   const gateways = (): Map<string, Address> => {
     const subnets = [...view.ipam.subnets.map(({ prefix }) => prefix)]
     for (const { lease } of view.kept) subnets.push(lease.subnet)
@@ -80,8 +84,8 @@ export async function start(
   await following.first
   offers.dns = {
     settingsFor(leases) {
-      // Hand out the gateways rather than the cluster-wide resolver address, which is reachable only through a default
-      // route.
+      // Give the container its subnets' gateways as nameservers. It reaches them directly, whereas it would need a
+      // default route to reach the cluster-wide resolver address.
       const all = new Set(leases.map(({ subnet }) => gatewayOf(subnet).text))
       const nameservers = [...all].filter((gateway) => !isFailure(listeners.get(gateway)))
       if (nameservers.length === 0 || names.lacksRedirect) return undefined
@@ -99,8 +103,8 @@ export async function start(
 }
 
 /**
- * Whether a bind failed. EADDRNOTAVAIL does not count: it only means that the bridge lacks the address, which is
- * temporary or is reported elsewhere.
+ * Whether a listener's state is a bind error. EADDRNOTAVAIL does not count, because it only means that the bridge lacks
+ * the gateway address. That is either temporary or reported as a separate problem.
  */
 const isFailure = (state: unknown): boolean =>
   typeof state === 'string' && state !== 'EADDRNOTAVAIL'

@@ -1,4 +1,4 @@
-/** Codes about the names of containers. */
+/** Defines the diagnostic codes and messages for container DNS. */
 
 import { defineProblem, type ReportedProblemFields, warn } from '../../core/codes/code.ts'
 import type { FirewallBlockage } from '../../core/kernel/resources.ts'
@@ -23,7 +23,7 @@ export const codes = {
     check: '`ss -tulpn sport 7853`',
     fix: 'Free the port; the agent tries again every second. Restart the containers that started meanwhile.',
   }),
-  /** `subject`: where the resolvers are listed. */
+  /** `subject` is where the resolvers are configured: resolv.conf or the `dnsResolver` setting. */
   'dns-no-resolver': defineProblem<ReportedProblemFields>({
     meaning:
       'The agent has no resolver that answers, so containers that use it find only the names of the cluster.',

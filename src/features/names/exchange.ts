@@ -43,7 +43,8 @@ export function sendQuery(original: Buffer, server: Server, transport: DnsTransp
 function isResponseTo(query: Buffer, response: Buffer): boolean {
   if (response.length < headerBytes || isQuery(response)) return false
   if (response.readUInt16BE(0) !== query.readUInt16BE(0)) return false
-  // A server that does not understand a query may not repeat its question.
+  // Accept a response without a question section only if it is an error. A server may omit the question if it did not
+  // understand the query.
   if (response.readUInt16BE(4) === 0)
     return rcodeOf(response) !== rcode.noError && rcodeOf(response) !== rcode.nxDomain
   return questionIn(response) === questionIn(query)
@@ -69,7 +70,7 @@ function overUdp({ host, port, query, receive, fail }: Call): () => void {
   const family = host.includes(':') ? 6 : 4
   const socket = createSocket({
     type: `udp${family}`,
-    // Skip the default lookup, which drops an IPv6 zone with unusual characters, as in fe80::1%br_lan.
+    // Bypass Node's default address lookup, which drops an IPv6 zone with unusual characters, as in fe80::1%br_lan.
     lookup: (address, _, found) => found(null, address, family),
   })
   socket.on('error', fail).on('message', receive)

@@ -119,8 +119,8 @@ export class DnsForwarder {
   }
 
   /**
-   * Marks a resolver as suspect after a timeout, and probes it immediately, because the cause may be a single slow
-   * name.
+   * Marks a resolver as suspect after a query times out. The resolver may be healthy and only that name slow, so an
+   * immediate probe decides whether it is down.
    */
   #suspect(resolver: Resolver): void {
     if (resolver.state !== 'down') resolver.state = 'suspect'

@@ -25,7 +25,8 @@ export interface DnsResponder {
 const immediateAnswersMax = 3
 const idleMs = 10_000
 /**
- * Queries are dropped once this many responses are unsent. They pile up if the kernel cannot resolve their recipient.
+ * New queries are dropped once this many responses are waiting to be sent. Responses pile up if the kernel cannot
+ * resolve a client's MAC address.
  */
 const unsentMax = 1_024
 
@@ -121,7 +122,7 @@ async function serveConnection(
     await new Promise((written) => socket.write(frameForTcp(response), written))
   }
   const open = new Set<Promise<unknown>>()
-  // A client may close its side and still wait for the responses.
+  // Keep the socket open when reading ends, because a client may close its side and still wait for the responses.
   for await (const query of readTcpMessages(socket.iterator({ destroyOnReturn: false }))) {
     if (socket.destroyed) return
     const answering: Promise<unknown> = answer(query).then(() => open.delete(answering))

@@ -16,12 +16,12 @@ export type DnsTransport = 'udp' | 'tcp'
 export interface DnsQuery {
   readonly bytes: Buffer
   /**
-   * The offset at which the question ends. Responses copy the raw bytes up to here, because the DNS library would
-   * decode labels as text.
+   * The offset at which the question section ends. Responses copy the question from the raw bytes, because the DNS
+   * library treats labels as text and might not reproduce them exactly.
    */
   readonly end: number
   readonly question: Question
-  /** Undefined without EDNS. */
+  /** The client's EDNS parameters, or undefined if the query does not use EDNS. */
   readonly edns: { readonly udpBytes: number; readonly flags: number } | undefined
 }
 

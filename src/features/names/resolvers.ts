@@ -12,7 +12,7 @@ import { decodeText } from '../../wire/files/text.ts'
 import type { DnsForwarder } from './forwarder.ts'
 import { parseResolvConf, type ResolvConf, resolvConfPath } from './resolv-conf.ts'
 
-/** The C library also uses at most three resolvers. */
+/** The maximum number of resolvers taken from resolv.conf, the same as in the C library. */
 const resolversMax = 3
 /** The C library's default if resolv.conf lists no resolver. */
 const loopback = '127.0.0.1'
@@ -53,8 +53,8 @@ export class HostResolvers {
   }
 
   /**
-   * Rereads resolv.conf and updates the resolvers. Skips the agent's own addresses (`isOwn`), which a host may list in
-   * order to resolve containers.
+   * Rereads resolv.conf and updates the resolvers. The file may list the agent itself, so that the host can resolve
+   * container names. Such addresses (`isOwn`) are skipped.
    */
   async follow(isOwn: (address: Address) => boolean): Promise<void> {
     // Keep the previous contents if the file is missing, as it briefly is while some programs replace it.
@@ -63,7 +63,7 @@ export class HostResolvers {
     const written = nameservers.filter((text) => isIP(withoutZone(text))).slice(0, resolversMax)
     const listed = this.#setting ?? (written.length > 0 ? written : [loopback])
     const others = listed.filter((text) => !addressesIn([text]).some(isOwn))
-    // The options in resolv.conf apply only to the resolvers listed there.
+    // Ignore the options in resolv.conf if the resolvers come from the `dnsResolver` setting instead.
     this.#forwarder.follow(
       await Promise.all(others.map(withZoneName)),
       this.#setting ? {} : options,

@@ -39,8 +39,8 @@ interface Client {
 const projectless: Client = { project: '', isOfCompose: false, container: undefined }
 
 /**
- * For this long after start-up, lookups wait for current names from other nodes. Afterwards, they fall back to the
- * stored names.
+ * For up to this long after start-up, lookups wait for other nodes' current name lists to arrive. Afterwards, they are
+ * answered from the stored lists.
  */
 const joiningMs = 3_000
 const recheckMs = 20
@@ -51,7 +51,7 @@ export class NameResponder implements DnsResponder {
   readonly #joinedBy: Millis
   readonly #waiting = new ClientConcurrencyLimit({ each: 32, all: 1_024 })
   /**
-   * The revision of the names and Docker containers for which the caches are valid. They are cleared when it changes.
+   * The combined revision of the cluster's names and Docker's containers. The caches below are cleared when it changes.
    */
   #revision = -1
   /** Caches clients by their source address. */
@@ -101,7 +101,10 @@ export class NameResponder implements DnsResponder {
     return encodeLookupResult(query, found, transport)
   }
 
-  /** Returns undefined for a client that is neither this host nor one of its containers. */
+  /**
+   * Identifies a DNS client by its source address. Returns undefined if it is neither this host nor one of its
+   * containers.
+   */
   #clientAt(client: string): Client | undefined {
     const { view, names, docker } = this.#deps
     const revision = names.revision + (docker?.revision ?? 0)

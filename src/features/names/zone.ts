@@ -21,13 +21,13 @@ export interface DnsClientContext {
   readonly services?: ServicesView | undefined
   /** A counter that changes with each query, to spread clients over the containers that share a name. */
   readonly turn: number
-  /** Resolves a name on the client's networks other than starling's. */
+  /** Resolves a name among the containers on the client's other networks, which starling does not manage. */
   onOwnNetworks(name: string): readonly Address[]
   /**
    * Takes a container's address on another network, and returns true if that container is also on starling's network.
    */
   isLeased(address: Address): boolean
-  /** True if the client's Docker would resolve this name to a container of another project. */
+  /** True if Docker's embedded resolver would answer this name with a container outside the client's project. */
   isOthersInDocker(name: string): boolean
 }
 
@@ -64,7 +64,8 @@ export function answerQuestion(
     return { answers: matchesQueryType('SOA', type) ? [soa] : [], zone: clusterDomain }
   if (relative !== undefined) {
     const answers = addressRecords(names, relative, type, asker)
-    // A name with children must not get NXDOMAIN, which would deny the children too (RFC 8020).
+    // If `db.shop` exists, `shop` must get an empty answer. NXDOMAIN would mean that no name below it exists either
+    // (RFC 8020).
     const isParent = () => isDnsName(relative) && names.hasBelow({ ...asker, name: relative })
     return { answers: answers ?? (isParent() ? [] : undefined), zone: clusterDomain }
   }
@@ -129,11 +130,13 @@ function addressesOf(names: NamesView, name: string, asker: DnsClientContext): r
   const { project, services } = asker
   const ofProject =
     project === '' ? undefined : services?.answerFor(`${name}.${project}`, asker.turn)
-  // Prefer the service's answer, because the project's Docker network knows only the containers on this host.
+  // A running service in the client's project takes precedence over the project's Docker network, which knows only the
+  // containers on this host.
   if (ofProject?.isFirm) return ofProject.addresses
   const own = asker.onOwnNetworks(name)
-  // Containers on the client's other networks normally take precedence over a service. If they are all on starling's
-  // network too, they are about to join that service, so the service wins.
+  // Otherwise, prefer containers with this name on the client's other networks. The exception is when the project has
+  // such a service and these containers are all on starling's network too: they are about to join the service, so it
+  // wins.
   if (own.length > 0 && !(ofProject && own.every(asker.isLeased))) return own
   const found = isDnsName(name) ? names.resolve({ name, project, services }, asker.turn) : []
   if (found.length > 0) return found

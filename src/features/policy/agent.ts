@@ -50,7 +50,8 @@ export async function start(context: DaemonContext<PolicySettings>): Promise<Run
     },
     'lease-released': ({ lease }) => conntrack.released(lease.address.text),
     'other-addresses-covered': ({ addresses }) => {
-      // Reread the bridge ports, because a container with a new address on another network may also have a new port.
+      // Reread the bridge ports, because a container that has joined another network may have a new port on that
+      // network's bridge.
       links.read()
       for (const address of addresses) conntrack.forget(address, 'unanswered')
     },

@@ -1,4 +1,4 @@
-/** Codes about network policy. */
+/** Defines the diagnostic codes and messages for network policy. */
 
 import { debug, defineEvent, defineProblem, error, warn } from '../../core/codes/code.ts'
 import { moduleAdviceForError } from '../../core/text/kernel-modules.ts'

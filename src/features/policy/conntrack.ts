@@ -1,4 +1,4 @@
-/** Removes the connections that an address has opened from the kernel's connection tracking. */
+/** Deletes the conntrack entries of connections that originate from a given address. */
 
 import { release } from 'node:os'
 import {
@@ -70,8 +70,8 @@ export class ConntrackCleaner {
    * Removes the conntrack entries of connections that originate from an address.
    * - Use `all` when the address is leased to a new container. Old entries would let the previous container's peers
    *   reach it.
-   * - Use `unanswered` when the rules begin to cover a container's address on another network. Earlier attempts would
-   *   keep the wrong source address.
+   * - Use `unanswered` when an SNAT rule is added for a container's address on another network. Connection attempts
+   *   made before that rule would otherwise keep the wrong source address.
    */
   forget(from: Address, which: Removal['which']): void {
     this.#waiting.set(`${from.text} ${which}`, { from, which })
@@ -82,7 +82,7 @@ export class ConntrackCleaner {
     await this.#opened?.close()
   }
 
-  /** Throws while the kernel lacks the module nfnetlink. */
+  /** The netlink socket, opened on first use. Throws if the kernel lacks the nfnetlink module. */
   get #socket(): RequestSocket {
     this.#opened ??= new RequestSocket(65_536, { protocol: netlinkNetfilterProtocol })
     return this.#opened

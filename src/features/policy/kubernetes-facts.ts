@@ -26,7 +26,8 @@ export const extractNamespaceLabels = ({ metadata }: core.Namespace): PackedKeyV
 
 /** Returns a function that reduces a Pod to the fields that policy needs. `node` is this node's name. */
 export function createPodConverter(node: string): (pod: core.Pod) => Pod {
-  // A small cache is enough to share profiles, because a workload's replicas are adjacent in a list.
+  // Pods with the same namespace, labels and named ports share one object. A small cache is enough, because the API
+  // server lists a workload's replicas next to each other.
   const profiles = new QuickLRU<string, SharedPodAttributes>({ maxSize: 4_096 })
   const nodes = new QuickLRU<string, string>({ maxSize: 4_096 })
   return ({ metadata = {}, spec, status }) => {
@@ -36,7 +37,8 @@ export function createPodConverter(node: string): (pod: core.Pod) => Pod {
     const key = `${namespace}${labels} ${ports}`
     const profile = profiles.get(key) ?? { namespace, labels, ports }
     profiles.set(key, profile)
-    // A finished Pod's status still has the address that it released.
+    // Ignore the addresses of host-network Pods and of finished Pods. A finished Pod's status still shows the address
+    // that it released.
     const hasOwn = !spec?.hostNetwork && !['Succeeded', 'Failed'].includes(status?.phase ?? '')
     const addresses = (hasOwn ? (status?.podIPs ?? []) : [])
       .flatMap(({ ip = '' }) => canonical(ip))

@@ -15,8 +15,8 @@ import {
 } from './kubernetes-facts.ts'
 
 /**
- * An initial list that takes longer than this is reported. A healthy server is faster, unless the cluster is very
- * large.
+ * A problem is reported if the initial listing of Kubernetes objects takes longer than this. A healthy API server is
+ * faster, unless the cluster is very large.
  */
 const listingMs = 5_000
 

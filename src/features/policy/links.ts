@@ -20,9 +20,11 @@ import type { LinkDetails } from '../../ports/links.ts'
 import type { BridgeLinkSnapshot, ObservedBridgePort } from './core/ports.ts'
 
 const pauseMs = { min: 10, max: 10_000 }
-/** How long Docker usually takes to create a container's port. */
+/** How long Docker usually takes to create a container's bridge port after the lease is granted. */
 const portMs = 1_000
-/** How long to wait for neighbour replies. A container's kernel replies immediately. */
+/**
+ * How long to wait for ARP or NDP replies. This can be short, because a container's network stack replies immediately.
+ */
 const answerMs = 20
 
 export function watchBridgeLinks(context: DaemonContext): { read(): void; close(): Promise<void> } {
@@ -66,7 +68,7 @@ export function watchBridgeLinks(context: DaemonContext): { read(): void; close(
   }
 }
 
-/** Caches the port objects, because the core detects changed ports by identity. */
+/** Keeps the same object for an unchanged bridge port, because the policy code detects changes by object identity. */
 const lastSeen = new WeakMap<LinkDetails, ObservedBridgePort>()
 
 interface LinkSources {
@@ -75,7 +77,10 @@ interface LinkSources {
   readonly name: string
 }
 
-/** Reads the bridge's state. A lease granted before the time `dueMs` is expected to have a port. */
+/**
+ * Reads the bridge and its ports. A lease granted before the wall-clock time `dueMs` is expected to have a bridge port
+ * by now.
+ */
 async function readLinks(
   { socket, reader, name }: LinkSources,
   {
@@ -85,7 +90,8 @@ async function readLinks(
   }: { leases: readonly Lease[]; subnets: readonly Prefix[]; dueMs: number },
 ): Promise<{ links: BridgeLinkSnapshot; unbound: Lease[] }> {
   const taken = new Set(leases.map(({ port }) => port?.name))
-  // CNI creates the port before requesting the lease, and Docker afterwards.
+  // With CNI, the bridge port exists before the lease is requested. Docker creates it afterwards, so its leases get
+  // some time.
   const isExpected = ({ port, mac, attachment, sinceMs }: Lease) =>
     !port && mac !== '' && (attachment.door === 'cni' || sinceMs < dueMs)
   const found = await reader.read({
@@ -153,8 +159,8 @@ async function askNeighbours(
 }
 
 /**
- * Returns the neighbours' addresses in `subnets`, by port index. A machine appears in the neighbour table once it
- * resolves its gateway.
+ * Returns the addresses in `subnets` that machines behind each bridge port use, keyed by the port's ifindex. They come
+ * from the host's neighbour table, in which a machine appears once it has resolved the host as its gateway.
  */
 async function addressesBehind(
   socket: RequestSocket,

@@ -43,7 +43,8 @@ async function describer(
     .flatMap(({ addresses }) => addresses)
   const dropped = new Map<string | undefined, number>()
   for (const v of families.filter((each) => isolated.some(({ family }) => family === each))) {
-    // If the table is missing, no packets were dropped. `starling status` reports why it is missing.
+    // Ignore errors: if the nftables table is missing, it has dropped no packets. `starling status` reports why it is
+    // missing.
     const listing = await runProgram([
       'nft',
       'list',

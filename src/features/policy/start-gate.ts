@@ -7,9 +7,15 @@ import type { ConntrackCleaner } from './conntrack.ts'
 import type { PolicyView } from './core/policy.ts'
 import { decideContainerStart } from './core/start.ts'
 
-/** Shorter than the two seconds for which the CNI plugin waits for its reply. */
+/**
+ * The longest wait for a container's rules. It is shorter than the two seconds for which the CNI plugin waits for our
+ * reply.
+ */
 const timeoutMs = 1_500
-/** The longest wait for other hosts to admit the container. If they drop its first SYN, the retry takes a second. */
+/**
+ * The longest wait for other hosts' rules to admit the new container. Waiting pays off, because a dropped first SYN is
+ * retried only after a second.
+ */
 const admissionTimeoutMs = 500
 
 interface StartGateDeps {

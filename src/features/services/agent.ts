@@ -1,4 +1,4 @@
-/** Loads the feature once a service exists, and offers its metrics. */
+/** Loads the rest of the services feature once a service exists, and provides the feature's metrics. */
 
 import type {
   DaemonContext,
@@ -23,7 +23,8 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
     )
   }
   const unsubscribe = context.effects.subscribe({ 'load-services': load })
-  // Load the feature now if the stored state has a service. The core could not request that until it has started.
+  // Load the feature now if the stored state has a service. The core would emit `load-services` only later, once it has
+  // started.
   if (view.needsServices?.()) load()
   await running
   offers.services = {

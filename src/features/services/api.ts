@@ -20,7 +20,7 @@ declare module '../../ports/offers.ts' {
     services?: {
       /** The services that have a container on this host. */
       own(): ServiceView[]
-      /** The LAN addresses that this host has. */
+      /** The floating LAN addresses that this host currently holds for services. */
       held(): string[]
       forget(name: string): void
     }

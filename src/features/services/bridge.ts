@@ -11,7 +11,7 @@ import type { Lease } from '../../core/addresses/lease.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import type { BridgeFacts } from './core/container-observations.ts'
 
-// From linux/if_link.h.
+// Netlink attribute types from linux/if_link.h.
 const portData = 5
 const hairpinMode = 4
 

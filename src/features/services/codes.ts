@@ -1,4 +1,4 @@
-/** Codes about service addresses. */
+/** Defines the diagnostic codes and messages for service addresses. */
 
 import {
   debug,

@@ -26,7 +26,10 @@ interface Result {
   readonly localPort: number
 }
 
-/** Long enough for a second SYN, so that one lost packet or a full backlog does not fail the check. */
+/**
+ * The connection timeout. It allows for one retransmitted SYN, so that a lost packet or a full backlog does not fail
+ * the check.
+ */
 const timeoutMs = 2_000
 
 const answers = new Map<string, Result['answer']>([
@@ -57,10 +60,11 @@ export function probeTcpPort(
     }
     const abort = (): void => end(undefined)
     closing.addEventListener('abort', abort)
-    // Node has this method since 24.15.
+    // The call is optional because Node versions before 24.15 lack `setTypeOfService`.
     socket.on('connectionAttempt', () => socket.setTypeOfService?.(portCheckDscp << 2))
     socket.on('connect', () => end('accepted'))
-    // If the agent was paused, the timeout fires before a pending reply is read, so wait for one round of I/O.
+    // Allow one more round of I/O before giving up. If the process was paused, the timeout fires before a reply that
+    // has already arrived is read.
     socket.on('timeout', () => setImmediate(end, 'none'))
     socket.on('error', (error) => end(answers.get(errorCodeOf(error))))
   })

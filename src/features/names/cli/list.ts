@@ -1,4 +1,4 @@
-/** Implements `starling names`, and finds containers by those names. */
+/** Implements `starling names`, and looks up containers by their DNS names. */
 
 import type { NameSearchRequest, NameSearchResult } from '../../../cli/feature.ts'
 import { formatTable, type TableColumn } from '../../../cli/layout.ts'
@@ -45,7 +45,8 @@ export async function findContainer({
     const message = `${replicas.length} containers are named ${name}, so give the address of one: ${formatShortList(replicas)}`
     return { code: 'ambiguous-name', message }
   }
-  // Suggest the full names, because users know a container by the short name that it has inside its project.
+  // The user may have typed a container's short name (`db`), so suggest the full names that include a project
+  // (`db.shop`).
   const longer = new Set(
     names.map((each) => each.name).filter((each) => each.startsWith(`${name}.`)),
   )

@@ -1,6 +1,6 @@
 /**
- * Finds the host's networks from which DNS queries may come. It uses the core's cached addresses, because listing the
- * interfaces of a host with a thousand containers would delay lookups.
+ * Finds the host's networks from which DNS queries may come. Uses the agent's cached view of the interfaces, because
+ * listing them afresh would delay lookups on a host with a thousand containers.
  */
 
 import type { InterfacesView } from '../../../core/host/feature-kernel.ts'

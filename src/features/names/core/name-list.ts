@@ -1,6 +1,7 @@
 /**
- * The format of a node's name list: one line per container, such as `10.48.0.2,fd00::2 shop-db-1 db.shop`. Lookups
- * search the raw strings, because parsed objects would take ten times the memory.
+ * The format of the list in which each node publishes its containers' DNS names. It has one line per container, such as
+ * `10.48.0.2,fd00::2 shop-db-1 db.shop`. Lookups search the raw strings, because parsed objects would take ten times
+ * the memory.
  */
 
 import type { Lease } from '../../../core/addresses/lease.ts'
@@ -17,7 +18,7 @@ export interface NamedContainer {
   readonly names: readonly string[]
 }
 
-/** Limits on the work that a malicious line can cause. */
+/** Limits on the words per line and the suffixes per name, so that a malicious node's list cannot cause much work. */
 const wordsMax = 16
 const suffixesMax = 4
 
@@ -30,7 +31,8 @@ export const formatNameLines = memoized((leases: readonly Lease[]): string[] => 
 })
 
 /**
- * Returns a page's index keys: each name and its suffixes, such as `.shop` for `db.shop`. The names are not validated.
+ * Returns the keys under which a page (one chunk of a node's name list) is indexed: each name and its suffixes, such as
+ * `.shop` for `db.shop`. The names are not validated.
  */
 export function indexKeysOf(page: string): string[] {
   const words: string[] = []
@@ -42,7 +44,7 @@ export function indexKeysOf(page: string): string[] {
   return words
 }
 
-/** Returns the index key that finds all pages with a name under `parent`. */
+/** Returns the key under which names below the domain `parent` are indexed, such as `.shop` for `shop`. */
 export const indexKeyForSubdomains = (parent: string): string =>
   suffixesOf(`.${parent}`).at(-1) ?? ''
 

@@ -30,7 +30,8 @@ import { DnsRedirector } from './redirect.ts'
 /** The most containers that one lookup examines. */
 const containersMax = 128
 /**
- * Used to make successive lookups start at different pages. Multiples of the golden ratio spread evenly over any range.
+ * Used to make successive lookups of a name start at different pages (chunks of the published name lists). The
+ * fractional parts of this number's multiples spread evenly, however many pages there are.
  */
 const goldenRatio = (1 + Math.sqrt(5)) / 2
 
@@ -144,8 +145,8 @@ class Names implements FeaturePart, NamesView {
   }
 
   /**
-   * Returns a name's addresses, or undefined if no node has the name. Returns an empty list if the container's host is
-   * down, so that the lookup does not continue to an unrelated container.
+   * Returns a name's addresses, or undefined if no node publishes the name. If the container's host is down, returns an
+   * empty list. That stops the caller from trying a less qualified name, which could match an unrelated container.
    */
   #find(name: string, turn: number): Address[] | undefined {
     const places = this.#index.placesOf(name)

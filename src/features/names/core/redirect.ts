@@ -22,18 +22,28 @@ declare module '../../../core/event.ts' {
 }
 
 type RedirectEvent =
-  /** `fallbacks`: the host's resolvers to which the kernel can forward a container's query, the best first. */
+  /**
+   * `fallbacks` are the host's resolvers, best first, to which the kernel can forward containers' queries while the
+   * agent is down.
+   */
   | { readonly type: 'resolvers-changed'; readonly fallbacks: readonly Address[] }
-  /** Containers' addresses on other networks, from which they may also query the agent. */
+  /**
+   * The addresses that containers have on networks other than starling's. Their DNS queries may come from these too.
+   */
   | { readonly type: 'dns-clients-changed'; readonly addresses: readonly Address[] }
 
 export class DnsRedirector {
-  /** True if the rules are known to be missing, so that no query reaches the agent. */
+  /**
+   * True if the DNS redirect rules are known to be missing from the kernel, in which case no query reaches the agent.
+   */
   isMissing = false
   readonly #bridge: string
   readonly #kernel: FeatureKernelAccess
   #fallbacks: readonly Address[] = []
-  /** Returns the other networks that contain DNS clients. Memoized on the list of the host's addresses. */
+  /**
+   * Returns the host's networks, other than starling's, that contain DNS clients. Memoized on the list of the host's
+   * addresses.
+   */
   #clientNetworks: (addresses: readonly HostAddress[]) => ClientNetwork[] = () => []
 
   constructor(context: Context, kernel: FeatureKernelAccess) {

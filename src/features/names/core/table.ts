@@ -18,13 +18,13 @@ import {
 /** The port on which the agent listens, which leaves port 53 free for other programs. */
 export const dnsListenPort = 7853
 /**
- * How long a heartbeat is valid. It covers a restart of the agent, so that clients retry instead of getting NXDOMAIN
- * from the fallback resolver.
+ * How long after a heartbeat queries still go to the agent. This outlasts an agent restart, so that clients retry
+ * during one instead of getting NXDOMAIN from the fallback resolver.
  */
 const aliveSeconds = 12
 /**
- * The conntrack zone for queries that go to the fallback resolver. In a new zone, existing flows are translated afresh,
- * so even clients that reuse one socket, such as nginx, switch to the fallback.
+ * The conntrack zone for queries that go to the fallback resolver. A flow that moves to this zone gets a new conntrack
+ * entry, so NAT is evaluated again. That switches even clients that reuse one socket, such as nginx, to the fallback.
  */
 const zone = 8353
 /** The bit offset of the original destination port within an ICMP error. */
@@ -36,8 +36,9 @@ const query = 'th dport 53 meta l4proto { tcp, udp }'
 const fromContainer = 'meta iifkind "bridge"'
 
 /**
- * The input of the table. Queries to the gateways and to the cluster-wide resolver address go to the agent, or to a
- * fallback while it is down.
+ * The input from which the DNS redirect rules are built. They catch queries to this host's bridge addresses
+ * (`gateways`) and to the cluster-wide resolver address. Those queries go to the agent, or to a fallback resolver while
+ * the agent is down.
  */
 export interface DnsRedirect {
   /** The gateway addresses. The first of each family also receives the queries to the cluster-wide resolver address. */
@@ -80,7 +81,8 @@ function contentsOf(redirect: DnsRedirect): TableContents {
 }
 
 /**
- * A dead man's switch: queries move to the fallback zone unless the agent keeps sending its heartbeat, once a second.
+ * A dead man's switch. If the agent stops sending its once-a-second heartbeat, these chains put queries in the
+ * conntrack zone whose traffic goes to the fallback resolver.
  */
 const switchChains: readonly TableChain[] = [
   {
@@ -98,8 +100,8 @@ const switchChains: readonly TableChain[] = [
 ]
 
 /**
- * The NAT chains. The first DNAT of a flow wins, so they run before Docker's, which may publish port 53 on all
- * addresses.
+ * Builds the NAT chains. They must run before Docker's, because only the first DNAT of a flow applies, and Docker may
+ * publish a container's port 53 on all addresses.
  */
 function natChains({ gateways, fallbacks, bridge }: DnsRedirect): TableChain[] {
   const destinations = families.flatMap((v) => {
@@ -161,7 +163,8 @@ const portChains: readonly TableChain[] = [
         (v) =>
           `udp sport ${dnsListenPort} udp dport ${dnsListenPort} ${nftFamilyKeyword[v]} daddr @gateways${v} update @alive { meta nfproto } drop`,
       ),
-      // Drop "connection refused" resets. Only a reset in reply to a SYN has sequence number 0.
+      // Drop "connection refused" resets, so that clients retry while the agent restarts. They are recognized by
+      // sequence number 0, which only a reset in reply to a SYN has.
       ...families.map((v) =>
         silencing(`tcp sport ${dnsListenPort} tcp flags & rst == rst tcp sequence 0`, v),
       ),

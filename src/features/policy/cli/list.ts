@@ -44,7 +44,10 @@ function directionLines(
   ]
 }
 
-/** Resolves a container name through network policy, which also knows Pods and works without `dns`. */
+/**
+ * Finds a container by name in network policy's data. Unlike a DNS name lookup, this also finds Pods, and works when
+ * the `dns` setting is off.
+ */
 export async function findContainer({
   agent,
   status: { isolate },

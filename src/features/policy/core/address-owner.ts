@@ -1,4 +1,4 @@
-/** Finds the node that an address is routed to. Only that node may list the address. */
+/** Finds the node that an address is routed to. Only that node is trusted to say which container has the address. */
 
 import type { Base } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'

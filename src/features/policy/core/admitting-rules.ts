@@ -23,9 +23,12 @@ const serverPort = 'ct reply proto-src'
 
 export interface RuleCompilerContext {
   readonly v: Family
-  /** The expression for the peer's address. */
+  /** The nftables expression that yields the peer's address. */
   readonly peer: string
-  /** Other hosts' gateway addresses. A packet from a gateway is treated as coming from its host. */
+  /**
+   * Other hosts' addresses on their container bridges. Policy treats a packet from such an address as coming from that
+   * host.
+   */
   readonly gateways: readonly NodeGateway[]
   readonly shared: SharedNftObjects
   readonly pool: string
@@ -77,7 +80,9 @@ function peerMatches(peer: PolicyPeer, scope: RuleCompilerContext): string[] {
   if (peer.kind === 'group') return [`${scope.peer} @${peer.group.name}_${scope.v}`]
   if (peer.kind === 'blocks') return blockMatches(peer.blocks, scope)
   if (peer.kind === 'anyone') return ['']
-  // Match published ports only. DNAT from any other pool address belongs to a service, which grants no access.
+  // Match connections to published ports: DNAT whose original destination is outside the container pool, or is this
+  // host's own address. Any other destination in the pool is a service address, and connecting through a service grants
+  // no access.
   const called = `ct status dnat ct original ${nftFamilyKeyword[scope.v]} daddr`
   return [`${called} != ${scope.pool}`, `${called} @${hostSetName(scope.v)}`]
 }
@@ -100,7 +105,7 @@ function blockMatches(
 interface Networks {
   readonly v: Family
   readonly intervals: readonly Interval<bigint>[]
-  /** The addresses that are listed as single-address blocks. */
+  /** The addresses that the policy names individually, as /32 or /128 blocks. */
   readonly singles: ReadonlySet<bigint>
   readonly contents: HashedNftSet
   evaluation?: GatewayEvaluation
@@ -110,8 +115,8 @@ interface GatewayEvaluation {
   readonly gateways: readonly NodeGateway[]
   readonly admitted: HashedNftSet
   /**
-   * True if other hosts' gateways need a separate rule. A gateway is admitted based on its host's address, and matching
-   * its own address would give a different result.
+   * True if the IP blocks give a different verdict for some host's gateway (its bridge address) than for the host's own
+   * address. The host's address is what counts, so gateways then need a separate rule.
    */
   readonly isAnyWrong: boolean
 }

@@ -1,6 +1,6 @@
 /**
- * Matches policy peers that are given as IP blocks. When another host sends through a tunnel, its packets carry its
- * gateway address. They are matched as if they carried the host's own address.
+ * Matches policy peers that are given as IP blocks. When another host sends through a tunnel, the source is its gateway
+ * address (its address on its container bridge). Such packets are matched as if they came from the host's main address.
  */
 
 import type { Address, Family } from '../../../core/ip/address.ts'
@@ -12,15 +12,15 @@ export interface IpBlock {
   readonly except: readonly Prefix[]
 }
 
-/** Both ends are included. */
+/** An interval that includes both ends. */
 export interface Interval<T> {
   readonly first: T
   readonly last: T
 }
 
 /**
- * True if any block admits `peer`. A gateway address stands for its host, so in that case the host's address (`node`)
- * is matched instead. A /32 or /128 block can also name the gateway directly.
+ * True if any IP block admits `peer`. If `peer` is another host's bridge address, pass that host's main address as
+ * `node`, which is matched in its place. A /32 or /128 block for `peer` itself also matches.
  */
 export const isAllowedByIpBlocks = (
   blocks: readonly IpBlock[],

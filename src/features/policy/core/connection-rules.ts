@@ -82,8 +82,8 @@ export function buildPolicyTable(given: PolicyRuleInputs): TableContents {
     },
   ])
   const common = { ...layout, containers: [], groups: [], remote: [] }
-  // In project mode, rules are cached per group of containers. Pods are not cached, because each change regenerates all
-  // their rules.
+  // When isolating projects, containers are hashed into buckets and each bucket's rules are cached. Caching would not
+  // help in Kubernetes mode, where each change regenerates the rules of all Pods.
   const blocks =
     layout.mode === 'projects'
       ? blocksOfContainers(given.containers, common)
@@ -102,7 +102,10 @@ export function buildPolicyTable(given: PolicyRuleInputs): TableContents {
 const servedIn = ({ pools }: PolicyRuleInputs): Family[] =>
   families.filter((v) => pools.some(({ family }) => family === v))
 
-/** Partitions the containers by port, because containers that share a port also share set elements. */
+/**
+ * Builds and caches the rules per hash bucket of containers. Containers on the same bridge port share nftables set
+ * elements, so hashing by port keeps them in one bucket.
+ */
 const blocksOfContainers = memoizePerHashBucket(
   ({ port, addresses }: PolicyContainer) => port?.name ?? addresses[0]?.text ?? '',
   containerParts,
@@ -126,7 +129,7 @@ function containerParts(
   }
 }
 
-/** Caches each group's sets by the group's `version`. */
+/** Caches the nftables sets of each address group, keyed by the group's `version`. */
 const groupParts = new WeakMap<object, TableObjects>()
 
 function groupPart(
@@ -163,7 +166,7 @@ function sourceCheck(layout: PolicyRuleInputs): TableChain[] {
       rules: [
         `meta mark & ${sourceVerifiedPacketMark} != 0 meta mark set meta mark & ${~sourceVerifiedPacketMark >>> 0} accept`,
         `${ndpAndMldMatch} accept`,
-        // The host receives its own multicast as if it came from the bridge.
+        // Accept the host's own multicast, which loops back as if it came from the bridge.
         'meta pkttype != host fib saddr type local accept',
         'drop',
       ],
@@ -286,8 +289,9 @@ function unleasedDrops({ bridge, subnets, containers }: PolicyRuleInputs): strin
 }
 
 /**
- * Drops traffic between other hosts and containers whose addresses were just reused. Project mode blocks only the pool.
- * Kubernetes mode blocks all remote addresses, because Pods can also be reached through host ports.
+ * Drops traffic between other hosts and local containers whose addresses were just reused. When isolating projects,
+ * only remote addresses in the container pool are blocked. In Kubernetes mode all are, because Pods can also be reached
+ * through host ports.
  */
 function reusedAddressDrops({ mode, bridge, pools, containers }: PolicyRuleInputs): string[] {
   const held = containers.flatMap(({ isHeld, addresses }) => (isHeld ? addresses : []))

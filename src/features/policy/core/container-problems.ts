@@ -7,7 +7,10 @@ import type { LocalContainer } from './layout.ts'
 import type { ContainerBridgePortMatcher } from './placement.ts'
 import type { ObservedBridgePort } from './ports.ts'
 
-/** How long a container may remain undescribed before it is reported. Docker describes it only once it has started. */
+/**
+ * How long to wait for a container's name and labels before reporting them as missing. Docker supplies them only once
+ * the container has started.
+ */
 const missingDescriptionGraceMs = 10_000
 /**
  * How long a bridge port may lack a lease before it is reported. A stopped container's port stays in our cache until
@@ -19,7 +22,7 @@ export class ContainerProblemReporter {
   readonly #context: Context
   readonly #placement: ContainerBridgePortMatcher
   readonly #recheck: Timer
-  /** When each port or address that has no lease was first seen without one. */
+  /** When each bridge port or address was first seen without a lease. */
   #unleasedSince = new Map<string, Millis>()
 
   /** `recheck` is a timer that causes `report` to be called again. */
@@ -30,8 +33,8 @@ export class ContainerProblemReporter {
   }
 
   /**
-   * Updates the problems. `isKnown` is true once the policy source has been read, and `isEnforced` once the kernel has
-   * the rules.
+   * Updates the reported problems. `isKnown` is true once the data behind the policy (projects or Kubernetes objects)
+   * has loaded. `isEnforced` is true once the kernel has the rules.
    */
   report({ isKnown, isEnforced }: Record<'isKnown' | 'isEnforced', boolean>): void {
     const placement = this.#placement
@@ -88,7 +91,7 @@ export class ContainerProblemReporter {
   }
 
   #hasPassed(dueAt: Millis): boolean {
-    // Allow 1 ms, because lease timestamps are rounded.
+    // Treat a deadline up to 1 ms ahead as passed, because lease timestamps are rounded.
     const hasPassed = dueAt <= this.#context.now + 1
     if (!hasPassed) this.#recheck.dueBy(dueAt)
     return hasPassed

@@ -14,7 +14,10 @@ interface Question extends PolicyConnection {
   readonly isHost: boolean
 }
 
-/** Returns undefined if no container of this host has the address. */
+/**
+ * Explains the policy verdict for the local container at the address `question.own`. Returns undefined if there is no
+ * such container.
+ */
 export function explainPolicy(view: PolicyView, question: Question): TraceStep | undefined {
   const { direction, own, peer, port, isHost } = question
   const container = view.containers.find(({ addresses }) => includesAddress(addresses, own))

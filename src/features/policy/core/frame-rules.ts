@@ -1,8 +1,8 @@
 /**
  * Generates the anti-spoofing rules that bind each address to its container's bridge port.
  *
- * The rules see the frames of all bridges on the host, and some kernels cannot match on the bridge. To leave other
- * bridges alone, every drop rule names a port or an address of our own containers.
+ * The rules see the frames of all bridges on the host, and some kernels cannot test which bridge a frame is on. To
+ * leave other bridges alone, every drop rule names a port or an address of our own containers.
  */
 
 import type { Family } from '../../../core/ip/address.ts'
@@ -24,13 +24,16 @@ import {
 const pass = `meta mark set meta mark | ${sourceVerifiedPacketMark} accept`
 
 /**
- * Matches a new container by its MAC address until the agent has found its port, because Docker starts a container as
- * soon as the port exists.
+ * Matches a new container by its MAC and IP address instead of its bridge port. Docker starts a container as soon as
+ * the port exists, so it may send before the agent has found that port.
  */
 const isExpected = (end: 'saddr' | 'daddr'): string[] =>
   families.map((v) => `ether ${end} . ${nftFamilyKeyword[v]} ${end} @expected${v}`)
 
-/** Builds the rules of the bridge table that all containers share. `bridgePortRulesOf` builds the rest. */
+/**
+ * Builds the bridge-family nftables rules that are common to all containers. `bridgePortRulesOf` builds the
+ * per-container rules.
+ */
 export function buildBridgeRules(layout: PolicyRuleInputs): TableObjects {
   const { trusted, remote, reserved, subnets } = layout
   const others = trusted.map((name) => `"${name}"`)
@@ -51,7 +54,10 @@ export function buildBridgeRules(layout: PolicyRuleInputs): TableObjects {
   }
 }
 
-/** Returns the table objects for a subset of the containers. `suffix` makes the subset's chain name unique. */
+/**
+ * Builds the anti-spoofing sets and chain for a subset of the containers. `suffix` makes the subset's chain name
+ * unique.
+ */
 export function bridgePortRulesOf(layout: PolicyRuleInputs, suffix: string): TableObjects {
   const advertised = [
     ...layout.containers.flatMap(({ port, addresses }) =>
@@ -215,7 +221,8 @@ function delivering(layout: PolicyRuleInputs): TableChain[] {
     {
       name: 'new_source',
       rules: [
-        // A new container needs no advertisements, because its neighbours learn its MAC address from its solicitations.
+        // Drop advertisements and redirects from a container whose bridge port is not known yet. It can do without
+        // them, because neighbours learn its MAC address from its solicitations.
         'icmpv6 type { nd-neighbor-advert, nd-router-advert, nd-redirect } drop',
         ...isExpected('saddr').map((match) => `${match} return`),
         'ether saddr . arp saddr ip @expected4 return',
@@ -239,7 +246,8 @@ function delivering(layout: PolicyRuleInputs): TableChain[] {
           (route) =>
             `oifname "${route.port}" ${within(route, `${nftFamilyKeyword[route.prefix.family]} daddr`)} accept`,
         ),
-        // Drop multicast for isolated containers here, because the connection rules cannot tell which ports it goes to.
+        // Drop multicast to or from isolated containers here, because the IP-level rules (connection-rules.ts) cannot
+        // see which bridge ports a frame goes to.
         ...dropIsolated,
         'ether daddr & 01:00:00:00:00:00 == 01:00:00:00:00:00 accept',
         'drop',
@@ -249,8 +257,8 @@ function delivering(layout: PolicyRuleInputs): TableChain[] {
       name: 'forward',
       base: 'type filter hook forward priority -200',
       rules: [
-        // The connection rules clear this mark, so a frame that still has it has bypassed them. That happens to
-        // VLAN-tagged frames, and to all frames without br_netfilter.
+        // The IP-level rules (connection-rules.ts) clear this mark, so a frame that still has it has bypassed them.
+        // That happens to VLAN-tagged frames, and to all frames without br_netfilter.
         `meta mark & ${sourceVerifiedPacketMark} != 0 jump unjudged`,
         'iifname != @known oifname @known jump new_source',
         ...toOwner,

@@ -1,6 +1,6 @@
 /**
- * Maps other hosts' gateways to their host addresses. A tunnel carries only source addresses from a node's own
- * prefixes, so a host's tunnelled packets come from its gateway.
+ * Maps each other host's gateway (its address on its container bridge) to its main address. A host uses its gateway as
+ * the source when it sends through a tunnel, because tunnels accept only sources within the node's own prefixes.
  */
 
 import type { Base } from '../../../core/feature-part.ts'
@@ -10,7 +10,7 @@ import type { NodeId } from '../../../core/records/record.ts'
 
 export interface NodeGateway {
   readonly gateway: Address
-  /** The host's own address, which its packets have on a direct path. */
+  /** The host's main address, which is the source of its packets when they are not tunnelled. */
   readonly node: Address
 }
 

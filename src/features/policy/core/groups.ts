@@ -41,7 +41,10 @@ export class AddressGroups {
     this.#names.delete(group.name)
   }
 
-  /** Keeps only the groups that were used since the last call. Returns the new ones, which are still empty. */
+  /**
+   * Drops every group that `use` has not requested since the last `settle`. Returns the newly created groups, which are
+   * still empty.
+   */
   settle(): AddressGroup[] {
     const added = [...this.#used.values()].filter(({ text }) => !this.#byText.has(text))
     for (const { text, name } of this.all()) if (!this.#used.has(text)) this.#names.delete(name)
@@ -101,8 +104,8 @@ export class AddressGroup {
   }
 
   /**
-   * Returns the elements of one family. The array keeps its identity until the group changes, so the table writer can
-   * skip it.
+   * Returns the elements of one family. The same array is returned until the group changes, so that the nftables writer
+   * can skip unchanged sets.
    */
   elements(family: Family): readonly string[] {
     const list = this.#lists[family] ?? [...this.#sets[family]]

@@ -22,12 +22,12 @@ export interface ContainerIsolation {
   readonly name: string
   /**
    * A key that is equal for two containers if all policies treat them as the same peer. Undefined until the runtime has
-   * described the container.
+   * supplied the container's metadata.
    */
   readonly identity: string | undefined
   readonly ingress: DirectionPolicy
   readonly egress: DirectionPolicy
-  /** Prefixes that the container may send from and receive for, besides its addresses. */
+  /** Prefixes routed through the container. It may send and receive with these addresses as well as its own. */
   readonly routes?: readonly Prefix[]
   /** The first error in the container's labels. */
   readonly mistake?: string
@@ -41,7 +41,7 @@ export interface DirectionPolicy {
   readonly reason: string
 }
 
-/** A connection passes if it has one of the peers and one of the ports. */
+/** Allows a connection that matches one of `peers` and one of `ports`. */
 export interface AllowRule {
   readonly peers: readonly PolicyPeer[]
   readonly ports: readonly PolicyPort[] | 'all'
@@ -61,18 +61,18 @@ export type { PortRange, Protocol }
 export type PolicyPort =
   | PortRange
   /**
-   * A named port, whose number depends on the server. The group has an address and port for each server that defines
-   * the name.
+   * A Kubernetes named port, whose number may differ between Pods. `group` holds an address and port number for each
+   * Pod that defines the name.
    */
   | { readonly kind: 'named'; readonly protocol: Protocol; readonly group: AddressGroup }
 
 export interface PolicyConnection {
   /** The other end of the connection, as seen from the container. */
   readonly peer: Address
-  /** If `peer` is another host's gateway, that host's own address. */
+  /** If `peer` is another host's address on its container bridge, that host's main address. */
   readonly node?: Address | undefined
   readonly server: Address
-  /** Absent for any port. */
+  /** The destination port. Omit it to ask about any port. */
   readonly port?: { readonly protocol: Protocol; readonly number: number }
 }
 
@@ -138,7 +138,8 @@ const anyPortText = (port: PolicyPort): string =>
   port.kind === 'named' ? port.group.text : formatPortWithProtocol(port)
 
 /**
- * The most items shown per list. A list is repeated for each Pod that uses it, and all must fit in one API response.
+ * The maximum number of items shown in each list of a policy rule. A rule is repeated for every Pod that it applies to,
+ * and all of them must fit in one API response.
  */
 const shownMax = 32
 

@@ -15,13 +15,13 @@ import { labelKeys } from '../../offers.ts'
 import { isValidLabelName } from './member-tokens.ts'
 
 export interface PolicyLabels {
-  /** Undefined without the label `starling.allow`. */
+  /** The callers that `starling.allow` admits. Undefined if the container has no such label. */
   readonly allowed: readonly AllowedCaller[] | undefined
   readonly routes: readonly Prefix[]
 }
 
 export interface AllowedCaller {
-  /** A name, `*` for anyone, or a prefix. */
+  /** A container or project name, `*` for anyone, or an IP prefix. */
   readonly caller: string | Prefix
   readonly ports: readonly PortRange[] | 'all'
 }
@@ -57,7 +57,7 @@ export function parseLabels(labels: readonly Label[]): PolicyLabels | LabelError
 /** Parses an entry and adds it to `allowed`. Returns an error message if it is invalid. */
 function addAllowed(allowed: AllowedCaller[], entry: string): string | undefined {
   const last = allowed.at(-1)
-  // `web:80,443` gives web two ports.
+  // A bare port belongs to the previous caller: `web:80,443` allows `web` on both ports.
   if (isPort(entry)) {
     const port = parsePort(entry)
     if (!last || last.ports === 'all') return `a port needs a caller, as in web.shop:${entry}`

@@ -16,7 +16,10 @@ export interface PolicyRuleInputs {
   readonly subnets: readonly Prefix[]
   readonly containers: readonly PolicyContainer[]
   readonly groups: readonly AddressGroup[]
-  /** The other hosts' gateways. Empty unless a container admits peers by IP block. */
+  /**
+   * Other hosts' bridge addresses, each with the host's main address. Empty unless a container admits peers by IP
+   * block.
+   */
   readonly gateways: readonly NodeGateway[]
   /** Ports of the bridge that lead to no container. */
   readonly trusted: readonly string[]
@@ -33,8 +36,8 @@ export interface PolicyContainer extends ContainerIsolation {
   /** The container's bridge port. Without a port or an `expectedMac`, all its traffic is dropped. */
   readonly port: BridgePort | undefined
   /**
-   * The MAC address that identifies the container until its bridge port is found. Set only if its outbound traffic is
-   * unrestricted.
+   * The MAC address that identifies the container until its bridge port is found. Set only if the container's outbound
+   * traffic is unrestricted.
    */
   readonly expectedMac?: string
   /**
@@ -69,7 +72,7 @@ export interface LocalContainer extends PolicyContainer {
   readonly leases: AttachedLeases
 }
 
-/** Combines a container's leases, isolation and port. `siblings` are its ports on other bridges. */
+/** Combines a container's leases, policy and bridge port into one object. `siblings` are its ports on other bridges. */
 export function localContainer(
   leases: AttachedLeases,
   isolation: ContainerIsolation,
@@ -77,8 +80,8 @@ export function localContainer(
 ): LocalContainer {
   const { port, siblings, isHeld } = found
   const [{ mac, workload }] = leases
-  // While the container's starling address is blocked after reuse, do not translate its other addresses to that
-  // address.
+  // Ignore the container's addresses on other networks while its starling address is blocked after reuse (`isHeld`), so
+  // that they are not translated to the blocked address.
   const otherAddressStrings = (port && !isHeld ? workload?.sideAddresses : undefined) ?? []
   const isExpected = mac !== '' && !isolation.egress.rules && leases.every((each) => !each.port)
   return {

@@ -1,7 +1,7 @@
 /**
- * Compatibility with one build of 0.2.0, which identifies projects by their DNS names. If a project's name is not valid
- * in DNS, that build lists its containers without a project. To keep such a project connected, it must admit all
- * project-less containers on those hosts.
+ * Keeps projects connected to hosts that run one particular build of 0.2.0. That build identifies projects by their DNS
+ * names. If a project's name is not valid in DNS, it publishes the containers as having no project. Local containers of
+ * such a project must therefore admit all project-less containers on those hosts.
  */
 
 import { hostPrefix } from '../../../core/ip/prefix.ts'
@@ -17,7 +17,7 @@ export class LegacyHosts {
   /** The cached rules. Undefined if no container has needed them since the last change. */
   #rules: readonly AllowRule[] | undefined
 
-  /** Returns true if rules that are in use have changed. */
+  /** Notes whether a node runs the legacy build. Returns true if this invalidates rules that a container uses. */
   update(node: NodeId, record: NodeRecord | undefined): boolean {
     const members = legacyListTextOf(record, legacyMemberListField)
     if (record && members !== undefined && !hasExactNames(members)) this.#records.set(node, record)
@@ -27,7 +27,7 @@ export class LegacyHosts {
     return wasUsed
   }
 
-  /** The rules that admit the project-less containers on those hosts. */
+  /** The rules that admit the project-less containers on hosts that run the legacy build. */
   get rules(): readonly AllowRule[] {
     if (this.#rules) return this.#rules
     const blocks = [...this.#records.values()].flatMap(blocksOf)

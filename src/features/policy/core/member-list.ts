@@ -21,9 +21,12 @@ export interface ProjectMember {
   readonly addresses: readonly string[]
   /** False if the project is known only by its DNS name, which several projects may share. */
   readonly isExact: boolean
-  /** The container's project and names in their most exact known spelling, without the `=`. */
+  /**
+   * The container's project and names, spelled as in the runtime if that is known, and otherwise as in DNS. The `=`
+   * prefix is removed.
+   */
   readonly words: readonly string[]
-  /** The words that are spelled as in DNS. */
+  /** The container's project and names in their DNS spelling. */
   readonly plain: readonly string[]
 }
 
@@ -60,10 +63,13 @@ export const projectIndexKey = (
   { isExact }: Pick<ProjectMember, 'isExact'>,
 ): string => (isExact ? word : `${dnsNamesOnlyMarker}${word}`)
 
-/** The case-insensitive index key by which a label finds a name or a project. */
+/**
+ * Returns the case-insensitive index key of a container or project name, for looking up the names in `starling.allow`
+ * labels.
+ */
 export const nameIndexKey = (word: string): string => tokenToLabelName(word).toLowerCase()
 
-/** Returns all keys of the members on a page. */
+/** Returns the index keys of all projects and names on a page (one chunk of a node's member list). */
 export function memberIndexKeysIn(page: string): string[] {
   const keys: string[] = []
   for (const line of page.split('\n')) {
@@ -93,11 +99,15 @@ function projectWords(lease: Lease): string[] {
   return [...(exact && exact !== plain ? [`=${exact}`] : []), ...(plain ? [plain] : [])]
 }
 
-/** Returns a lease's name words. A lease without a workload was allocated manually, and has only DNS names. */
+/**
+ * Returns a container's names as words for the member list. A lease without runtime metadata (`workload`) was allocated
+ * manually, and has only DNS names.
+ */
 function namesOf({ workload, naming }: Lease): readonly string[] {
   const plain = naming?.names ?? []
   const exact = workload?.name ? nameTokens(workload) : plain
   if (exact.every(isDnsName) && plain.every((name) => exact.includes(name))) return exact
-  // If there are no exact names, emit a bare `=`. It tells readers to ignore the DNS names.
+  // Names in the runtime's exact spelling get a leading `=`. If there are none, emit a bare `=`, so that other nodes
+  // still ignore the DNS spellings that follow.
   return [...(exact.length > 0 ? exact : ['']).map((name) => `=${name}`), ...plain]
 }

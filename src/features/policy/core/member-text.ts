@@ -18,7 +18,10 @@ import { truncateLinesToLimit } from '../../../core/lists/pages.ts'
 import { legacyMemberListField } from './fields.ts'
 import { dnsNamesOnlyMarker } from './member-list.ts'
 
-/** Limit on base addresses: one per family, plus four for subnets that the node has lost. */
+/**
+ * The maximum number of base addresses on the first line: one per family, plus four for subnets that the node used to
+ * own.
+ */
 const basesMax = 6
 /** Limits the work that a malicious list can cause. No legitimate word is longer. */
 const wordLengthMax = 2_048
@@ -69,8 +72,8 @@ export function parseLegacyMembers(text: string, isWanted: (word: string) => boo
 }
 
 /**
- * Converts lines to the legacy format. Orders them by importance in case of truncation: projects, then services, then
- * containers.
+ * Converts member list lines to the legacy format. The result may be truncated, so the most important lines come first:
+ * projects, then services, then containers.
  */
 function textLines(
   lines: readonly string[],

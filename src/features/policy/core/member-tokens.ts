@@ -1,11 +1,14 @@
-/** Encodes a container's exact project and names as words for the member list. */
+/**
+ * Encodes a container's project and names, as the runtime spells them, into words for the member list that each node
+ * publishes.
+ */
 
 import { dnsNamesMax, nameLengthMax } from '../../../core/addresses/naming.ts'
 import type { Workload } from '../../../core/addresses/workload.ts'
 import { fnv1a } from '../../../core/text/fnv1a.ts'
 import { toPrintable } from '../../../core/text/printable.ts'
 
-/** Matches a character that is not allowed in a name in a label. */
+/** Matches a character that names in a `starling.allow` label cannot contain. */
 const disallowedCharacter = /[^\p{L}\p{N}\p{M}_.-]/gu
 const foreignRun = new RegExp(`(?:-*${disallowedCharacter.source})+-*`, 'u')
 
@@ -37,16 +40,19 @@ export function nameTokens(workload: Workload): string[] {
 }
 
 /**
- * Converts a word from the member list to the name that a label would use for it. Different words may give the same
- * name.
+ * Decodes a word from the member list into the name that a `starling.allow` label would use. Different words may give
+ * the same name.
  */
 export const tokenToLabelName = (word: string): string =>
   isPlain(word) ? word.replace(/^@/, '') : replaceDisallowed(partsOf(word).join('.'))
 
-/** Whether a word needs no decoding. Nearly all qualify, and decoding them would dominate the time to read a list. */
+/**
+ * Whether a word can skip decoding. Nearly all words can, and decoding them anyway would dominate the time to read a
+ * member list.
+ */
 const isPlain = (word: string): boolean => !/^@|%/.test(word) || /^@[\w-]{1,200}$/.test(word)
 
-/** True if a name in a label matches a word exactly, including case. */
+/** True if `name`, from a `starling.allow` label, matches a member list word exactly, including case. */
 export const tokenMatchesName = (word: string, name: string): boolean =>
   word.replace(/^@/, '').replace('/', '.') === name
 

@@ -1,9 +1,13 @@
 /**
- * Fills the address groups of projects and names from the member lists of all nodes.
+ * Maintains an address group for each project or name that local containers admit. The addresses come from the member
+ * lists, in which nodes publish their containers.
  *
- * Only the groups that local containers need exist. A page of a list is read again when it changes, when a group starts
- * or stops using one of its words, or when its addresses may have moved to another node. Each page's contributions are
- * recorded, so that they can be removed again.
+ * Lists are split into pages. A page is read again when:
+ * - it changes;
+ * - a group starts or stops using a project or name on it;
+ * - its addresses may have moved to another node.
+ *
+ * The addresses that each page adds to a group are recorded, so that they can be removed again.
  */
 
 import type { Base } from '../../../core/feature-part.ts'
@@ -25,7 +29,7 @@ import { formatProject, tokenMatchesName, tokenToLabelName } from './member-toke
 
 /** Tracks whether any container is named exactly as a `starling.allow` label spells it, including case. */
 interface Spelling {
-  /** The pages that have a container with exactly this name. */
+  /** The member list pages that contain a container with exactly this name. */
   readonly places: Set<PageId>
   /** True if such a container exists. The label then admits only exact matches, and no similar spellings. */
   isBinding: boolean
@@ -42,7 +46,7 @@ export class ProjectAddressGroups {
   readonly groups = new AddressGroups()
   readonly index = new ListPageSearchIndex(memberIndexKeysIn)
   readonly #base: Base
-  /** The addresses that each page has put into each group. */
+  /** For each page of a member list, the addresses that it has added to each group. */
   readonly #added = new Map<PageId, ReadonlyMap<AddressGroup, ReadonlySet<string>>>()
   /** The subnets that each node held when its member list was last read. */
   readonly #held = new Map<NodeId, readonly Prefix[]>()
@@ -85,7 +89,7 @@ export class ProjectAddressGroups {
     this.groups.release(group)
   }
 
-  /** Returns the pages that have changed. */
+  /** Stores a node's new member list, and returns the pages that have changed. */
   update(node: NodeId, list: PagedList): PageId[] {
     const places = this.index.update(node, list)
     for (const place of places) this.#stale.add(place)
@@ -93,7 +97,7 @@ export class ProjectAddressGroups {
     return places
   }
 
-  /** Called when addresses may be routed to other nodes than before. */
+  /** Called when addresses may have moved from one node to another. */
   touched(): void {
     this.#isTouched = true
   }
@@ -111,8 +115,8 @@ export class ProjectAddressGroups {
   }
 
   /**
-   * Finds containers by name. Prefers an exact match, then a case-insensitive match, and otherwise returns that name in
-   * every project.
+   * Finds containers by name. Prefers an exact match, then a case-insensitive one. Failing both, it searches all
+   * projects, so that `db` finds `db.shop`.
    */
   find(name: string): { name: string; addresses: string[] }[] {
     const found = new Map<string, string[]>()
@@ -154,7 +158,7 @@ export class ProjectAddressGroups {
     for (const place of this.index.placesOf(key)) this.#stale.add(place)
   }
 
-  /** Rereads the stale pages, and returns the groups that they affect. */
+  /** Rereads the member list pages that are marked as stale, and returns the address groups that they affect. */
   #readStale(): Set<AddressGroup> {
     const concerned = new Set<AddressGroup>()
     const additions: [AddressGroup, ReadonlySet<string>][] = []

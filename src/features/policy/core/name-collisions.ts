@@ -1,6 +1,6 @@
 /**
- * Finds projects that have the same DNS name as a project on this host. A lookup may then return a container that does
- * not admit the caller.
+ * Finds distinct projects whose DNS name collides with that of a project on this host. After a collision, a DNS lookup
+ * may return the other project's container, which does not admit the caller.
  */
 
 import { type LineDiff, linesOf } from '../../../core/lists/pages.ts'
@@ -76,8 +76,8 @@ export class NameCollisionDetector {
 }
 
 /**
- * Returns the DNS names that a line's project uses. A project without a Latin letter or digit has no DNS name, so its
- * services' names are used.
+ * Returns the DNS names occupied by the project on a member list line. A project whose name has no Latin letter or
+ * digit has no DNS name of its own, so its services' names count instead.
  */
 function holdingsOn(line: string): Holding[] {
   const { words, plain } = parseMemberLine(line)

@@ -27,7 +27,7 @@ export interface Pod {
   readonly uid?: string
 }
 
-/** All requirements must hold. */
+/** A Kubernetes label selector. It matches if all its requirements hold. */
 export type Selector = readonly SelectorRequirement[]
 
 export interface SelectorRequirement {
@@ -82,7 +82,7 @@ export const matchesSelector = (selector: Selector, labels: PackedKeyValues): bo
     return operator === (value === undefined ? 'DoesNotExist' : 'Exists')
   })
 
-/** Describes a selection. The result is unique, so it also serves as a key. */
+/** Describes a Pod selection in words. Different selections get different texts, so the text also serves as a key. */
 export function describeSelection({ namespaces, pods }: PodSelection): string {
   const place =
     typeof namespaces === 'string'

@@ -1,8 +1,8 @@
 /**
- * Matches each container's isolation with its port on the bridge.
+ * Pairs each container's policy with its bridge port.
  *
- * Most containers are settled: they have a port, are not held back, and have no problem to report. A settled container
- * is re-evaluated only if its leases, isolation or port change.
+ * Most containers are "settled": they have a port, are not blocked after address reuse, and have no problem to report.
+ * A settled container is re-evaluated only if its leases, policy or port change.
  */
 
 import {
@@ -23,9 +23,12 @@ type Holds = Pick<AddressReuseGuard, 'update' | 'waitsUntil'>
 export class ContainerBridgePortMatcher {
   /** All local containers. The array keeps its identity until a container changes. */
   containers: readonly LocalContainer[] = []
-  /** The containers that are not settled, in the order of `containers`. */
+  /**
+   * The containers that lack a bridge port, are blocked after address reuse, or have a problem to report. In the same
+   * order as `containers`.
+   */
   unsettled: ReadonlySet<LocalContainer> = new Set()
-  /** The ports that are not the veth of a container with a lease. */
+  /** The bridge ports that remain after excluding the veths of containers with leases. */
   otherPorts: readonly ObservedBridgePort[] = []
   readonly #reuse: Holds
   readonly #recheck: Pick<Timer, 'dueBy'>
@@ -78,8 +81,8 @@ export class ContainerBridgePortMatcher {
   }
 
   /**
-   * Updates the placement from the full list of containers. `isolations` has one entry per container, in the same
-   * order.
+   * Matches all local containers with their bridge ports. `attached` has each container's leases, and `isolations` its
+   * policy, in the same order.
    */
   update(attached: readonly AttachedLeases[], isolations: readonly ContainerIsolation[]): void {
     const before = this.containers

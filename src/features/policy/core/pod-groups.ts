@@ -23,7 +23,7 @@ export class PodGroups {
   readonly index = new PodIndex((...change) => this.#move(...change))
   readonly #meanings = new WeakMap<AddressGroup, Meaning>()
   readonly #namespaces = new Map<string, PackedKeyValues>()
-  /** How many addresses the Pods of each profile have, by namespace. */
+  /** The number of Pod addresses, by namespace and then by profile (the labels and named ports that replicas share). */
   readonly #addresses = new Map<string, Map<SharedPodAttributes, number>>()
 
   use(meaning: Meaning): AddressGroup {
@@ -109,7 +109,10 @@ export class PodGroups {
     else this.#addresses.delete(profile.namespace)
   }
 
-  /** Returns a function that finds a profile's groups. It evaluates each namespace and each profile only once. */
+  /**
+   * Returns a function that finds which of `groups` a Pod belongs to, given its profile (namespace, labels and named
+   * ports). Results are cached per namespace and per profile.
+   */
   #matcher(
     groups: readonly AddressGroup[],
   ): (profile: SharedPodAttributes) => readonly AddressGroup[] {

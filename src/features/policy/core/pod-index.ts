@@ -1,6 +1,6 @@
 /**
- * Maps addresses to Pods. This node's leases take precedence, then the list published by the address's node, then the
- * API server.
+ * Maps addresses to Pods. If sources disagree, this node's leases win. Next comes the Pod list published by the node
+ * that owns the address, and last the Kubernetes API server.
  */
 
 import { isEqual } from '../../../core/step/equal.ts'
@@ -26,7 +26,8 @@ export class PodIndex {
   /** For each address, the newest Pod whose status has it. */
   readonly #reported = new Map<string, Pod>()
   /**
-   * Older Pods that still report the same address, newest first. A dead Pod may remain listed while its node is down.
+   * Older Pods that still report the same address, newest first. This happens because the API server may keep a dead
+   * Pod while its node is down.
    */
   readonly #rivals = new Map<string, Pod[]>()
   readonly #published = new Map<string, PodReference>()

@@ -1,8 +1,9 @@
 /**
- * Publishes which Pod has each of this node's addresses, for the addresses on which the API server is out of date.
- * kubelet reports a new Pod's address late, and a Pod that is gone may still show its old address.
+ * Tells other nodes which Pod has a local address whenever the Kubernetes API server is out of date about it. That
+ * happens because kubelet reports a new Pod's address late, and a Pod that is gone may still show its old address.
  *
- * A line has the address, followed by the Pod's key and creation time if the address belongs to a Pod:
+ * Each line of the published list has the address, followed by the Pod's key and creation time if the address belongs
+ * to a Pod:
  *
  *     172.16.8.2 shop/web-0 1798500000
  */
@@ -24,10 +25,11 @@ import type { PodIndex, PodReference } from './pod-index.ts'
 export const podListDefinition = definePlainList({ name: 'pods', bytesMax: 16_384 })
 
 /**
- * How long a line is kept after the API server has caught up, because other nodes may see that update later than we do.
+ * How long an address stays in the published Pod list after the API server has caught up. Other nodes may see the API
+ * server's update later than we do.
  */
 const lingerMs = 30_000
-/** How long other nodes usually take to update their rules after we publish a line. */
+/** How long other nodes usually take to update their rules after we publish a Pod's address. */
 const propagationMs = 100
 
 interface Line {
@@ -49,7 +51,7 @@ export class PodAddressPublisher {
   /** This node's lines, by address. */
   #own = new Map<string, Line>()
   readonly #lists = new Map<NodeId, PagedList>()
-  /** The valid lines of each other node that has a list. */
+  /** For each other node, the valid pairs of address and Pod in its published list. */
   readonly #places = new Map<NodeId, Places>()
   readonly #stale = new Set<NodeId>()
 
@@ -90,7 +92,8 @@ export class PodAddressPublisher {
       if (isNeeded) this.#own.set(address, { text, sentAt: old?.sentAt })
       else if (old) this.#own.set(address, { agreedAt: this.#context.now, ...old })
     }
-    // Publish a new line with top priority, because it also revokes the permissions of the address's previous Pod.
+    // Publish a new line with the top priority, `stop`, because it also revokes the permissions of the address's
+    // previous Pod.
     this.#publish(isUrgent ? 'stop' : 'cleanup')
   }
 
@@ -98,12 +101,12 @@ export class PodAddressPublisher {
     if (node === this.#context.config.self) this.#sent()
   }
 
-  /** Called when addresses may be routed to other nodes than before. */
+  /** Called when addresses may have moved from one node to another. */
   touched(): void {
     for (const node of this.#places.keys()) this.#stale.add(node)
   }
 
-  /** Passes the other nodes' lists on to the index. */
+  /** Applies changes in other nodes' Pod lists to the address-to-Pod index. */
   flush(): void {
     const nodes = [...this.#stale]
     this.#stale.clear()
@@ -138,7 +141,10 @@ export class PodAddressPublisher {
       if (texts.has(line.text)) line.sentAt ??= this.#context.now
   }
 
-  /** Publishes the list. Lines that are still needed come first, in case the list is truncated. */
+  /**
+   * Publishes this node's Pod list. It may be truncated, so addresses on which the API server is still out of date come
+   * first.
+   */
   #publish(urgency: ListChangeUrgency): void {
     const needed: string[] = []
     const lingering: string[] = []
@@ -151,7 +157,7 @@ export class PodAddressPublisher {
         endsAt = Math.max(endsAt ?? 0, agreedAt + lingerMs)
       }
     }
-    // Wait for the last line to expire, so that a single update removes them all.
+    // Set the timer for the lingering line that expires last, so that a single update removes them all.
     this.#expiry.dueAt(endsAt ?? Number.POSITIVE_INFINITY)
     this.#list.set([...needed, ...lingering])
     this.#list.publish(urgency)

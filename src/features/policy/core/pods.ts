@@ -60,7 +60,7 @@ export const createPart: FeaturePartFactory = (context, base) =>
 export class PodPolicySource implements PolicySource {
   readonly mode = 'policies'
   isKnown = false
-  /** The resource kinds whose initial list is overdue. */
+  /** The Kubernetes resource kinds whose initial LIST request is overdue. */
   #late: readonly string[] = []
   readonly #groups = new PodGroups()
   readonly #list: PodAddressPublisher | undefined
@@ -70,17 +70,20 @@ export class PodPolicySource implements PolicySource {
   readonly #policies = new Map<string, Map<string, NetworkPolicy>>()
   /** The namespaces of this node's Pods. */
   #namespaces: ReadonlySet<string> = new Set()
-  /** The policies that are left out, each with the limit that it exceeds. */
+  /** The policies that are too large to be included in the rules, each with the limit that it exceeds. */
   #oversized: ReadonlyMap<string, string> = new Map()
   /** How many objects have changed since `#oversized` was computed. */
   #changes = 0
   /**
-   * Caches the compiled rules during one classification, so that Pods share them. The inner key is the Pod's named
+   * Caches the compiled rules during one `classify` call, so that Pods share them. The inner key is the Pod's named
    * ports.
    */
   #rules = new Map<PolicyRule, Map<string, AllowRule>>()
 
-  /** Without `listOf`, other nodes' Pods are known only from the API server. */
+  /**
+   * `listOf` creates the publisher through which nodes exchange Pod addresses directly. Without it, other nodes' Pods
+   * are known only from the API server.
+   */
   constructor(listOf?: (index: PodIndex) => PodAddressPublisher) {
     this.#list = listOf?.(this.#groups.index)
   }
@@ -100,8 +103,8 @@ export class PodPolicySource implements PolicySource {
     let isConcerned = !this.isKnown
     for (const change of event.changes) isConcerned = this.#apply(change) || isConcerned
     this.isKnown = true
-    // A policy's size depends on other nodes' Pods, so an oversized policy may come to fit again. That check is slow,
-    // and runs only once per `recountChanges` changes.
+    // A policy that exceeds the size limits may fit again when Pods on other nodes go away. Recounting is slow, so do
+    // it only once per `recountChanges` changes.
     if (this.#oversized.size > 0) this.#changes += event.changes.length
     const isResized =
       this.groups.size > policyLimits.members.most || this.#changes >= recountChanges
@@ -146,7 +149,10 @@ export class PodPolicySource implements PolicySource {
     return isolations
   }
 
-  /** A lease does not store its Pod's labels, so a Pod's identity cannot be derived from it. */
+  /**
+   * Returns the "unknown" identity for a Pod's lease. A Pod's identity depends on its labels, which the lease does not
+   * store.
+   */
   identityOf(lease: Lease): string | undefined {
     return podKeyOf(lease) && unknownContainerIdentity
   }

@@ -14,8 +14,8 @@ interface Limit {
 }
 
 /**
- * The limits per node. At each limit, nft 1.0.6 needs at most four seconds and 100 MB. Rules, selectors and named ports
- * are counted together, because each may need a set.
+ * Limits on the size of one node's policy rules. At each limit, nft 1.0.6 needs at most four seconds and 100 MB. Rules,
+ * selectors and named ports share a limit, because each may need an nftables set.
  */
 export const policyLimits = {
   entries: { most: 50_000, of: 'networks and ports' },
@@ -23,7 +23,10 @@ export const policyLimits = {
   members: { most: 250_000, of: 'selected addresses' },
 } as const satisfies Record<string, Limit>
 
-/** How many elements a policy needs, by key. A key that several policies share is counted once. */
+/**
+ * How much of a limit a policy uses, itemized by key. An item that several policies share, such as an address group, is
+ * counted once.
+ */
 type Needs = ReadonlyMap<string, number>
 
 interface Selecting {
@@ -81,7 +84,8 @@ export function findOversizedPolicies(
     policyLimits.rules,
     summed((rule, copies) => copies + selectionsOf(rule).length + portNamesOf(rule).length),
   )
-  // In an egress rule, a named port is resolved separately for each destination Pod, so those Pods count too.
+  // Count the addresses that each policy selects. For a named port in an egress rule, this includes every Pod that
+  // defines the port, because its number is resolved per destination.
   keepWithin(policyLimits.members, ({ policy }) => {
     const meanings = [
       ...rulesOf(policy).flatMap(selectionsOf),

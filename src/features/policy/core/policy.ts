@@ -1,8 +1,9 @@
 /**
  * Keeps the kernel's policy rules in sync with this host's containers.
  *
- * A `PolicySource` decides what each container admits, `ContainerBridgePortMatcher` adds its bridge port, and the nftables table is generated
- * from the result. Until the source and the links are known, the previous run's rules remain in force.
+ * A `PolicySource` decides what each container admits, `ContainerBridgePortMatcher` adds its bridge port, and the
+ * nftables table is generated from the result. After a restart, the old rules remain in force until the source has
+ * loaded and the bridge ports have been read.
  */
 
 import type { Lease } from '../../../core/addresses/lease.ts'
@@ -49,9 +50,12 @@ declare module '../../../core/event.ts' {
 
 declare module '../../../core/effect.ts' {
   interface FeatureEffects {
-    policy: /** Containers that are waiting for their rules may be able to start. */
+    policy: /** Asks for another check of the containers whose start is delayed until their rules are written. */
       | { readonly type: 'recheck-starts' }
-      /** The kernel's rules have begun to cover these addresses, which containers have on other networks. */
+      /**
+       * Signals that the kernel now has rules for these addresses, which containers have on networks other than
+       * starling's.
+       */
       | { readonly type: 'other-addresses-covered'; readonly addresses: readonly Address[] }
   }
 }
@@ -70,7 +74,7 @@ export interface PolicySource extends Pick<FeaturePart, 'touched'> {
   readonly isKnown: boolean
   /** True while the source is still loading and the delay has not been reported as a problem. */
   readonly isAwaited?: boolean
-  /** Returns true if the containers must be classified again. */
+  /** Handles an event. Returns true if `classify` must be called again. */
   handle?(event: FeatureEvent): boolean
   /** Handles a changed node record. Returns true if the containers must be classified again. */
   changed(change: RecordChange): boolean
@@ -78,29 +82,35 @@ export interface PolicySource extends Pick<FeaturePart, 'touched'> {
   classify(containers: readonly AttachedLeases[]): ContainerIsolation[]
   /** Derives a container's identity from its lease alone, which may come from an earlier run. */
   identityOf(lease: Lease): ContainerIsolation['identity']
-  /** Brings the groups up to date. */
+  /** Brings the addresses in `groups` up to date. */
   fill(): void
   problems(): Problem[]
   find?(name: string): { readonly name: string; readonly addresses: readonly string[] }[]
-  /** Returns when other hosts are expected to admit a new container, if that is worth waiting for. */
+  /**
+   * Returns when other hosts' rules are expected to admit the new container at this address. Implemented only if
+   * delaying the container's start is worthwhile.
+   */
   admittedAt?(address: string): Millis
 }
 
 export interface PolicyView {
   /** The desired state of the local containers. */
   readonly containers: readonly LocalContainer[]
-  /** The containers as last written to the kernel. Undefined unless the last write of this run succeeded. */
+  /**
+   * The containers whose rules were last written to the kernel. Undefined before this process's first write, and after
+   * a failed write.
+   */
   readonly written: readonly LocalContainer[] | undefined
   /** True while enforcement is postponed until all hosts are ready. */
   readonly isStaged: boolean
   readonly source: Pick<PolicySource, 'isKnown' | 'find' | 'admittedAt'>
-  /** Why this host cannot isolate. */
+  /** Why this host cannot enforce network policy, or undefined if it can. */
   readonly obstacle: { readonly why: EnforcementObstacle; readonly error: string } | undefined
   readonly gateways: readonly NodeGateway[]
   containerAt(address: string): LocalContainer | undefined
 }
 
-/** The minimum time between two writes. Changes in between are batched into one transaction. */
+/** The minimum time between two nftables writes. Changes in between are batched into one transaction. */
 const spacingMs = 20
 
 const hasSideAddresses = memoized((containers: readonly LocalContainer[]) =>
@@ -121,7 +131,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
   #gateways = { all: [] as readonly NodeGateway[], isStale: true }
   #coveredOtherAddresses = new Set<string>()
   #readError: string | undefined
-  /** True if the bridge may lack its netfilter flags and setting them has not been requested yet. */
+  /** True if we still have to request that netfilter be enabled on the bridge, in case it is off. */
   #needsFlags = true
   #failure: PolicyView['obstacle']
   #conntrackLack: string | undefined
@@ -218,7 +228,8 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
   changed(change: RecordChange): void {
     this.#gateways.isStale ||= hasUnderlayChanged(change)
     if (this.source.changed(change)) this.#reclassify()
-    // A new Pod waits until this node has published its address.
+    // A new Pod's start is delayed until this node has published its address, so check again when our own record
+    // changes.
     if (change.node === this.#context.config.self) this.#recheckStarts()
     this.#context.wake('host')
   }
@@ -341,7 +352,8 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
       this.#failure = isProgramMissing ? { why: 'no-nft', error: '' } : { why: 'nft-failed', error }
     this.written = state && error === undefined ? this.#containersOf.get(state) : undefined
     if (this.written && this.written !== before) this.#rulesWritten(this.written)
-    // Update the problems, because containers are reported as cut off only while the kernel has rules.
+    // Containers are reported as cut off only while the kernel has policy rules, so re-evaluate them when the rules
+    // appear or disappear.
     if (!this.written !== !before) this.#reclassify()
     this.#reportObstacle()
     this.#recheckStarts()
@@ -366,8 +378,8 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
   }
 
   /**
-   * Whether rules may be written. Never true while the leases are unreadable, because the rules would then cut off all
-   * containers.
+   * Whether policy rules may be written. False while the stored leases are unreadable, because rules built without
+   * leases would cut off all containers.
    */
   get #mayEnforce(): boolean {
     const isWanted = !this.#isPurged && !this.#isLanBridge && !this.isStaged
@@ -375,8 +387,9 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
   }
 
   /**
-   * Whether staged isolation can take effect here. All containers must be described first, or the rules would cut them
-   * off and other hosts would not admit them.
+   * Whether this host is ready for isolation to be switched on across the cluster. The runtime must first have supplied
+   * every container's metadata. Otherwise the rules would cut those containers off, and other hosts would not admit
+   * them.
    */
   get #isReadyToEnforce(): boolean {
     const isDescribed = this.containers.every(

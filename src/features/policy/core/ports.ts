@@ -8,7 +8,7 @@ export interface BridgeLinkSnapshot {
   readonly hasNetfilter: boolean
   readonly hasIpvs: boolean
   readonly ports: readonly ObservedBridgePort[]
-  /** The MAC addresses resolved for leases that were granted without a MAC address. */
+  /** MAC addresses found by ARP or NDP, for leases that were granted without one. */
   readonly answers: readonly { readonly address: string; readonly mac: string }[]
 }
 
@@ -32,12 +32,14 @@ export function matchNewBridgePorts(
   const isBound = ({ port }: Lease): boolean => port !== undefined && present.has(port.name)
   const macOf = (lease: Lease) =>
     lease.mac || answers.find(({ address }) => address === lease.address.text)?.mac
-  // Bind leases with a MAC address from the runtime first, because that is more trustworthy than a neighbour's reply.
+  // Match leases whose MAC address came from the runtime first, because that is more trustworthy than an ARP or NDP
+  // reply.
   const unbound = leases
     .filter((lease) => !isBound(lease))
     .sort((a, b) => b.mac.length - a.mac.length)
   if (unbound.length === 0) return []
-  // A full host has a thousand ports, so only those with a wanted MAC address are indexed.
+  // Index only the bridge ports whose MAC address belongs to an unmatched lease, because a host may have a thousand
+  // ports.
   const wanted = new Set(unbound.map(macOf))
   const candidates = new Map(
     ports.filter(({ mac }) => wanted.has(mac)).map((port) => [port.name, port]),
@@ -67,8 +69,8 @@ const namesOf = memoized(
 )
 
 /**
- * Whether two leases may share a port. Manual and gRPC leases always may, because they do not say which container they
- * belong to.
+ * Whether two leases may share a bridge port, as the leases of one container do. Two manual or gRPC leases always may,
+ * because they do not say which container they belong to.
  */
 const mayShare = (a: Lease, b: Lease): boolean =>
   containerKey(a) === containerKey(b) ||

@@ -37,7 +37,7 @@ interface Classified {
   readonly uses: readonly AddressGroupReference[]
 }
 
-/** Provides the peers that stand for groups of containers. */
+/** Creates the policy peer that matches all containers of a project, or all containers with a name. */
 interface GroupPeers {
   project(word: string, dnsWord: string | undefined): PolicyPeer
   named(name: string): PolicyPeer
@@ -81,8 +81,8 @@ class Projects implements PolicySource {
   }
 
   /**
-   * True once the rules may be rewritten after a restart: the other nodes' lists have arrived, or a local lease has
-   * changed. Until then, the previous run's rules stay in place.
+   * True once the rules may be rewritten after a restart: either the other nodes' member lists have arrived, or a local
+   * lease has changed. Until then, the previous run's rules stay in place.
    */
   get isKnown(): boolean {
     return this.#base.lists.isInSync || !this.#firstLeases
@@ -115,7 +115,8 @@ class Projects implements PolicySource {
     const isolations = containers.map(
       (leases) => (this.#classified.get(leases) ?? this.#classifyOne(leases)).isolation,
     )
-    // Release the old uses last, so that a group that is still needed keeps its elements.
+    // Release the old address group references only after acquiring the new ones, so that a group that is still needed
+    // keeps its addresses.
     for (const use of ended) this.#members.release(use)
     return isolations
   }
@@ -129,7 +130,8 @@ class Projects implements PolicySource {
   }
 
   problems(): Problem[] {
-    // While `isolate` is waiting for other nodes, a different problem already names those nodes.
+    // Report the nodes that do not isolate projects. Skip this while the `isolate` setting waits for them before taking
+    // effect, because another problem then names them.
     const nodes = this.#base.staged.isWaiting('isolate') ? [] : [...this.#differing.values()].sort()
     const hasDns = this.#base.offered.names !== undefined
     const { leftOut } = this.#list
@@ -165,7 +167,8 @@ class Projects implements PolicySource {
     if (this.#firstLeases && this.#firstLeases !== leasesText(this.#base.ipam.view().leases()))
       this.#firstLeases = undefined
     const change = this.#list.set(fastFlatMap(containers, formatMemberLines))
-    // Removals are urgent, because other hosts admit an address for as long as it is listed.
+    // Publish removals with the top priority, `stop`, because other hosts admit an address for as long as it is in our
+    // member list.
     this.#list.publish(change.removed.length > 0 ? 'stop' : 'start')
     this.#update(this.#context.config.self, this.#list.current)
     this.#collisions.ownLinesChanged(change)
@@ -204,8 +207,8 @@ function isolationOf(
     rules.unshift({ peers, ports: 'all', by: 'its project' })
     if (!dnsProjectToken(lease)) rules.push(...earlier.rules)
   }
-  // Labels from the image are normally ignored. A container without a project is open by default, though, so there the
-  // image's `starling.allow` can only restrict access, and is safe to apply.
+  // Labels inherited from the image are normally ignored, so that an image cannot grant access. A container without a
+  // project is open by default, so its image's `starling.allow` can only restrict access and is safe to apply.
   const closing = project ? [] : imageLabels.filter(([key]) => key === 'starling.allow')
   const labels = parseLabels(
     own.some(([key]) => key === 'starling.allow') ? own : [...own, ...closing],
@@ -230,8 +233,8 @@ function isolationOf(
 const identityOf = (lease: Lease): string => memberTokensOf(lease).join(' ')
 
 /**
- * Whether the runtime has supplied a lease's workload. A name is not enough, because Docker may send it before the
- * labels.
+ * Whether the runtime has supplied the container's metadata (`workload`), or none is expected. A name is not enough,
+ * because Docker may send it before the labels.
  */
 function isDescribed(lease: AttachedLeases[0]): boolean {
   const { door } = lease.attachment

@@ -33,7 +33,7 @@ export class AddressReuseGuard {
   readonly #context: Context
   readonly #base: Base
   readonly #identityOf: (lease: Lease) => ContainerIsolation['identity']
-  /** The current holder of each address. After a restart it is rebuilt from the stored leases. */
+  /** The container that currently has each address. After a restart this is rebuilt from the stored leases. */
   readonly #holders: Map<string, Holder>
   /** The addresses that were leased when the agent started. The first update clears this list. */
   readonly #restored: string[]
@@ -59,12 +59,15 @@ export class AddressReuseGuard {
     base.ipam.trackFormerHolders((address, rest) => this.#formerOf(address, rest))
   }
 
-  /** Called whenever the agent may have joined the cluster. */
+  /** Records when the agent first got in sync with the cluster. Called whenever that may have happened. */
   noticeSync(): void {
     if (this.#context.isInSync) this.#inSyncAt ??= this.#context.now
   }
 
-  /** Records new and released holders. A changed container appears in both `removed` and `added`. */
+  /**
+   * Records which containers have taken or released addresses. A changed container appears in both `removed` and
+   * `added`.
+   */
   update({ added, removed }: Difference<LocalContainer>): void {
     const { wallMs } = this.#context
     const ended = new Set([
@@ -95,8 +98,8 @@ export class AddressReuseGuard {
   }
 
   /**
-   * Returns when to check again, or undefined if the container may use its addresses. The end of a wait is stored in
-   * the lease.
+   * Returns when to check a blocked container again, or undefined if it may use its addresses. When the block ends,
+   * this clears the lease's record of the previous container (`former`).
    */
   waitsUntil(leases: AttachedLeases, { identity }: ContainerIsolation): Millis | undefined {
     if (leases.every(({ former }) => !former)) return undefined
@@ -147,7 +150,8 @@ export class AddressReuseGuard {
     const { now, wallMs } = this.#context
     this.noticeSync()
     if (this.#inSyncAt === undefined) return now + recheckMs
-    // Allow 1 ms for rounding. A release time further in the future means that the clock was set back, so ignore it.
+    // Convert the wall-clock release time to the monotonic clock. Ignore a time in the future (beyond 1 ms of
+    // rounding), which means that the wall clock was set back.
     const releasedAt = releasedAtMs > wallMs + 1 ? 0 : Math.floor(now - (wallMs - releasedAtMs))
     return Math.max(releasedAt, this.#inSyncAt) + this.#spreadMs
   }

@@ -14,8 +14,8 @@ export interface ContainerStartDecision {
 }
 
 /**
- * Decides whether a lease's container may start. `conntrackError` is set if the previous holder's connections could not
- * be removed.
+ * Decides whether a lease's container may start. `conntrackError` is set if the conntrack entries of the address's
+ * previous container could not be removed.
  */
 export function decideContainerStart(
   policy: PolicyView,
@@ -49,8 +49,8 @@ export function decideContainerStart(
     const cause = source.isKnown ? 'try again' : "the agent still waits for Kubernetes' API server"
     return waiting(`the rules of network policy are not written yet: ${cause}`)
   }
-  // Docker creates the port and describes the container only after we respond. Until then, the container can only make
-  // outbound connections.
+  // Do not wait for the bridge port or the container's metadata, because Docker provides them only after we respond.
+  // Until they arrive, the container can only make outbound connections.
   if (lease.attachment.door !== 'cni') return { isFinal: inKernel !== undefined }
   if (wanted?.identity === undefined)
     return waiting(

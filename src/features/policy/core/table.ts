@@ -1,6 +1,6 @@
 /**
- * Declares the nftables table for network policy. Every process loads this file, so the rule generator is kept
- * elsewhere.
+ * Declares the nftables table for network policy. Every process loads this file, so the rule generator is in other
+ * files, which are loaded only when needed.
  */
 
 import type { TableContents, TableDefinition } from '../../../core/kernel/tables/table.ts'

@@ -24,8 +24,8 @@ export interface BackendSet {
 }
 
 /**
- * Limit on backend maps, because the kernel searches its maps linearly on each table change. A service with more
- * backends gets its own chain.
+ * The maximum number of backend maps, limited because the kernel searches its maps linearly on each change to the
+ * nftables table. A service with more backends than this gets its own chain instead.
  */
 const mapsMax = 32
 
@@ -96,8 +96,8 @@ export const randomDnatRules = (targets: readonly Address[]): string[] =>
   draw(targets.map(({ family, text }) => `dnat ${nftFamilyKeyword[family]} to ${text}`))
 
 /**
- * Builds rules that pick one of the statements with equal probability. The first statement is also the fallback,
- * because every service with backends has a first backend.
+ * Builds rules that pick one of the statements with equal probability. The first statement goes last and is
+ * unconditional. It is a safe fallback, because it selects the first backend, which every non-empty service has.
  */
 const draw = (statements: readonly string[]): string[] =>
   statements

@@ -72,8 +72,8 @@ export class ServiceBackends {
   }
 
   /**
-   * Marks for re-evaluation the services of nodes whose liveness, subnets or paths have changed. Returns when to check
-   * again.
+   * Finds the nodes whose liveness, subnets or network paths have changed, and marks their services for re-evaluation.
+   * Returns when to check again.
    */
   checkNodes(): Millis {
     const { cluster, liveness } = this.#base
@@ -127,7 +127,7 @@ export class ServiceBackends {
   }
 
   /**
-   * Returns the service's containers. Containers on hosts that fail path probes are marked as not ready. If that would
+   * Returns the service's containers, marking them as not ready if our probes do not reach their host. If that would
    * leave no ready container, the probes are ignored.
    */
   containersOf(service: Service): Placed[] {

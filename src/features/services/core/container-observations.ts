@@ -1,4 +1,4 @@
-/** Remembers which of this host's containers are attached to the bridge, and which pass their port checks. */
+/** Remembers which of this host's containers are attached to the bridge, and which pass their TCP readiness checks. */
 
 import type { Lease } from '../../../core/addresses/lease.ts'
 import { type Address, includesAddress } from '../../../core/ip/address.ts'

@@ -1,4 +1,7 @@
-/** Holds the listings of all nodes, and derives each service's addresses from them. Every node comes to the same result. */
+/**
+ * Collects what every node publishes about each service (its "listing"), and derives the service's addresses from that.
+ * Every node comes to the same result.
+ */
 
 import { type Address, compareAddresses } from '../../../core/ip/address.ts'
 import { type LineDiff, lineKey } from '../../../core/lists/pages.ts'
@@ -26,15 +29,15 @@ interface Rival extends ServiceAddressClaim {
   readonly hasContainers: boolean
 }
 
-/** All claims on one address. */
+/** The services that claim one address, and which of them owns it. */
 interface Contest {
   readonly rivals: readonly Rival[]
   readonly owner: string | undefined
 }
 
 /**
- * The parsed lines that one node publishes about one service. Container lines are ignored unless the service's line is
- * present.
+ * The parsed lines that one node publishes about one service: one for the service itself, and one per container. The
+ * container lines are ignored without the service line.
  */
 interface Lines {
   service?: ServiceListing | undefined
@@ -58,7 +61,10 @@ export class ServiceDirectory {
    */
   readonly #contests = new Map<string, Contest>()
 
-  /** `isUsable`: false for an address outside the pools, or in a subnet that a host holds. */
+  /**
+   * `isUsable` says whether a service may have an address. It is false outside the pools, and inside any host's
+   * container subnet.
+   */
   constructor(isUsable: (address: Address) => boolean) {
     this.#isUsable = isUsable
   }
@@ -116,8 +122,8 @@ export class ServiceDirectory {
       else lines.containers.delete(key)
     }
     for (const slice of added) {
-      // Force a copy of the line. V8 stores a substring as a view of its page, which would keep outdated pages in
-      // memory.
+      // Force a copy of the line. V8 stores a substring as a view of its parent string, so the line would keep a whole
+      // outdated page of the list in memory.
       const line = ` ${slice}`.slice(1)
       const key = lineKey(line)
       if (key === serviceIdFromLineKey(key)) linesFor(key).service = parseServiceLine(line)
@@ -146,7 +152,7 @@ export class ServiceDirectory {
     for (const name of names) this.#stale.add(name)
   }
 
-  /** Re-evaluates the marked services. Returns the services that may have changed. */
+  /** Re-evaluates the services that are marked as stale. Returns the names of those that may have changed. */
   settle(): string[] {
     const concerned = new Set(this.#stale)
     for (const text of new Set([...this.#stale].flatMap((name) => this.#reindex(name)))) {
@@ -162,7 +168,7 @@ export class ServiceDirectory {
     return [...concerned]
   }
 
-  /** Returns the addresses that the service claims or has claimed. */
+  /** Updates the index of a service's address claims. Returns the addresses that it claimed before or claims now. */
   #reindex(name: string): string[] {
     const before = this.#claimed.get(name) ?? new Set<string>()
     const after = new Set(this.#rivalsOf(name).map(({ address }) => address.text))
@@ -232,8 +238,8 @@ export class ServiceDirectory {
 }
 
 /**
- * Returns the service that gets a contested address. Normally the oldest claim wins. However, a label that requests the
- * address beats a service without containers, so that a renamed service can keep its address.
+ * Returns the service that gets a contested address. Normally the oldest claim wins. However, a service whose label
+ * requests the address beats a service without containers, so that a renamed service can keep its address.
  */
 function winnerOf(rivals: readonly Rival[]): string | undefined {
   const pinning = new Set(rivals.filter(({ isPinned }) => isPinned).map(({ service }) => service))

@@ -24,7 +24,7 @@ declare module '../../../core/event.ts' {
 
 declare module '../../../core/effect.ts' {
   interface FeatureEffects {
-    /** Answered by `services-loaded`. */
+    /** Asks the agent to import the feature's code. It replies with the event `services-loaded`. */
     dormant: { readonly type: 'load-services' }
   }
 }
@@ -71,7 +71,8 @@ class Dormant implements FeaturePart {
       base.kernel.keepTable(
         tableResource(context, table, () => (this.#isNeeded ? 'undecided' : undefined)),
       )
-    // The previous run's list stays published until the feature is loaded.
+    // Load the feature if this node published services before it restarted. That list stays published unchanged until
+    // the feature is loaded.
     if (base.lists.own(servicesListDefinition).current.size > 0) this.#need()
     this.flush()
   }

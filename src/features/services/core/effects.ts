@@ -1,4 +1,6 @@
-/** Requests the I/O that services need. Each effect replaces the previous effect of its type. */
+/**
+ * Emits the effects (requests for I/O) that services need. Each effect supersedes the previous one of the same type.
+ */
 
 import type { Family } from '../../../core/ip/address.ts'
 import type { Context } from '../../../core/step/context.ts'
@@ -15,13 +17,13 @@ declare module '../../../core/effect.ts' {
 }
 
 type ServiceEffect =
-  /** Answered by `ports-checked` whenever a result changes. */
+  /** Sets the TCP readiness checks to run. The event `ports-checked` follows whenever a result changes. */
   | { readonly type: 'check-ports'; readonly checks: readonly PortCheck[] }
   /** Enables hairpin mode on the bridge ports of the containers with these MAC addresses. Answered by `bridge-read`. */
   | { readonly type: 'configure-bridge-ports'; readonly macs: readonly string[] }
-  /** Answered by `lan-read` and `lan-elected`. */
+  /** Sets the LAN addresses for which to elect a holder. Results arrive in the events `lan-read` and `lan-elected`. */
   | { readonly type: 'run-elections'; readonly contests: readonly LanElectionInput[] }
-  /** Answered by `lan-answers-checked`. */
+  /** Checks that containers can reply to LAN clients. Results arrive in the event `lan-answers-checked`. */
   | { readonly type: 'check-lan-answers'; readonly checks: readonly LanReplyCheck[] }
   | ({ readonly type: 'remove-stale-flows' } & ConntrackCleanupRequest)
 
@@ -31,7 +33,10 @@ export interface ConntrackCleanupRequest {
    * and must be removed.
    */
   readonly coverage: number
-  /** Uses the state at the time of the call, because backends may be added while the sweep runs. */
+  /**
+   * Whether a conntrack entry must be deleted. Uses the current backends rather than a snapshot, because backends may
+   * be added while conntrack is being scanned.
+   */
   isStale(family: Family, flow: ConntrackFlow): boolean
 }
 
@@ -49,8 +54,8 @@ export class ServiceEffectEmitter {
 
   followContainers(containers: readonly LocalServiceContainer[]): void {
     const { isPending, written } = this.#ruleset
-    // Postpone port checks until the nftables rules are written, because one of those rules hides the checks from
-    // applications.
+    // Postpone TCP readiness checks until the nftables rules are written. One rule drops the final ACK of each check,
+    // and without it applications would see the connections.
     const checks = (isPending ? [] : containers)
       .filter(({ labels }) => labels.check > 0)
       .flatMap(({ leases, labels }) => leases.map((lease) => portCheckOf(lease, labels.check)))

@@ -93,7 +93,8 @@ export function serviceDisplayName(service: string): string {
 }
 
 /**
- * Explains that `owner` still reserves an address after losing its containers. The result follows the word "because".
+ * Explains that the service `owner` still reserves an address after losing its containers. The text is worded to follow
+ * "because" in a message.
  */
 export const describeAddressGracePeriod = (owner: string): string =>
   `the service ${serviceDisplayName(owner)} keeps it for ${serviceGraceSeconds / 60} minutes after its last container, unless you run starling services ${quoteShellWord(serviceDisplayName(owner))} --forget`

@@ -12,7 +12,10 @@ import { lineKey, linesOf, truncateLinesToLimit } from '../../../core/lists/page
 
 const bytesMax = 12_288
 
-/** A node publishes this list once it has seen any service. */
+/**
+ * Defines the list in which a node publishes its services. A node starts to publish it once it has seen any service in
+ * the cluster.
+ */
 export const servicesListDefinition: ListDefinition = {
   name: 'services',
   bytesMax,
@@ -41,8 +44,8 @@ function toText(lines: readonly string[]): LegacyListText {
     )
     return {
       line: own.find((line) => lineKey(line) === name) ?? name,
-      // Ready containers come first, then older containers, because a container that drops off the list loses its
-      // connections.
+      // Put ready containers first, and otherwise keep the oldest first. The list may be truncated, and a container
+      // that is cut from it loses its connections.
       containers: containers.sort((a, b) => Number(isReady(b)) - Number(isReady(a))),
     }
   })
@@ -78,7 +81,10 @@ function containersMaxOf(services: readonly Service[]): number {
   return low
 }
 
-/** Converts an older agent's string into lines. If a service appears twice, its first line is used. */
+/**
+ * Converts an older agent's service list, which is a single string, into lines of the current format. If a service
+ * appears twice, its first line is used.
+ */
 function fromText(text: string): string[] {
   const byService = Map.groupBy(linesOf(text), lineKey)
   return [...byService].flatMap(([service, [line = '']]) => {

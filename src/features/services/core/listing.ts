@@ -1,4 +1,6 @@
-/** Writes and reads a listing: the lines of a node's list about one service. See docs/internals/protocol.md. */
+/**
+ * Formats and parses a listing: the lines that one node publishes about one service. See docs/internals/protocol.md.
+ */
 
 import {
   formatPortWithProtocol,
@@ -16,11 +18,11 @@ export interface ServiceListing {
   readonly containers: readonly ServiceContainer[]
   readonly lan: readonly LanAddressOffer[]
   readonly requests: readonly LanAddressRequest[]
-  /** When the node will drop the listing if it has no containers. 0 while it has containers. */
+  /** When this listing expires, or 0 while the service has containers on the node. */
   readonly until: number
   /**
-   * A cutoff time set by `starling services --forget`. All nodes ignore a listing of this service that has no
-   * containers and expires by then.
+   * A cutoff time set by `starling services --forget`. All nodes ignore this service's container-less listings that
+   * expire by this time.
    */
   readonly forgets: number
 }
@@ -77,7 +79,7 @@ export interface LanAddressOwnership {
   readonly since: number
   /** The holder's own address on that LAN. */
   readonly host: Address
-  /** True if the holder was cut off from most nodes, and so perhaps from the clients. */
+  /** True if the holder lost contact with most nodes, which suggests that LAN clients could not reach it either. */
   readonly wasCutOff: boolean
 }
 

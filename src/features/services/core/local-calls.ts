@@ -18,13 +18,13 @@ export interface LocalBackendRule {
   readonly caller: Address | 'host'
   /** The service's address. */
   readonly address: Address
-  /** Ports that are exempt from this rule, because all backends admit the caller there. */
+  /** Destination ports on which any backend may be used, because all backends admit the caller on them. */
   readonly except: readonly PortRange[]
   readonly targets: readonly Address[]
 }
 
 export class LocalBackendRules {
-  /** The array keeps its identity until its contents change. */
+  /** The rules of all services. This stays the same array until its contents change. */
   all: readonly LocalBackendRule[] = []
   readonly #base: Base
   readonly #directory: ServiceDirectory
@@ -36,7 +36,10 @@ export class LocalBackendRules {
     this.#directory = directory
   }
 
-  /** `reviewed` lists the services whose addresses, containers or access rules may have changed. */
+  /**
+   * Recomputes which connections must use a local backend. `reviewed` lists the services whose addresses, containers or
+   * access rules may have changed.
+   */
   update(
     containersOf: ReadonlyMap<string, readonly LocalServiceContainer[]>,
     reviewed: readonly string[],

@@ -59,7 +59,10 @@ export class ServiceNameResolver {
   }
 }
 
-/** A service without a project that is called `db.shop` looks like the service `db` of the project `shop`. */
+/**
+ * True for a service that has no project but has a dot in its name. One called `db.shop` could be mistaken for the
+ * service `db` of the project `shop`.
+ */
 const isImitation = (service: string): boolean => service.includes('.') && !service.includes('/')
 
 const imitationsIn = memoized((containers: readonly LocalServiceContainer[]) =>

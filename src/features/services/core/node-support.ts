@@ -45,7 +45,10 @@ export class ServiceSupportTracker {
     else if (!this.#withoutListSince.has(node)) this.#withoutListSince.set(node, this.#context.now)
   }
 
-  /** Names the running nodes that lack support, and sets `recheck` to the end of the next grace period. */
+  /**
+   * Returns a problem that names the running nodes that do not support services. Nodes that still have time to publish
+   * their service list are skipped, and `recheck` is set for when that time ends.
+   */
   problem(recheck: Timer): Problem | undefined {
     const { cluster, liveness } = this.#base
     const nodes: string[] = []

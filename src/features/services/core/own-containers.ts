@@ -43,7 +43,7 @@ export interface HostNetworkSettings {
 
 export interface ContainerCheckResults {
   isOpen(lease: Lease, port: number): boolean
-  /** The lease has outlived its container, as in a power cut. */
+  /** True if the lease's container no longer exists, as happens after a power cut. */
   isAbandoned(lease: Lease): boolean
 }
 
@@ -163,7 +163,7 @@ const otherAddressesOf = (
   { isolates }: HostNetworkSettings,
 ): SecondaryAddressMapping[] =>
   leases.flatMap(({ address, workload, former, port }) =>
-    // With network policy on, a container's addresses on other networks count only once its anti-spoofing rules are in
+    // With network policy on, ignore a container's addresses on other networks until its anti-spoofing rules are in
     // place.
     (isolates && (former || !port) ? [] : (workload?.sideAddresses ?? []))
       .flatMap((text) => parseAddress(text) ?? [])

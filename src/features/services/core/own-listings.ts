@@ -1,6 +1,6 @@
 /**
- * Decides what this node publishes about each service. It adopts the service's existing address or chooses a new
- * address, and remembers that for a day after the last container is gone.
+ * Decides what this node publishes about each service. The node adopts the service's existing address or chooses a new
+ * one. It remembers the address for a day after the service's last container is gone.
  */
 
 import type { Base } from '../../../core/feature-part.ts'
@@ -35,7 +35,7 @@ export interface LocalServicePublisherDeps {
   readonly directory: ServiceDirectory
   readonly list: PublishedList
   readonly ranges: ServiceAddressRanges
-  /** Brings the directory up to date. */
+  /** Makes `directory` re-evaluate the services that have changed. */
   settle(): void
   /** The subnets that have service addresses. */
   inUse(): Prefix[]
@@ -44,7 +44,7 @@ export interface LocalServicePublisherDeps {
 type LanWordsOf = (service: string) => Pick<ServiceListing, 'lan' | 'requests'>
 
 export class LocalServicePublisher {
-  /** This host's containers, oldest first. */
+  /** This host's containers by service id, oldest first. */
   readonly byService = new Map<string, readonly LocalServiceContainer[]>()
   readonly #context: Context
   readonly #deps: LocalServicePublisherDeps
@@ -96,7 +96,9 @@ export class LocalServicePublisher {
     this.#set({ ...emptyListing(service), forgets })
   }
 
-  /** Reviews the services whose containers have changed, and those that were touched. */
+  /**
+   * Recomputes what this node publishes for services whose containers have changed, or that were marked with `touch`.
+   */
   update(
     containers: readonly LocalServiceContainer[],
     lanOf: LanWordsOf,
@@ -111,7 +113,8 @@ export class LocalServicePublisher {
       else if (old) this.#remember(old)
     }
     this.#forgetOldest(byService.size)
-    // Update the directory first, because a service's claims rank differently depending on whether it has containers.
+    // Update the service directory before choosing addresses, because which service wins a contested address depends on
+    // which have containers.
     this.#settle()
     const chosen = new Set<string>()
     for (const service of this.#stale) {
@@ -208,8 +211,8 @@ export class LocalServicePublisher {
     const isServed = directory.get(service)?.listings.some(([, each]) => each.containers.length > 0)
     const isOver = until <= now || until <= directory.forgetsOf(service)
     const isInGrace = this.#isInGrace(until)
-    // After the grace period, drop the listing if other nodes still have containers, since those nodes keep the
-    // address.
+    // Drop the listing once it has expired. If the service still runs on other nodes, drop it as soon as the grace
+    // period ends, since those nodes keep its address.
     if (isOver || (isServed && !isInGrace)) return undefined
     return { ...old, containers: [], lan: [], requests: isInGrace ? old.requests : [], until }
   }
@@ -230,7 +233,8 @@ export class LocalServicePublisher {
     if (!this.#deps.base.lists.isInSync) return old
     if (pinned) {
       const same = [present, old].find((claim) => claim?.address.text === pinned.text)
-      // Date a new claim after all competing claims, even if clocks are skewed.
+      // The oldest claim on an address wins, so give a new claim a later timestamp than all competing ones, even if
+      // clocks are skewed.
       const rivals = [...directory.claimsOn(pinned), ...(present ? [present] : [])]
       const since = same?.since ?? Math.max(this.#seconds, ...rivals.map((each) => each.since + 1))
       return { address: pinned, since, isPinned: !this.#mustWait(service, pinned) }

@@ -16,7 +16,9 @@ import { mixedHash } from '../../../core/text/fnv1a.ts'
 
 const blockSizeMax = 65_536
 const triesPerBlock = 64
-/** Limits the search in an IPv6 pool. */
+/**
+ * The maximum number of address blocks to search for a free service address. An IPv6 pool has too many to try them all.
+ */
 const blocksMax = 1_024
 
 export class ServiceAddressRanges {
@@ -30,8 +32,8 @@ export class ServiceAddressRanges {
   }
 
   /**
-   * True if the address is in a pool but not in any node's subnet. Depends only on the records, so that all nodes
-   * agree.
+   * True if a service may use the address: it is in a pool, but not in any node's subnet. This depends only on the
+   * published node records, so that all nodes agree.
    */
   readonly isUsable = (requested: Address): boolean => {
     const subnet = this.#base.cluster.subnetOf(requested)
@@ -59,8 +61,8 @@ export class ServiceAddressRanges {
   }
 
   /**
-   * Returns ranges that cover these subnets, widened to whole blocks where possible. Omits subnets that overlap this
-   * host's other networks or routes.
+   * Returns ranges that cover these subnets. Where possible, a subnet is widened to its whole block (the unit in which
+   * a pool is set aside for services). Subnets that overlap this host's other networks or routes are omitted.
    */
   covering(subnets: readonly Prefix[]): Prefix[] {
     const { pools, limits } = this.#context.config
@@ -69,7 +71,7 @@ export class ServiceAddressRanges {
       const isFree = (range: Prefix) => !own.some((each) => overlaps(each, range))
       const found: Prefix[] = []
       for (const subnet of subnets.filter((each) => contains(pool.prefix, each))) {
-        // Most subnets lie in the block of the previous subnet.
+        // Fast path: most subnets are already covered by the range found for the previous subnet.
         const previous = found.at(-1)
         if (previous && contains(previous, subnet)) continue
         const block = prefix(subnet.family, subnet.first, blockLengthOf(pool))
@@ -104,8 +106,8 @@ export class ServiceAddressRanges {
       let last = pool.prefix.last
       for (let count = 0; count < blocksMax && last >= pool.prefix.first; count += 1) {
         const block = prefix(family, last, length)
-        // Every node excludes the blocks that hold service addresses from subnet claims. Those exclusions must not keep
-        // new services out.
+        // Ignore nodes' excluded ranges in a block that already has service addresses. Every node excludes such a block
+        // to keep host subnets out, but new services may still use it.
         const others = reserved.some((each) => contains(each, block)) ? [] : excluded
         const obstacle =
           cluster.holder(block)?.claim.prefix ??
@@ -121,8 +123,8 @@ export class ServiceAddressRanges {
   }
 
   /**
-   * Returns the parts of the pool used by this host's networks, or by routes to other nodes' extra prefixes and single
-   * addresses.
+   * Returns the parts of the pool that this host already uses: its own networks, and its routes to other nodes' extra
+   * prefixes or single addresses.
    */
   #ownUses({ prefix: pool }: Pool): Prefix[] {
     const { kernel, own } = this.#base
@@ -142,8 +144,8 @@ export const isInRanges = (
   ranges.some((range) => range.family === family && range.first <= value && value <= range.last)
 
 /**
- * The prefix length of a block of service addresses: normally 1/64 of the pool, which leaves 1,008 of the usual 1,024
- * subnets to hosts.
+ * Returns the prefix length of a block that is set aside for service addresses. A block is normally 1/64 of the pool,
+ * which leaves 1,008 of the usual 1,024 subnets to hosts.
  */
 const blockLengthOf = ({ prefix: { family, length }, subnetLength }: Pool): number =>
   Math.min(subnetLength, Math.max(length + 6, addressBits(family) - Math.log2(blockSizeMax)))

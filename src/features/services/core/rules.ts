@@ -36,7 +36,7 @@ interface LanLayout {
   readonly isHeld: boolean
 }
 
-/** Marks the agent's port checks. RFC 2474 leaves this value to local use. */
+/** The DSCP value that marks the packets of the agent's TCP readiness checks. RFC 2474 reserves it for local use. */
 export const portCheckDscp = 0x37
 
 export function buildServiceRules(layout: ServiceRuleInputs): TableContents {
@@ -142,13 +142,13 @@ function familyOf(layout: ServiceRuleInputs, v: Family): TableObjects & { rules:
       ...ifLan(`iif 0 ${from} @lan${v} ct status dnat masquerade`),
       ...[`@ranges${v}`, ...ifLan(`@lan${v}`)].flatMap((called) => [
         `ct original ${to} ${called} ${from} . ${to} @hairpin${v} masquerade`,
-        // A container on two networks connects through its default route. Rewrite its source, or the reply would go
-        // directly over the other network.
+        // A container on two networks may reach a service through its default route on the other network. Rewrite the
+        // source to its starling address, or the reply could return directly over that network and bypass reverse NAT.
         `ct status dnat ct original ${to} ${called} snat ${nftFamilyKeyword[v]} to ${from} map @sides${v}`,
       ]),
     ],
-    // Drop ICMP unreachable errors for connections that are not established yet. The client then retries, and reaches
-    // another backend once the dead host is removed.
+    // Drop ICMP unreachable errors for connections that are not established yet. If a backend's host has died, the
+    // client then keeps retrying, and reaches another backend once the dead one is removed.
     errors: [
       `${icmp} type destination-unreachable ${icmp} code { ${noWay} } ct status & seen-reply == 0 ct original ${to} @ranges${v} drop`,
     ],
@@ -197,8 +197,8 @@ const hostCallMap = (v: Family, calls: readonly LocalBackendRule[]) => ({
 })
 
 /**
- * Connections from the host to a single local backend are the common case. They use a map element instead of a rule
- * each, so that the lookup takes constant time.
+ * Builds the rules that keep connections on a local backend. In the common case the host is the caller and there is one
+ * backend. That case uses a map element instead of a rule, so that the lookup takes constant time.
  */
 const blocksOfCalls = memoizePerHashBucket(
   ({ address }: LocalBackendRule) => address.text,
@@ -238,8 +238,8 @@ function localRules({ caller, address, except, targets }: LocalBackendRule): str
 const portMatch = (port: PortRange): string => `${port.protocol} dport ${formatPortRange(port)}`
 
 /**
- * Builds bridge rules that send frames between a backend and its neighbours through the host, with or without
- * br_netfilter. A reply that was bridged directly would bypass reverse NAT.
+ * Builds bridge rules that make the host route, rather than bridge, traffic between a backend and other local
+ * containers. A directly bridged reply would bypass reverse NAT. The rules work with or without br_netfilter.
  */
 function framesOf({ families, backends, subnets, mac }: ServiceRuleInputs): TableObjects {
   if (backends.length === 0 || mac === '') return { sets: [], chains: [] }

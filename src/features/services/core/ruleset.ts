@@ -14,7 +14,9 @@ import { type RevisionedTableState, servicesTable } from './table.ts'
 interface Written {
   /** The revision of the local rule inputs from which these rules were built. */
   readonly ownRevision: number
-  /** Increases when translated connections may have become stale. */
+  /**
+   * A counter that increases when conntrack entries may have become stale, for example because a backend was removed.
+   */
   readonly removals: number
   /**
    * A counter that increases when the rules cover different addresses. Existing connections to a newly covered address
@@ -25,7 +27,7 @@ interface Written {
 }
 
 export class ServiceRuleset {
-  /** Undefined while the kernel is not known to have the rules. */
+  /** Describes the rules that were last written. Undefined while the kernel is not known to have them. */
   written: Written | undefined
   readonly #context: Context
   readonly #base: Base
@@ -71,7 +73,7 @@ export class ServiceRuleset {
     return canWrite && this.written?.ownRevision !== this.#ownRevision
   }
 
-  /** True if the rules will not be installed, because the write failed or the agent was purged. */
+  /** True if the rules will not be installed: the write failed, or `starling purge` or `starling leave` has run. */
   get isAway(): boolean {
     return this.#hasFailed || this.#base.kernel.isPurged
   }
@@ -106,8 +108,8 @@ export class ServiceRuleset {
     const layout = this.#layout
     const { config } = this.#context
     const { isInSync } = this.#base.lists
-    // Keep the previous run's rules until the lists are in sync, because the stored lists may be older than those
-    // rules.
+    // After a restart, leave the kernel's rules alone until other nodes' current service lists have arrived. The stored
+    // lists may be older than those rules.
     if (!layout || (!isInSync && !this.#base.kernel.isPurged)) return 'undecided'
     if (!this.#isWanted) return undefined
     const removals = this.#backends.removals + this.#ownRevision

@@ -68,11 +68,13 @@ export const servicesPartFactory =
   (context, base) =>
     new Services(context, base, facts)
 
-/** Minimum interval between reviews, so that changes are handled in batches. */
+/**
+ * The minimum interval between reviews (recomputations of the service state), so that changes are handled in batches.
+ */
 const spacingMs = 10
 /**
- * Interval of the periodic review. No event signals changes to the host's other routes, or the expiry of a remembered
- * service.
+ * How often the service state is recomputed even without an event. No event signals a change to the host's other
+ * routes, or the expiry of a service that has no containers.
  */
 const reviewMs = 30_000
 
@@ -201,7 +203,8 @@ class Services implements FeaturePart {
   conditionsChanged(): void {
     this.#ownDueAt = 0
     this.#reviewSoon('own')
-    // A node that leaves must release its LAN addresses even if it exits before the next review.
+    // Run the elections immediately when the node leaves the cluster, so that it releases its LAN addresses. The agent
+    // may exit before the next scheduled review.
     if (this.#base.kernel.isPurged) this.#runElections()
   }
 
@@ -218,7 +221,10 @@ class Services implements FeaturePart {
     this.#reviewSoon()
   }
 
-  /** Takes over the services that only a departed node had listed, if this is the live node with the lowest id. */
+  /**
+   * Takes over publishing the services that only a departed node had published. Only the live node with the lowest id
+   * does this.
+   */
   #inherit(listings: readonly ServiceListing[]): void {
     if (!this.#support.hasLowestId) return
     this.#settle()
@@ -239,8 +245,8 @@ class Services implements FeaturePart {
   }
 
   /**
-   * Runs the LAN elections, but only once the kernel has been read. An earlier election would release the previous
-   * run's addresses.
+   * Runs the elections for LAN addresses, but only once the kernel's network state has been read. Before that, an
+   * election would release the addresses that the host kept across the agent's restart.
    */
   #runElections(): void {
     if (this.#reviewed.isKernelKnown) this.#effects.runElections()
@@ -274,8 +280,8 @@ class Services implements FeaturePart {
       ({ family, first }) => !isInRanges(ranges, { family, value: first }),
     )
     const backends = backendsOf(this.#containers)
-    // Keep the previous run's route to the service ranges until all lists have arrived, because some service may still
-    // need it.
+    // After a restart, keep the existing route to the service ranges until all nodes' service lists have arrived. A
+    // service that we have not heard of yet may need it.
     if (lists.isInSync || ranges.length > 0) kernel.reserve(ranges)
     if (backends.length > 0) kernel.surveyBridgeTraffic()
     this.#ruleset.update({
@@ -311,13 +317,15 @@ class Services implements FeaturePart {
     const { removals } = this.#backends
     this.#containers = containers
     this.#otherAddresses = otherAddresses
-    // Keep the previous run's list until both the leases and the kernel have been read.
+    // After a restart, leave this node's published service list unchanged until both the leases and the kernel's
+    // network state have been read.
     if (this.#base.ipam.isUnreadable || !this.#context.isMet('kernel')) return
     this.#lan.review(containers)
     const { reviewed, refusals } = this.#own.update(containers, this.#lan.listingFieldsOf)
     this.#calls.update(this.#own.byService, reviewed)
     this.#context.report('services/containers', ...problems, ...refusals)
-    // Publish stopped containers urgently, so that they are not rate-limited behind started containers.
+    // Publish removed backends with the top priority, `stop`, so that they do not queue behind rate-limited updates
+    // about new containers.
     const isUrgent = this.#backends.removals > removals || this.#lan.isRequested
     this.#list.publish(isUrgent ? 'stop' : 'start')
   }

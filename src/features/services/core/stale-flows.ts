@@ -25,8 +25,8 @@ type FamilyFlow = ConntrackFlow & { readonly family: Family }
 const connectionProtocols = [6, 132]
 
 /**
- * True if a conntrack entry must be deleted. An established TCP or SCTP connection is kept while its container exists.
- * Other flows are moved once their backend is not ready.
+ * True if a conntrack entry must be deleted. An established TCP or SCTP connection is kept while its backend container
+ * exists. Any other flow is deleted once its backend is not ready, so that its next packet picks another.
  */
 export function isFlowStale(
   flow: FamilyFlow,
@@ -41,7 +41,8 @@ export function isFlowStale(
       mustMove(flow, layout, localTargets(flow, layout) ?? served.backendSet.targets)
     )
   const held = layout.lan.find(({ address, isHeld }) => isHeld && isCalled(address))
-  // The flow has no NAT, so it began before this host took the address.
+  // A flow without NAT is stale if this host holds its destination LAN address, because it must have begun before the
+  // host took that address.
   if (reply.from === original.to) return held !== undefined
   if (!held && !layout.formerlyHeld.some(isCalled)) return false
   const targets = held?.forwards.flatMap((forward) => forward.targets) ?? []
@@ -58,14 +59,15 @@ function mustMove(
   const isCaller = isAt(family, original.from)
   const [, own] =
     (isAnswered ? undefined : otherAddresses.find(([otherAddress]) => isCaller(otherAddress))) ?? []
-  // The flow began before the rules knew the container's second address, so its source was not translated.
+  // The flow comes from a container's address on another network, but began before the SNAT rule for that address
+  // existed. Delete it so that its source gets translated.
   if (own && own.value !== reply.to && own.value !== reply.from) return true
   return !targets.some(isAt(family, reply.from))
 }
 
 /**
- * If the flow must go to a backend on this host, returns those backends. The flow may have begun before they existed,
- * and be stuck at a remote backend that rejects it.
+ * Returns the local backends if the flow is restricted to them. The flow may have begun before they existed, and be
+ * stuck at a remote backend whose policy rejects it.
  */
 function localTargets(
   { family, original, isAnswered }: FamilyFlow,

@@ -1,11 +1,14 @@
 /**
- * Declares the nftables tables for services. Every process loads this file, so the code that builds the rules is kept
- * elsewhere.
+ * Declares the nftables tables for services. Every process loads this file, so the rule builders are in other files,
+ * which are loaded only when needed.
  */
 
 import type { TableContents, TableDefinition } from '../../../core/kernel/tables/table.ts'
 
-/** `revision` must be the first property, so that comparing two different states stops before the large `contents`. */
+/**
+ * An nftables table's desired state. `revision` must be the first property, so that a deep comparison finds a
+ * difference before it reaches the large `contents`.
+ */
 export interface RevisionedTableState {
   readonly revision: number
   readonly contents: TableContents

@@ -105,8 +105,8 @@ export class ServiceViewBuilder {
   }
 
   /**
-   * Returns the nodes that most likely hold a LAN address. Live nodes with a confirmed hold are preferred, because
-   * other claims are probably outdated.
+   * Returns the nodes that most likely hold a LAN address. Prefers live nodes on which a LAN client has used the
+   * address, because other nodes' claims to hold it are probably outdated.
    */
   #holdersAmong(offers: readonly (LanAddressOffer & { readonly node: NodeId })[]): NodeId[] {
     const { base, requests } = this.#sources
@@ -117,7 +117,7 @@ export class ServiceViewBuilder {
   }
 }
 
-/** Explains why a service refuses connections. The result follows the word "because". */
+/** Explains why a service refuses connections. The text is worded to follow "because" in a message. */
 function whyUnready({ containers, addresses }: ServiceView): string {
   if (containers.length === 0) return 'it has no container'
   if (addresses.length === 0) return 'it has no address'

@@ -1,4 +1,4 @@
-/** Runs the elections for LAN addresses. */
+/** Runs the elections that decide which host holds each floating LAN address. */
 
 import type { Address } from '../../../core/ip/address.ts'
 import { isEqual } from '../../../core/step/equal.ts'
@@ -21,12 +21,15 @@ interface Running {
   /** The candidacy that was passed to the election's last step. */
   candidacy: LanAddressCandidacy | undefined
   observedAt: Millis
-  /** A probe may not have been sent, so silence proves nothing. */
+  /**
+   * True if the last step's actions failed. A probe may then not have been sent, so a lack of answers does not show
+   * that the address is free.
+   */
   hasFailed: boolean
 }
 
 const stepMs = 25
-/** Polling interval for gateways and MAC addresses, whose changes trigger no event. */
+/** How often to poll the host's route gateways and interface MAC addresses, whose changes trigger no event. */
 const readMs = 30_000
 
 export function runElections(
@@ -68,8 +71,8 @@ export function runElections(
     const moves = election.step(candidacy, one.hasFailed ? undefined : observation, clock.now())
     if (moves.includes('release')) log.info(`released the LAN address ${address.text}`)
     if (moves.includes('hold') && !tenure) log.info(`took the LAN address ${address.text}`)
-    // Tell the core about the election result first. Otherwise it would mistake the new address for an address that the
-    // operator configured.
+    // Report the election result before adding the address to the interface. Otherwise the core would mistake it for an
+    // address that the operator configured.
     report()
     one.hasFailed = true
     for (const move of moves) await kernel.perform(move, { address, ifindex: election.ifindex })

@@ -1,4 +1,7 @@
-/** Adds and removes LAN addresses, and sends and reads their probes through the rules of probe-rules.ts. */
+/**
+ * Adds and removes LAN addresses on the host's interfaces. Also sends ARP and NDP probes and reads the answers, using
+ * the nftables rules from probe-rules.ts.
+ */
 
 import { readAddress, writeAddress } from '../../../adapters/netlink/address-message.ts'
 import { dumpObjects, dumpRequest } from '../../../adapters/netlink/dump.ts'
@@ -46,7 +49,7 @@ interface Neighbour {
  * as if a packet were waiting.
  */
 const useWord = 1 << 16
-/** Tolerance for the granularity of the kernel's clock. */
+/** The tolerance when comparing the ages of nftables set elements, which the kernel measures in clock ticks. */
 const tickMs = 10
 
 export class LanAddressKernelAdapter {
@@ -131,8 +134,9 @@ export class LanAddressKernelAdapter {
   }
 
   /**
-   * True if the LAN address precedes the host's own address, so that IPv4 would pick it as the source. This happens if
-   * a DHCP client re-adds the host's address, or if a version 0.2.0 agent added the LAN address with scope `link`.
+   * True if the floating LAN address comes before the host's own in the interface's address list, so that IPv4 would
+   * pick it as the source. This happens if a DHCP client re-adds the host's address, or if a version 0.2.0 agent added
+   * the LAN address with scope `link`.
    */
   async #comesFirst({ address, ifindex }: Neighbour): Promise<boolean> {
     if (address.family === 6) return false
@@ -153,8 +157,8 @@ export class LanAddressKernelAdapter {
   }
 
   /**
-   * Makes the kernel send one ARP request or neighbour solicitation. The entry is deleted in the same batch, to prevent
-   * retries.
+   * Makes the kernel send one ARP request or neighbour solicitation. The neighbour entry that triggers it is deleted in
+   * the same netlink batch, so that the kernel does not retry.
    */
   async #solicit(neighbour: Neighbour): Promise<void> {
     let failure: string | undefined

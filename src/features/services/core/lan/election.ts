@@ -1,12 +1,16 @@
 /**
  * Elects the host that holds one floating LAN address, using ARP or NDP probes on the LAN itself.
  *
- * A standby host probes the address, and takes it after a period of silence and a final burst of unanswered probes. The
- * period grows with the host's rank, which comes from the records, so candidates do not act at once. The holder renews
- * the address, keeps probing, and announces it only after another unanswered burst. It releases the address when a
- * better holder or a machine outside the cluster answers, or to hand over to a node that serves more. A host never
- * takes an address that it sees answered, and each part of a split LAN can have its own holder. If the agent stops, the
- * kernel removes the address after `lanAddressLifetimeMs`.
+ * A standby host probes the address, and takes it after a period of silence and a final burst of unanswered probes.
+ * Hosts derive their rank from the published node records. Those further back wait longer, so that they do not all act
+ * at once.
+ *
+ * The holder renews the address, keeps probing, and announces it only after another unanswered burst. It releases the
+ * address when a holder with higher priority or a machine outside the cluster answers. It also hands over to a node
+ * that can serve more of the address's services.
+ *
+ * A host never takes an address for which it sees answers, and each part of a split LAN can have its own holder. If the
+ * agent stops, the kernel removes the address after `lanAddressLifetimeMs`.
  */
 
 import { type Address, compareAddresses } from '../../../../core/ip/address.ts'
@@ -33,7 +37,7 @@ export interface LanAddressCandidacy {
   readonly isCutOff: boolean
 }
 
-/** Another node that wants the address, as its last record shows it. */
+/** Another node that wants to hold the LAN address, according to the last record that it published. */
 export interface CompetingLanNode {
   /** The node's MAC address on the LAN. Empty for an agent of version 0.2.0. */
   readonly mac: string
@@ -45,7 +49,7 @@ export interface CompetingLanNode {
   readonly isAway: boolean
 }
 
-/** The packets that have arrived from the LAN since the last step. */
+/** What this host has seen on the LAN since the election's last step. */
 export interface LanObservation {
   /** The MAC addresses of the machines that have answered for the address, or announced it. */
   readonly claims: readonly string[]
@@ -92,13 +96,13 @@ const vacatedMs = 5_000
  */
 const conflictMs = 2_000
 /**
- * How long a holder is still treated as disconnected after it rejoins the cluster. It needs this time to learn whether
- * another node has taken the address.
+ * How long a host that holds the address still counts as cut off after it rejoins the cluster. It needs this time to
+ * learn whether another node has taken the address.
  */
 const rejoinedMs = 10_000
 /**
- * The initial delay between handover attempts. A failed handover costs clients a second, so the delay quadruples each
- * time.
+ * The initial delay between attempts to hand the address over to another node. A failed attempt interrupts clients for
+ * a second, so the delay quadruples each time.
  */
 const handoverMs = 15_000
 const never = Number.NEGATIVE_INFINITY
@@ -106,7 +110,7 @@ const never = Number.NEGATIVE_INFINITY
 export class LanElection {
   /** The interface on which the host has the address, or last had it. */
   ifindex: number
-  /** When the next step is needed, unless the candidacy changes. */
+  /** When `step` must next be called. A change to this host's candidacy needs an earlier call. */
   dueAt: Millis = never
   readonly #foreignMachines: ForeignMachineTracker
   readonly #wallOffsetMs: number
@@ -127,7 +131,10 @@ export class LanElection {
   #rivals = ''
   #handovers = { count: 0, againAt: never }
 
-  /** `earlier` is the previous run's outcome. Its `tenure` is set only if the host still has the address. */
+  /**
+   * `earlier` is the election's outcome from before the agent restarted. Its `tenure` is set only if the host still has
+   * the address.
+   */
   constructor(earlier: LanElectionOutcome & Record<'ifindex' | 'wallMs', number>, now: Millis) {
     this.ifindex = earlier.ifindex
     this.#tenure = earlier.tenure
@@ -159,7 +166,8 @@ export class LanElection {
     if (!candidacy || !observation || now > this.#probedAt + burst.validMs) this.#burstProbes = 0
     if (!candidacy || !observation) this.#silentSince = undefined
     if (this.#tenure && !candidacy) this.#heldAt = now
-    // After a long pause of the agent, another host may have the address.
+    // Give up the address if we are no longer a candidate on this interface, or did not renew it in time. If the agent
+    // was paused for that long, another host may have taken it.
     const isLost =
       candidacy?.ifindex !== this.ifindex || now >= this.#renewedAt + lanAddressLifetimeMs
     if (this.#tenure && isLost) return this.#release()
@@ -194,12 +202,13 @@ export class LanElection {
     const stranger = this.#foreignMachines.among(claims, candidacy, now)
     if (stranger) this.#foreignMachines.heard(stranger, now)
     const isBarred = !candidacy.mayTake || this.#foreignMachines.hasOne(now)
-    // The wait starts once this host may take the address.
+    // Restart the silence timer for as long as this host is barred from taking the address.
     if (isBarred) this.#silentSince = now
     if (claims.length > 0) this.#silentSince = undefined
     if (claims.length > 0 || isBarred) this.#burstProbes = 0
     const state = this.#stateOf(candidacy, now)
-    // Probe more often just after a release. The previous holder may still answer once, which restarts the wait.
+    // Probe more often just after another host has released the address. That host may still answer once, which
+    // restarts the silence timer.
     const pauseMs = state === 'vacated' && !isBarred ? probeMs.vacated : probeMs.answered
     // Hosts further back in line probe less often, to reduce LAN traffic.
     if (this.#silentSince === undefined || isBarred)
@@ -272,7 +281,7 @@ export class LanElection {
     { tenure, observation }: { tenure: LanAddressOwnership; observation: LanObservation },
     now: Millis,
   ): boolean {
-    // Some switches send a host's broadcasts back to it.
+    // Ignore our own MAC address, because some switches send a host's broadcasts back to it.
     const claims = observation.claims.filter((mac) => mac !== candidacy.mac)
     const stranger = this.#foreignMachines.among(claims, candidacy, now)
     if (observation.isCalled && !isOwnershipConfirmed(tenure) && !this.#isCalled) {

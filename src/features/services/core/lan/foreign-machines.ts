@@ -18,7 +18,10 @@ interface Nodes {
   }[]
 }
 
-/** How long an outside machine keeps its address after its last answer. Long enough for a NAS or a router to reboot. */
+/**
+ * How long a LAN address counts as taken after a machine outside the cluster last answered for it. Long enough for a
+ * NAS or a router to reboot.
+ */
 const rememberedMs = 300_000
 /** A machine counts as silent after this time, which is longer than the interval between probes. */
 const silentMs = 6_000
@@ -35,14 +38,15 @@ export class ForeignMachineTracker {
   #last: { readonly mac: string; readonly since: Millis; readonly heardAt: Millis } | undefined
   #wasHeld = false
 
-  /** `mac` is the outside machine that the previous run knew, if any. */
+  /** `mac` identifies the outside machine that was using the address before the agent restarted, if any. */
   constructor(mac: string | undefined, now: Millis) {
     this.#last = mac ? { mac, since: now - unreportedMs, heardAt: now } : undefined
   }
 
   /**
-   * Returns a MAC address in `claims` that belongs to a machine outside the cluster. While another node holds the
-   * address, unknown MAC addresses are attributed to that node, since it may have several interfaces.
+   * Takes the MAC addresses that answered for the LAN address (`claims`), and returns one from outside the cluster, if
+   * any. While another node holds the address, unknown MAC addresses are attributed to that node, since it may have
+   * several interfaces.
    */
   among(claims: readonly string[], { mac, rivals }: Nodes, now: Millis): string | undefined {
     const holders = rivals.filter(
@@ -54,7 +58,8 @@ export class ForeignMachineTracker {
     const hasOldHolder = rivals.some((rival) => rival.tenure && rival.mac === '')
     for (const [each, at] of this.#nodes)
       if (!hasOldHolder && now > at + formerNodeMs) this.#nodes.delete(each)
-    // Require an actual answer, because a stored record may show a holder that has since released the address.
+    // Believe that another node holds the address only if something answers on the LAN. The node's stored record may
+    // predate its release of the address.
     const hasLivingHolder = holders.length > 0 && claims.length > 0
     if (hasLivingHolder || this.#nodes.has(this.#last?.mac ?? '')) this.#last = undefined
     const isHeld = this.#wasHeld || holders.length > 0

@@ -1,4 +1,7 @@
-/** Keeps a plan for each LAN address that this host's containers request, and the table that probes for them. */
+/**
+ * Manages the floating LAN addresses that this host's containers request. Plans how to handle each, and maintains the
+ * nftables table used to probe them.
+ */
 
 import type { Base } from '../../../../core/feature-part.ts'
 import { tableResource } from '../../../../core/host/firewall.ts'
@@ -29,11 +32,11 @@ export type LanEvent =
 export interface LanFacts {
   /** The MAC address of each interface, by ifindex. */
   readonly macs: ReadonlyMap<number, string>
-  /** The requested LAN addresses that are gateways in this host's routes. */
+  /** The requested LAN addresses that this host's routes use as a next hop. */
   readonly gateways: readonly Address[]
 }
 
-/** An address that needs an election. */
+/** The input for electing the host that holds one LAN address. */
 export interface LanElectionInput {
   readonly address: Address
   readonly candidacy: LanAddressCandidacy | undefined
@@ -49,8 +52,8 @@ export interface LanReplyCheck {
 }
 
 /**
- * Checks connect to the discard port. A refused connection proves that replies arrive, without involving any
- * application.
+ * The TCP port used to test whether a container's replies get through. Even a refused connection proves that they do,
+ * so no application needs to be involved.
  */
 const discardPort = 9
 
@@ -69,7 +72,7 @@ export class LanAddresses {
   #dropped: readonly Address[] = []
   #containers: readonly LocalServiceContainer[] = []
   #plans: readonly LanAddressPlan[] = []
-  /** Undefined before the first review. */
+  /** The desired nftables table for probing LAN addresses. Undefined until `review` first runs. */
   #table:
     | { readonly probed: readonly ProbedLanAddress[]; readonly state: RevisionedTableState }
     | undefined
@@ -96,7 +99,7 @@ export class LanAddresses {
     return this.#plans.length > 0
   }
 
-  /** The LAN addresses that the host has. */
+  /** The services' LAN addresses that are currently configured on this host's interfaces. */
   get held(): HostAddress[] {
     return this.#base.kernel.interfaces
       .routableAddresses()
@@ -127,7 +130,7 @@ export class LanAddresses {
   get answerChecks(): LanReplyCheck[] {
     return this.#plans.flatMap(({ forwards, candidacy }) => {
       const from = candidacy?.host
-      // Only IPv4 has rp_filter.
+      // Skip IPv6. The check looks for replies dropped by rp_filter, which exists only for IPv4.
       if (from?.family !== 4) return []
       return forwards.flatMap(({ targets }) =>
         targets.map((address) => ({ address, port: discardPort, from })),
@@ -264,7 +267,7 @@ const distinct = (all: readonly Address[]): Address[] => [
 
 function outcomesIn(listings: readonly ServiceListing[]): Map<string, LanElectionOutcome> {
   const outcomes = new Map<string, LanElectionOutcome>()
-  // If several services list an address, the most recently used service wins.
+  // If several services request the same address, take its state from the service that had containers most recently.
   for (const { address, takenAt, stranger: mac } of listings
     .toSorted(compareByLastUse)
     .flatMap(({ requests }) => requests)) {

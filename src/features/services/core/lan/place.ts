@@ -6,7 +6,7 @@ import { containsAddress, prefix } from '../../../../core/ip/prefix.ts'
 import type { HostAddress } from '../../../../core/kernel/route.ts'
 import { isSameNatSite } from '../../../../core/records/record.ts'
 
-/** Returns this host's own address on the same LAN. */
+/** Returns this host's own address on the LAN that contains `address`. */
 export function findHostAddressOnLan({ kernel }: Base, address: Address): HostAddress | undefined {
   const { interfaces } = kernel
   return interfaces.addresses().find((each) => {
@@ -20,7 +20,8 @@ export function findHostAddressOnLan({ kernel }: Base, address: Address): HostAd
 }
 
 /**
- * Returns why the address must never be taken, even if nobody answers for it. The result follows the word "because".
+ * Returns why the LAN address must never be taken, even if nobody answers for it. The text is worded to follow
+ * "because" in a message.
  */
 export function whyLanAddressReserved(
   base: Base,
@@ -29,7 +30,7 @@ export function whyLanAddressReserved(
 ): string | undefined {
   const { family, value } = address
   const { length = addressBits(family) } = findHostAddressOnLan(base, address) ?? {}
-  // A link between two routers uses both of its addresses (RFC 3021, RFC 6164).
+  // Skip /31 and /127 point-to-point links, on which both addresses are usable (RFC 3021, RFC 6164).
   if (length < addressBits(family) - 1) {
     const { first, last, text } = prefix(family, value, length)
     if (value === first) return `it is the network address of ${text}`

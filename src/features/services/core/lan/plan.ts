@@ -45,7 +45,7 @@ export interface LanPlanInput {
   readonly containers: readonly LocalServiceContainer[]
   readonly published: readonly PublishedLanRequest[]
   readonly place: HostAddress | undefined
-  /** Undefined until the interface has been read. */
+  /** This host's MAC address on the LAN. Undefined until the interface has been read. */
   readonly mac: string | undefined
   readonly outcome: LanElectionOutcome | undefined
 }
@@ -82,8 +82,8 @@ export function planLanAddress(situation: LanPlanInput, deps: PlanDeps): LanAddr
   const contenders = contendersIn(published, deps)
   const present = contenders.filter(({ isAway }) => !isAway)
   const holders = situation.outcome?.tenure ? [] : present.filter(({ tenure }) => tenure)
-  // Find the services that are reachable at this address. If nobody holds the address, use the best candidate's
-  // services.
+  // Find the services that are reachable at this address: those that its holder serves. If no node holds it, use the
+  // node that is best suited to.
   const [best = []] = (holders.length > 0 ? holders : [...present, { served }])
     .map((each) => each.served)
     .sort((a, b) => compareHostsByServices(sharing, { a, b }))
@@ -133,13 +133,15 @@ function ownRequests(
 ): Pick<LanAddressPlan, 'requests'> & { sharing: LanAddressSharing } {
   const { self } = context.config
   const requests = new Map<string, LanAddressRequest>()
-  // Ignore the running state in this node's own published requests, which may be out of date.
+  // Treat this node's published requests as not running, because they may be out of date. The loop below adds a current
+  // request for each service that runs here.
   const applicants: LanAddressRequester[] = published
     .filter(({ node }) => all.keepsPlace(node))
     .map((each) => (each.node === self ? { ...each, isRunning: false } : each))
   for (const [service, own] of Map.groupBy(containers, (each) => each.service)) {
     const old = published.find((each) => each.node === self && each.service === service)
-    // Keep an existing request while the link is down. Older requests win, so a new request could lose the address.
+    // While this host is off the LAN, make no new request but keep an existing one. Older requests win, so withdrawing
+    // and renewing it could lose the address.
     if (!place && !old) continue
     const ports = own
       .flatMap(({ labels }) => labels.lan)

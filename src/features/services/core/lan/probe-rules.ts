@@ -19,13 +19,13 @@ export interface ProbedLanAddress {
   readonly host: Address
   readonly ifindex: number
   readonly link: string
-  /** The host must not answer requests for the address. */
+  /** True if the host must not answer ARP or NDP requests for the address. */
   readonly isMuted: boolean
 }
 
 export type MacAddressSetKind = 'claims' | 'callers'
 
-/** How long a MAC address stays in a set after its last packet. */
+/** How long the nftables sets remember a MAC address after its last packet. */
 export const macSetTimeoutMs = 10_000
 
 export const macSetName = (kind: MacAddressSetKind, { family, value }: Address): string =>
@@ -80,7 +80,8 @@ function arpInput(probed: ProbedLanAddress): string[] {
   return [
     `${on('iif', probed)} arp saddr ip ${address.text} ${collect('claims', probed, 'arp saddr ether')}`,
     `${on('iif', probed)} ${request} arp saddr ip != ${address.text} ${collect('callers', probed, 'arp saddr ether')}`,
-    // Drop requests on all interfaces, because a second interface on the same LAN would answer too.
+    // To keep the host from answering for the address, drop requests on all interfaces. A second interface on the same
+    // LAN would answer too.
     ...(isMuted ? [`${request} drop`] : []),
   ]
 }
@@ -96,7 +97,7 @@ function arpOutput(probed: ProbedLanAddress): string[] {
   return [rewrite('probe', host), rewrite('announce', address)]
 }
 
-/** The target of a solicitation or an advertisement. */
+/** The nftables expression for the target address of a neighbour solicitation or advertisement. */
 const target = '@th,64,128'
 const hexOf = ({ value }: Address): string => `0x${value.toString(16).padStart(32, '0')}`
 

@@ -1,4 +1,7 @@
-/** Collects what the nodes of this site have published about LAN addresses. */
+/**
+ * Collects the requests for LAN addresses that nodes have published. Only nodes at this host's site count: those behind
+ * the same NAT, or all nodes without NAT.
+ */
 
 import type { PortRange } from '../../../../core/addresses/label-text.ts'
 import type { Base } from '../../../../core/feature-part.ts'
@@ -53,8 +56,8 @@ export class LanRequestIndex {
   }
 
   /**
-   * Groups the requests by address. Only this host's site is included, because another site's LAN may use the same
-   * addresses.
+   * Groups the requests by address. Nodes at other sites (separated from this host by NAT) are left out, because their
+   * LANs may use the same addresses.
    */
   byAddress(): Map<string, PublishedLanRequest[]> {
     const { cluster, own } = this.#base
@@ -67,7 +70,10 @@ export class LanRequestIndex {
     return Map.groupBy(all, ({ address }) => address.text)
   }
 
-  /** True if the node cannot have a LAN address, whatever its record says. */
+  /**
+   * True if the node cannot still hold a LAN address, whatever it last published: its host is gone, or its agent has
+   * been down long enough for the address to expire.
+   */
   isAway(node: NodeId): boolean {
     return isHostGone(this.#base.liveness.of(node)) || this.#isDownFor(node, lanAddressLifetimeMs)
   }
@@ -98,8 +104,8 @@ export class LanRequestIndex {
 }
 
 /**
- * Agents of version 0.2.0 publish no requests, so this builds a request for them. It covers all ports, because that
- * version never shares an address. It has top priority if the agent holds the address.
+ * Builds a LAN address request on behalf of a version 0.2.0 agent, which publishes none. The request covers all ports,
+ * because that version never shares an address. It has top priority if that agent holds the address.
  */
 const impliedRequest = ({ address, tenure }: LanAddressOffer): LanAddressRequest => ({
   address,

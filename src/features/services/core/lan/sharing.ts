@@ -45,7 +45,10 @@ export function resolveLanAddressSharing(
   return { admitted, clashes }
 }
 
-/** Returns the seniority of a service's request. A new request always ranks last, even if clocks are skewed. */
+/**
+ * Returns the timestamps that rank a service's request for a LAN address, where older wins. A new request is dated
+ * after all others, even if clocks are skewed.
+ */
 export function requestSeniorityOf(
   service: string,
   requests: readonly LanAddressRequester[],
@@ -59,8 +62,8 @@ export function requestSeniorityOf(
 }
 
 /**
- * Compares two hosts by the services that only one of them runs. The host with the oldest such service wins. The result
- * is negative if `a` wins.
+ * Decides which of two hosts should hold a LAN address, given the services that each runs. The oldest service that runs
+ * on only one of them decides in favour of that host. The result is negative if `a` wins.
  */
 export function compareHostsByServices(
   { admitted }: LanAddressSharing,
