@@ -46,7 +46,7 @@ export const canSeeHostProcesses = async (): Promise<boolean> =>
 
 export const runAsRootAdvice = 'run it as root: sudo starling doctor'
 
-/** The packages that contain the programs, in Debian and most other distributions. */
+/** The package to install for each program, as named in Debian and most other distributions. */
 const packages = { ip: 'iproute2', nft: 'nftables', iptables: 'iptables', ip6tables: 'iptables' }
 
 export function readProgramOutput(
@@ -74,5 +74,8 @@ function failure(program: string, error: Error, complaint: string): HostFact<nev
   return unknownFact(`${program} fails: ${first || error.message}`, runAsRootAdvice)
 }
 
-/** The output limit. It is large because the rules of a host with thousands of services take megabytes. */
+/**
+ * The limit on a program's output. It is large because a firewall listing takes megabytes on a host with thousands of
+ * services.
+ */
 const bytesMax = 64 * 1_048_576

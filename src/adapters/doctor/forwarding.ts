@@ -1,4 +1,4 @@
-/** Reads what the host's firewalls do with packets between containers of two hosts. */
+/** Determines whether this host's firewalls forward packets between local containers and containers on other hosts. */
 
 import { address, type Family } from '../../core/ip/address.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
@@ -90,7 +90,7 @@ export async function findFamiliesWithOpenForwarding(
   return unlimited
 }
 
-/** Runs a listing command. If nft is not installed, its rule set is assumed to be empty. */
+/** Runs a command that lists firewall rules. If nft is not installed, its rule set is assumed to be empty. */
 const list: RunRuleListingCommand = async (words) =>
   words[0] === 'nft'
     ? ((await runProgram(words).catch(ignoreMissingProgram)) ?? '{}')

@@ -42,9 +42,9 @@ export interface KernelModules {
 
 /** A field is undefined if this process cannot read its file. */
 export interface KernelModuleFiles {
-  /** The options that are set, each to `y` or `m`. */
+  /** The kernel config options that are enabled. The value is `y` (built in) or `m` (module). */
   readonly config: ReadonlyMap<string, string> | undefined
-  /** /proc/modules, modules.dep and modules.builtin. */
+  /** This field and the next two hold the text of /proc/modules, modules.dep and modules.builtin. */
   readonly loaded: string | undefined
   readonly installed: string | undefined
   readonly builtIn: string | undefined
@@ -103,7 +103,7 @@ async function readConfig(): Promise<ReadonlyMap<string, string> | undefined> {
       const lines = (await read()).matchAll(/^CONFIG_([A-Z0-9_]+)=([ym])$/gm)
       return new Map([...lines].map(([, option = '', value = '']) => [option, value]))
     } catch {
-      // Missing or unreadable. The next source may work.
+      // This copy of the kernel config is missing or unreadable, so try the next location.
     }
   }
   return undefined

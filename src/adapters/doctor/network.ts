@@ -5,7 +5,10 @@ import { readdir } from 'node:fs/promises'
 import { hasNetAdmin } from '../host/limitations.ts'
 import { type HostFact, knownFact, tryReadText, unknownFact } from './fact.ts'
 
-/** The checked settings by their path below /proc/sys/net. Undefined if the kernel does not have the setting. */
+/**
+ * The values of the sysctls that `starling doctor` checks, keyed by path below /proc/sys/net. A value is undefined if
+ * the kernel lacks that sysctl.
+ */
 export type Sysctls = ReadonlyMap<string, string | undefined>
 
 export async function readSysctls(links: readonly string[]): Promise<Sysctls> {
@@ -39,7 +42,7 @@ export async function readLinkMtus(): Promise<ReadonlyMap<string, number>> {
   return new Map((await Promise.all(read)).filter(([, mtu]) => Number.isInteger(mtu)))
 }
 
-/** True if the socket at `path` was created in this network namespace and under this path. */
+/** True if a Unix socket in this network namespace is listening, and was bound to exactly this `path`. */
 export async function isSocketInThisNamespace(path: string): Promise<boolean> {
   const sockets = await tryReadText('/proc/net/unix')
   // The columns are Num, RefCount, Protocol, Flags, Type, St, Inode and Path. Match only listening sockets, because an

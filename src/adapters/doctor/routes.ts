@@ -6,7 +6,7 @@ import { readProgramOutput, tryReadText } from './fact.ts'
 
 export interface HostRoute {
   readonly prefix: Prefix
-  /** Empty if the route rejects packets. */
+  /** The name of the outgoing interface. Empty if the route rejects packets. */
   readonly link: string
   /** The destination is directly on the link, without a gateway. */
   readonly isOnLink: boolean
@@ -17,12 +17,12 @@ export interface HostRoute {
 
 export interface HostRoutes {
   readonly routes: readonly HostRoute[]
-  /** True if starling's routes can be distinguished from others. */
+  /** True if the routes include their protocol numbers, by which starling's routes are told apart from others. */
   readonly isWhole: boolean
 }
 
 export async function readRoutes(): Promise<HostRoutes> {
-  // -N prints protocols as numbers, because the names depend on a file.
+  // -N prints route protocols as numbers. Their names come from a configuration file, so they can differ between hosts.
   const show = (family: string) =>
     readProgramOutput('ip', '-N', '-j', family, 'route', 'show', 'table', 'all')
   const [v4, v6] = await Promise.all([show('-4'), show('-6')])
@@ -48,7 +48,7 @@ export function parseIpRoutes(text: string, family: 4 | 6): HostRoute[] {
     nexthops?: { dev?: string; gateway?: string }[]
   }[]
   return shown.flatMap((route) => {
-    // Some versions also print types as numbers with `-N`.
+    // Skip the route types in `local`. With `-N`, some versions of `ip` print those types as the numbers 2 to 5.
     if (local.has(route.type ?? '') || ['2', '3', '4', '5'].includes(route.type ?? '')) return []
     const destination = destinationOf(route.dst ?? '', family)
     if (!destination) return []
@@ -97,7 +97,8 @@ async function ofProc6(): Promise<HostRoute[]> {
   return (await rows('/proc/net/ipv6_route')).flatMap((fields) => {
     const [first = '', length = '', , , , metric = '', , , flagText = '', link = ''] = fields
     const flags = Number.parseInt(flagText, 16)
-    // Routes to the loopback interface are the host's own addresses.
+    // Skip routes that are down. Also skip routes via `lo` that do not reject packets: they are for the host's own
+    // addresses.
     if (!(flags & up) || (link === 'lo' && !(flags & refuses))) return []
     return [
       {

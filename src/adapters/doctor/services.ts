@@ -1,4 +1,4 @@
-/** Detects other programs that manage networks, from their files. */
+/** Detects systemd-networkd, NetworkManager and Docker by their files, and reads their network settings. */
 
 import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
@@ -28,7 +28,10 @@ export interface NetworkManagerFacts {
 
 export interface DockerFacts {
   readonly isThere: boolean
-  /** The pools for networks without an explicit subnet. Undefined for Docker's defaults. */
+  /**
+   * The address pools from which Docker assigns subnets to networks that specify none. Undefined if Docker uses its
+   * defaults.
+   */
   readonly pools: readonly string[] | undefined
 }
 
@@ -72,7 +75,7 @@ export async function readDockerFacts(
   if (!text.isKnown) return text
   const isThere = existsSync('/var/run/docker.sock') || links.has('docker0')
   if (text.value === undefined) {
-    // Inside a container, the file may exist on the host without being visible.
+    // Inside a container, the host's daemon.json may exist without being visible, so report the settings as unknown.
     if (isThere && !(await canSeeHostProcesses())) return elsewhere("Docker's settings")
     return knownFact({ isThere, pools: undefined })
   }

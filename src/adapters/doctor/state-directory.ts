@@ -9,7 +9,7 @@ import { errorCodeOf } from '../../ports/errors.ts'
 import { type HostFact, knownFact, unknownFact } from './fact.ts'
 
 export interface StateDirectorySpace {
-  /** The directory, or its closest existing parent. */
+  /** The path that was measured: the state directory or, if that does not exist, its closest existing parent. */
   readonly path: string
   readonly freeBytes: number
   /** The number of files that can still be created. Undefined if the file system has no limit. */

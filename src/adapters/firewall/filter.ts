@@ -33,7 +33,10 @@ export const hasJumpToOwnChain = (filter: Filter, ours: OwnIptablesRules): boole
 const leadsTo = ({ chain }: OwnIptablesRules, rule: string): boolean =>
   ['-j', '-g'].some((word) => ` ${rule}`.endsWith(` ${word} ${chain}`))
 
-/** Returns the input for `iptables-restore --noflush`. Empty if nothing has to change. */
+/**
+ * Returns the input for `iptables-restore --noflush` that installs our accept chain and the jumps to it. Empty if
+ * nothing has to change.
+ */
 export function addAcceptRulesScript(
   filter: Filter,
   ours: OwnIptablesRules,
@@ -86,7 +89,8 @@ function parentsIn(filter: Filter, ours: OwnIptablesRules): string[] {
   const isAsked = forward.includes('-j DOCKER-USER') && filter.chains.has('DOCKER-USER')
   if (!isAsked || forward.some((rule) => /-j KUBE-/.test(rule))) return ['FORWARD']
   const user = rulesIn(filter, 'DOCKER-USER').filter((rule) => !leadsTo(ours, rule))
-  // The common ufw rules return from DOCKER-USER before our rule is reached. In that case, jump from FORWARD as well.
+  // If an earlier rule can return from DOCKER-USER, packets may never reach our jump. The rules commonly used with ufw
+  // do that. In that case, jump from FORWARD as well.
   const isLeftEarly = user
     .slice(0, lastPlaceAmong(user))
     .some((rule) => /-j RETURN$|-g \S+$/.test(rule))
@@ -100,12 +104,12 @@ function parentsIn(filter: Filter, ours: OwnIptablesRules): string[] {
 const precedesInForward = (rule: string): boolean => /-j (KUBE-|DOCKER-USER$)/.test(rule)
 
 /**
- * True unless the rule belongs to another starling agent. Such rules are ignored, or two agents would keep competing
- * for the last position.
+ * True unless the rule jumps to a starling agent's chain. In DOCKER-USER, our jump goes after all foreign rules. If
+ * other agents' jumps counted as foreign, two agents would keep competing for the last position.
  */
 const isForeignRule = (rule: string): boolean => !/-j STARLING(-\d+)?$/.test(rule)
 
-/** Counts the rules that must come before ours. */
+/** Returns the earliest position allowed for our jump: just after the last reachable rule that must precede it. */
 const firstPlaceAmong = (others: readonly string[], precedes: (rule: string) => boolean): number =>
   others.slice(0, lastPlaceAmong(others)).findLastIndex(precedes) + 1
 

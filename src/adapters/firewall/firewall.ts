@@ -1,5 +1,6 @@
 /**
- * Implements the Firewall port by running nft for starling's tables, and iptables for the rules that allow forwarding.
+ * Implements the `Firewall` interface. Runs nft for starling's own tables, and iptables for the rules that allow
+ * forwarding.
  */
 
 import type {
@@ -88,7 +89,7 @@ export function createFirewall({
     write: dryWrite,
     expectsDocker: doesDockerStartAtBoot(),
   })
-  /** The resources that this run may have written. */
+  /** The names of the firewall resources (tables and accept rules) that this process may have written. */
   const kept = new Set<string>()
   let listing: Promise<FirewallLeftovers> | undefined
   let isSurveying = false
@@ -98,7 +99,8 @@ export function createFirewall({
     const others = keptTables.committed(changes).filter(({ of }) => of !== 'elements')
     const isSurveyed = isSurveying && others.some((change) => rules.concerns(change))
     if (isSurveyed) rules.markDirty()
-    // Restoring a saved rule set may bring back one of our tables that is disabled.
+    // Also react to changes in our own tables: restoring a saved rule set may bring back a table whose feature is
+    // disabled.
     const isOurs = ({ table }: NftChange) => table.startsWith(`inet ${name}`)
     if (isSurveyed || others.some((change) => isOurs(change) || opening.concerns(change))) changed()
   }
@@ -109,8 +111,8 @@ export function createFirewall({
   }
   let cancelSpare = (): void => {}
   /**
-   * Pre-spawns an nft process for the next urgent write. It waits a moment first, because forking would delay the work
-   * that follows the current write.
+   * Starts an nft process in advance, to speed up the next write to a table marked `isUrgent`. The start is postponed
+   * by `spareMs`, because forking now would delay the work that follows the current write.
    */
   const prepareSpare = (): void => {
     const isWanted =

@@ -21,12 +21,13 @@ import { type BaseChain, evaluateChains, netfilterHooks, seesForwardedPackets } 
 /** The size limit for a rule listing. Parsing a longer listing would block the agent. */
 export const ruleListingLengthMax = 1_000_000
 
-/** Listings in progress, which simultaneous callers share. */
+/** The reads of the firewall rules that are in progress, one per family. Concurrent callers share a read. */
 const listings = new Map<Family, Promise<readonly BaseChain[]>>()
 
 /**
- * Evaluates a forwarded packet against the host's firewall. If `--open-forward` is off, pass the bridge's name as
- * `unopened`. The result then says whether that flag would help.
+ * Evaluates a forwarded packet against the host's firewall. `unopened` is the container bridge's name if
+ * `--open-forward` is off, and otherwise empty. Given the name, the result also says whether that flag would let the
+ * packet through.
  */
 export async function evaluateForwardedPacket(
   packet: Packet,
@@ -70,7 +71,7 @@ export async function readBaseChains(
   return chains.sort((a, b) => netfilterHooks.indexOf(a.hook) - netfilterHooks.indexOf(b.hook))
 }
 
-/** Reads the chains that iptables does not show. Rejects with a ProgramError. */
+/** Reads the nftables base chains that do not appear in the output of `iptables-save`. Rejects with a ProgramError. */
 export async function readNftBaseChains(
   families: readonly Family[],
   shown: IptablesTableNames,

@@ -10,23 +10,25 @@ import { isOwnTable } from './own-tables.ts'
 import { ProgramError, runProgram } from './program.ts'
 import type { BaseChain } from './verdict.ts'
 
-/** Minimum time between two listings of rules that change without a notification. */
+/** The minimum interval for polling rules that send no change notifications, such as those of legacy iptables. */
 const pollMs = 15_000
-/** The minimum pause between listings, which grows with the rule set: 95 s for a megabyte. */
+/**
+ * The minimum pause before the rules are listed again. It grows with the size of the last listing: 95 s for a megabyte.
+ */
 const pauseMsFor = (characters: number): number => (characters - 50_000) / 10
 
 export class HostRulesCache {
   readonly #clock: Clock
   readonly #ownTables: readonly TableDefinition[]
   readonly #changed: () => void
-  /** The output of each command. */
+  /** The cached output or error of each rule-listing command, keyed by its command line. */
   readonly #listings = new Map<string, string | ProgramError>()
   readonly #chains = new Map<Family, readonly BaseChain[] | undefined>()
   #legacy = ''
   #isDirty = true
   #polledAt = 0
 
-  /** `changed` is called for changes that only polling finds. */
+  /** `changed` is called when polling finds a rule change for which there was no notification. */
   constructor(clock: Clock, ownTables: readonly TableDefinition[], changed: () => void) {
     this.#ownTables = ownTables
     this.#clock = clock
@@ -70,7 +72,7 @@ export class HostRulesCache {
     this.#chains.clear()
   }
 
-  /** Undefined if the rules cannot be read. */
+  /** Returns other programs' base chains for the family, or undefined if the rules cannot be read. */
   async chains(family: Family): Promise<readonly BaseChain[] | undefined> {
     if (!this.#chains.has(family)) {
       const chains = await readBaseChains(family, this.#ownTables, this.#read).catch(asValue)
@@ -101,7 +103,7 @@ export class HostRulesCache {
     const listing = this.#listings.get(command) ?? (await list(command))
     this.#listings.set(command, listing)
     if (typeof listing === 'string') return listing
-    // Many Docker hosts have iptables without nft.
+    // Treat a missing nft as an empty rule set. Many Docker hosts have only iptables.
     if (listing.isAbsent && words[0] === 'nft') return '{}'
     throw listing
   }

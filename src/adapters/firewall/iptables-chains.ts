@@ -1,4 +1,4 @@
-/** Parses the chains that may drop packets from the output of `iptables-save`. */
+/** Parses the output of `iptables-save`, and extracts the chains that may drop packets. */
 
 import { parseIptablesTable } from './iptables-variants.ts'
 import {
@@ -125,13 +125,16 @@ function parse(chain: string, text: string): Parsed {
   return { conditions, action }
 }
 
-/** Options with values that are supported or can be ignored. */
+/** The options that this parser knows to be followed by a value. Each is either evaluated or safe to ignore. */
 const valued: ReadonlySet<string> = new Set([
   ...['-i', '-o', '-s', '-d', '-m', '--comment', '--ctstate', '--state', '-p'],
   ...['--dport', '--dports', '--src-type', '--dst-type', '--tcp-flags'],
 ])
 
-/** Returns undefined if the option is not a condition. */
+/**
+ * Converts an iptables option into a test on a packet. Returns undefined if the option does not restrict which packets
+ * match.
+ */
 function conditionOf(word: string, rest: readonly string[]): Condition | undefined {
   const [value = '', second = ''] = rest
   switch (word) {
@@ -153,7 +156,8 @@ function conditionOf(word: string, rest: readonly string[]): Condition | undefin
       return ({ port }) => (port === undefined ? undefined : isListed(port, value))
     case '--src-type':
     case '--dst-type':
-      // With these options the type depends on an interface.
+      // With `--limit-iface-in` or `--limit-iface-out`, the address type depends on the interface, so the result is
+      // unknown.
       if (rest.some((each) => each.startsWith('--limit-iface'))) return unknown
       return (flow) =>
         threeValuedOr(
@@ -167,7 +171,7 @@ function conditionOf(word: string, rest: readonly string[]): Condition | undefin
       return ({ isReply }) =>
         isReply ? undefined : second === (value.includes('SYN') ? 'SYN' : 'NONE')
     case '-m':
-      // The evaluated flows never have an IPv6 routing header.
+      // `-m rt` matches an IPv6 routing header, which the packets that we evaluate never have.
       if (value === 'rt') return never
       return known.has(value) ? undefined : unknown
     case '--comment':

@@ -1,4 +1,4 @@
-/** Finds the variants of iptables on a host, each of which may have its own rules. */
+/** Finds the variants of iptables (nft-based and legacy) on a host. Each may have its own rules. */
 
 import { readFile } from 'node:fs/promises'
 import type { Family } from '../../core/ip/address.ts'

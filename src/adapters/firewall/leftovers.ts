@@ -1,4 +1,4 @@
-/** Finds and removes the rules of an earlier run. */
+/** Finds and removes the firewall rules that an earlier run of the agent left behind. */
 
 import type { TableDefinition } from '../../core/kernel/tables/table.ts'
 import { ownIptablesRulesFor } from './filter.ts'
@@ -11,10 +11,10 @@ import { passThroughChainName } from './transit/pass-chain.ts'
 import { hasSetIpv6DropPolicy, removeForwardPolicyRules } from './transit/transit.ts'
 
 export interface FirewallLeftovers {
-  /** True if the rule that opens the firewall may exist. */
+  /** True if our rules that accept forwarded packets (the `openForward` setting) may still be installed. */
   readonly hasOpening: boolean
   readonly hasAny: boolean
-  /** True if one of the existing tables required enabling netfilter on the bridge. */
+  /** True if a leftover table is one for which the agent enables netfilter on the container bridge. */
   readonly filtersBridge: boolean
   hasTable(table: TableDefinition): boolean
 }
@@ -53,15 +53,18 @@ export async function removeRules(
 }
 
 /**
- * Whether a legacy `filter` table is loaded and so might contain our rule. Reading the rules would be expensive, and
- * few hosts have legacy tables.
+ * Whether a legacy iptables `filter` table is loaded, and so might contain our rules. The rules themselves are not
+ * read, which would be expensive. This rough test is enough, because few hosts have legacy tables.
  */
 async function isInLegacy(): Promise<boolean> {
   const tables = await Promise.all([loadedLegacyTables(4), loadedLegacyTables(6)])
   return tables.flat().includes('filter')
 }
 
-/** Reads only the names of chains, which is fast even for a large firewall. Undefined without nft. */
+/**
+ * Returns the lines of `nft list chains`, or undefined if nft is not installed. That command omits the rules, so it is
+ * fast even for a large firewall.
+ */
 async function listChains(): Promise<ReadonlySet<string> | undefined> {
   const listed = await tryRunProgram(['nft', 'list', 'chains']).catch(ignoreMissingProgram)
   return listed && new Set(listed.stdout.split('\n').map((line) => line.trim()))

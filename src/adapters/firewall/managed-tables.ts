@@ -25,7 +25,7 @@ export interface ManagedTablesDeps {
 interface Entry {
   readonly names: readonly string[]
   readonly table: ManagedTable
-  /** True while a write is in progress whose transaction has not been reported. */
+  /** True while we are writing this table and the kernel's notification of that write has not arrived yet. */
   isExpecting: boolean
   /**
    * The first transaction that arrives during our write is presumed to be our own. These are the sets that it changed.
@@ -43,9 +43,9 @@ const pacing = { repairsFree: 3, calmMs: 10_000, restMsMin: 1_000, restPerWork: 
 
 export class ManagedTables {
   readonly #deps: ManagedTablesDeps
-  /** The maintained tables, keyed by their first kernel name. */
+  /** The maintained tables. A table may consist of several kernel tables, and is keyed by the name of the first. */
   readonly #entries = new Map<string | undefined, Entry>()
-  /** The number of missed transactions that are not yet known to be our own writes. */
+  /** The number of transactions whose notifications were lost, and that have not been attributed to our own writes. */
   #unexplained = 0
   readonly #rests = new Set<() => void>()
 

@@ -1,6 +1,6 @@
 /**
- * Finds out which missing modules made the kernel reject a rule. It tests small rules against the kernel, which loads
- * modules on demand, so the result is also correct for built-in modules and inside a container.
+ * Finds the missing kernel modules that made a firewall rule fail. For each suspected module, it submits a small test
+ * rule, which makes the kernel load the module if it can. This also works for built-in modules and inside a container.
  */
 
 import { existsSync } from 'node:fs'
@@ -11,7 +11,7 @@ import { formatMissingModules } from '../../core/text/kernel-modules.ts'
 import { tryRunProgram } from './program.ts'
 
 interface Probe {
-  /** Matches the tables that need the module. */
+  /** Matches the text of rules that need the module. */
   readonly use: RegExp
   readonly family?: 'bridge'
   /** The body of a test chain that needs only this module and its dependencies. */
@@ -26,7 +26,7 @@ const probes = {
   nft_fib_inet: { use: /\bfib /, chain: 'fib saddr type local' },
   nft_numgen: { use: /\bnumgen /, chain: 'numgen random mod 2 == 0' },
   nft_reject_inet: { use: /\breject\b/, chain: 'reject' },
-  // A part of nf_tables since Linux 5.17.
+  // Since Linux 5.17, counters are built into nf_tables and need no separate module.
   nft_counter: { use: /\bcounter\b/, chain: 'counter' },
   nft_meta_bridge: {
     use: /^frames$/m,
@@ -66,8 +66,8 @@ async function missingModules(error: string, rules: string): Promise<string[]> {
 }
 
 /**
- * Checks for nf_conntrack, which no rule tests directly. Tries two rules that would load the module, and then looks for
- * its sysctl.
+ * True if nf_conntrack is missing. No test rule needs that module alone, so this submits two rules that would load it,
+ * and then looks for its sysctl.
  */
 async function lacksConntrack(): Promise<boolean> {
   await Promise.all([probes.nft_ct, probes.nft_chain_nat].map(isRefused))

@@ -1,4 +1,4 @@
-/** Parses the chains that may drop packets from the output of `nft --json`. */
+/** Parses the output of `nft --json`, and extracts the chains that may drop packets. */
 
 import type { Family } from '../../core/ip/address.ts'
 import type { FirewallVerdict } from '../../core/paths/explain/lookup.ts'
@@ -116,7 +116,7 @@ function objectsIn(listed: string): readonly Listed[] {
   try {
     return (JSON.parse(listed) as { nftables?: readonly Listed[] }).nftables ?? []
   } catch {
-    // nft 1.0 prints invalid JSON for flags of tables.
+    // This can happen with nft 1.0, which prints invalid JSON for a table that has flags.
     throw new ProgramError('nft did not print JSON')
   }
 }
@@ -197,8 +197,8 @@ function isOneOf(left: Fields, right: unknown, packet: FirewallFlow): boolean | 
 }
 
 /**
- * Evaluates a `fib saddr type` or `fib daddr type` match. Returns undefined with further flags, which make it depend on
- * an interface or a mark.
+ * Evaluates a `fib saddr type` or `fib daddr type` match. Returns undefined if the match has additional flags, because
+ * the result then depends on an interface or a packet mark.
  */
 function isOfType(
   { result, flags }: Fields,
@@ -222,7 +222,8 @@ function isOne(
   if (meta && (key === 'nfproto' || key === 'protocol')) {
     return isLiteral(value) ? value === familyWords[packet.family][key] : undefined
   }
-  // Packets between containers of the cluster are not translated.
+  // `ct status snat` and `ct status dnat` never match, because traffic between the cluster's containers does not go
+  // through NAT.
   if (ct && key === 'status') return isLiteral(value) && /^[sd]nat$/.test(value) ? false : undefined
   if (ct && key === 'state') {
     return isLiteral(value) ? value === conntrackStateOf(packet) : undefined
@@ -250,7 +251,7 @@ const familyWords = {
 } as const
 
 function isProtocol(value: unknown, { protocol = 'tcp' }: FirewallFlow): boolean | undefined {
-  // nft prints a number if the host has no name for it.
+  // nft prints the IP protocol as a number if the host has no name for that protocol.
   if (typeof value === 'number') return value === (protocol === 'tcp' ? 6 : 17)
   return isLiteral(value) ? value === protocol : undefined
 }

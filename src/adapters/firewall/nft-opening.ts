@@ -1,6 +1,6 @@
 /**
- * Implements `openForward` for native nftables: adds an accept chain to other programs' tables that drop forwarded
- * packets.
+ * Implements the `openForward` setting for native nftables. If another program's table drops forwarded container
+ * traffic, this adds a chain to that table to accept the traffic.
  */
 
 import { type Family, parseAddress } from '../../core/ip/address.ts'
@@ -34,7 +34,7 @@ const untouched = ['ip', 'ip6'].flatMap((family) =>
 
 interface Wanted {
   readonly rules: readonly string[]
-  /** Tables whose iptables chains are left alone. */
+  /** The tables that iptables manages. Their built-in chains are not changed through nft. */
   readonly known: IptablesTableNames
   readonly packets: readonly Packet[]
 }
@@ -86,7 +86,8 @@ export class NftAcceptRuleInstaller {
         kept.add(await this.#keepTable(place, wanted))
       } catch (thrown) {
         if (!(thrown instanceof ProgramError)) throw thrown
-        // Only the program that created a table with the flag `owner` can change it.
+        // One possible cause is the table's `owner` flag, which lets only its creator change it. Continue with the
+        // other tables.
         const text = `table ${place} stays as it is (docs/guides/firewall.md): ${thrown.message}`
         failure ??= new ProgramError(text)
       }
@@ -125,8 +126,8 @@ export class NftAcceptRuleInstaller {
   /**
    * Removes our chains. Rejects with a ProgramError.
    *
-   * `shown` lists the tables that iptables can still read. If a table has become unreadable to iptables, our iptables
-   * chains in it are removed here too.
+   * `shown` names the tables that iptables can still read. iptables cannot clean up any other table, so the chain that
+   * we added to such a table through iptables is removed here too.
    */
   async remove(shown: IptablesTableNames): Promise<void> {
     this.#opened.clear()
@@ -171,7 +172,7 @@ const openingOf = (
   ...closed.map((chain) => `insert rule ${place} ${chain} jump ${ours}`),
 ]
 
-/** Returns the names of the forward chains that would drop the packets without our jump. */
+/** Returns the names of the forward chains that would drop the packets if they did not jump to our accept chain. */
 const closedIn = ({ bases }: NftTable, ours: string, packets: readonly Packet[]): string[] =>
   bases
     .filter(({ hook }) => hook === 'forward')

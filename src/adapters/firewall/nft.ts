@@ -22,8 +22,8 @@ type Execute = (words: CommandLine, input: string) => Promise<ProgramResult>
 export const crashExitCode = 139
 
 /**
- * The nft binary in use. starling's container image has two: `nft` is an old version whose sets every host can read,
- * and `nft-newer` is the fallback.
+ * The nft binary in use. starling's container image has two. `nft` is an old version, so any host's own nft can read
+ * the sets that it creates. `nft-newer` is the fallback if `nft` crashes.
  */
 let program: 'nft' | 'nft-newer' = 'nft'
 let isNewer: boolean | undefined
@@ -39,7 +39,8 @@ export async function runNftWithFallback(
   if (declaresSets && used === 'nft') isNewer ??= await isNewerNft(execute, used)
   const script = declaresSets && (used !== 'nft' || isNewer) ? withTypeof(input) : input
   let outcome = await execute([used, ...args], script)
-  // Old versions open /dev/stdin by name. That works for a pipe, but Node gives its children sockets.
+  // Old nft versions open /dev/stdin by name, which fails because Node gives its children a socket as stdin. Retry
+  // through `cat`, so that stdin is a pipe.
   if (outcome.stderr.includes('Could not open file "/dev/stdin"'))
     outcome = await execute(['sh', '-c', 'cat | "$@"', 'sh', used, ...args], script)
   if (outcome.exitCode !== crashExitCode || (await isNewerNft(execute, used))) return outcome

@@ -1,6 +1,6 @@
 /**
- * Implements `openForward`: maintains accept rules in other programs' chains, through nft and every iptables variant in
- * use.
+ * Implements the `openForward` setting: adds rules to other programs' chains that accept forwarded container traffic.
+ * It does so through nft, and through every iptables variant in use.
  */
 
 import type { ForwardAcceptRules } from '../../core/kernel/resources.ts'

@@ -70,9 +70,9 @@ export function findInboundBlockage(
 }
 
 /**
- * Finds a chain that drops all new connections to or from containers. A chain with specific port or address rules for
- * the other direction is assumed to be deliberate, and is not reported. ICMP is ignored, because ufw forwards pings by
- * default.
+ * Finds a chain that drops all new connections to containers, or all new connections from them. A chain that filters
+ * the opposite direction by port or address is not reported, because it looks like a deliberate policy. Only TCP and
+ * UDP are tested, because ufw lets pings through by default.
  */
 export function findForwardBlockage(
   chains: readonly BaseChain[],
@@ -87,8 +87,9 @@ export function findForwardBlockage(
   const out = { iif: bridge, oif: link }
   const back = { iif: link, oif: bridge }
   for (const whole of chains.filter(seesForwardedPackets)) {
-    // Leave out the runtimes' own accept rules, so that they are not mistaken for an allow-list. Docker accepts packets
-    // to each published port, and the CNI `firewall` plugin accepts packets from each local container.
+    // Ignore the accept rules that container runtimes add, so that they are not mistaken for the operator's deliberate
+    // allow-list. Docker accepts packets to each published port, and the CNI `firewall` plugin accepts packets from
+    // each local container.
     const chain = without(whole, 'DOCKER', / --dport .*-j ACCEPT$/)
     const bare = without(chain, 'CNI-FORWARD', / -j ACCEPT$/)
     const arriving = verdictOf(bare, back)

@@ -28,7 +28,7 @@ import {
 
 export type TableWriteOutcome = 'as it was' | 'written' | 'restored'
 
-/** Thrown if a write failed and the table is confirmed to be missing or to lack its main rule. */
+/** Thrown if a write failed, and a listing then shows that the table or its essential rule (`marker`) is missing. */
 export class TableMissingError extends Error {}
 
 export class ManagedTable {
@@ -38,7 +38,7 @@ export class ManagedTable {
    */
   readonly #names: readonly string[]
   readonly #write: RunFirewallCommand
-  /** The last contents written under each name. Another program may have changed them since. */
+  /** What we last wrote to each table in `#names`. Another program may have changed the tables since. */
   #written: readonly TableObjects[] | undefined
   #isInDoubt = false
   /** The sets that another program has changed. Undefined if no foreign change is pending repair. */
@@ -96,7 +96,10 @@ export class ManagedTable {
     return before && altered ? 'restored' : 'written'
   }
 
-  /** Rewrites the tables completely. `intact` lists, for each table, the sets that the kernel is known to have. */
+  /**
+   * Rewrites the tables completely. `intact` lists, for each table, the sets that are unchanged since our last write
+   * and so may not need refilling.
+   */
   async #writeWhole(
     wanted: readonly TableObjects[],
     intact: readonly TableObjects['sets'][],
@@ -120,7 +123,8 @@ export class ManagedTable {
         unlessRefused(thrown)
         const replace = this.#script(whole, replaceTableScript)
         if (replace === refill) throw thrown
-        // Recreate the table, because another program or an earlier run may have declared a set or chain incompatibly.
+        // The in-place rewrite failed, so delete and recreate the table. Another program or an earlier run may have
+        // declared a set or chain incompatibly.
         return this.#commit(replace, wanted)
       })
       .catch(async (thrown) => {
@@ -133,8 +137,8 @@ export class ManagedTable {
   }
 
   /**
-   * Returns the listing of each set that has per-element counters. Empty before the first write, so that counters
-   * restart with the agent.
+   * Returns the nft listing of each set with per-element counters, so that a rewrite can preserve the counts. Returns
+   * nothing before this process's first write, so an agent restart resets the counters.
    */
   async #countsIn({ sets }: TableObjects, at: number): Promise<Map<string, string>> {
     if (!this.#written) return new Map()
@@ -195,7 +199,8 @@ function unlessRefused(thrown: unknown): false {
  */
 async function listObjects(table: string): Promise<string | undefined> {
   const commands = ['sets', 'maps', 'chains'].map((kind) => `list ${kind} ${table.split(' ')[0]}`)
-  // nft can crash on a set that a newer version created.
+  // These commands cover all tables of the family, and nft can crash on a set that a newer version created. On failure,
+  // list only this table.
   const listed = await runProgram(['nft', '-t', commands.join('; ')]).catch(() => undefined)
   if (listed === undefined) return listTable(table)
   const parts = listed.split(/^table /m).filter((part) => part.startsWith(`${table} {`))

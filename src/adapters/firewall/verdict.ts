@@ -123,7 +123,8 @@ interface Evaluation {
 function outcomesOf(chain: FirewallChain, evaluation: Evaluation, depth = 0): readonly Outcome[] {
   const before = evaluation.known.get(chain)
   if (before) return before
-  // Cache a placeholder first, so that a cycle cannot recurse forever. The kernel never allows cycles.
+  // Cache a placeholder first, so that chains that jump to each other cannot cause endless recursion. This is only a
+  // precaution, since the kernel rejects such cycles.
   evaluation.known.set(chain, anything(`chain ${chain.name}`).ends)
   const found = new Map<Outcome['type'], Outcome>()
   const add = (outcome: Outcome): void => {
@@ -195,8 +196,8 @@ export function hasAddressType(
 }
 
 /**
- * Whether `end` lies inside `text`, a rule's address or prefix. Undefined if it does so only in part, or if `text`
- * cannot be parsed.
+ * Whether a flow's source or destination (`end`) lies inside a rule's address or prefix (`text`). Undefined if only
+ * part of `end` does, or if `text` cannot be parsed.
  */
 export function matchesRuleAddress(text: string, end: FirewallFlow['from']): boolean | undefined {
   const single = parseAddress(text)

@@ -13,8 +13,8 @@ type Write = (
 ) => Promise<void>
 
 /**
- * Creates a function that writes a temporary file and then publishes it. The temporary name is random, because pids are
- * not unique across containers.
+ * Creates a function that writes a temporary file and moves it into place with `publish` (rename or link). The
+ * temporary name is random rather than pid-based, because pids are not unique across containers.
  */
 const writer =
   (publish: typeof rename): Write =>

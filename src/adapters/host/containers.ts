@@ -6,7 +6,10 @@ import type { ContainerLivenessQuery, ContainerLivenessResult } from '../../core
 import type { ContainerInspector } from '../../ports/containers.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
 
-/** True for a namespace without a name, found through a process: `/proc/4711/ns/net`. */
+/**
+ * True for a path such as `/proc/4711/ns/net`, which refers to an unnamed network namespace through one of its
+ * processes.
+ */
 export const isProcessNamespacePath = (path: string): boolean =>
   /^\/proc\/[0-9]+\/ns\/net$/.test(path)
 
@@ -32,13 +35,14 @@ async function answer(
   const by = await sight.nameOf(place)
   if ((await inodeOf(path)) === inode) return { address, life: 'alive', by }
   const view = await sight.view(place)
-  // The name is gone, but the namespace may still exist under another name, or in use by a process.
+  // The path no longer leads to the container's namespace. The namespace may still exist under another name, or be in
+  // use by a process.
   const isThere = view.inodes.has(inode) || (await sight.view(processes)).inodes.has(inode)
   if (isThere) return { address, life: 'elsewhere', by }
   return { address, life: view.isWhole ? 'gone' : 'unknown', by }
 }
 
-/** Where namespaces without a name are found. */
+/** Unnamed network namespaces can only be found through their processes, in this directory. */
 const processes = '/proc'
 const first = '1'
 /** The error codes that mean that a process has exited. */
@@ -85,7 +89,8 @@ async function readDirectory(path: string): Promise<View> {
     const inodes = new Set<string>()
     let isWhole = true
     for (const { inode } of await inodesOf(await readdir(path), (name) => join(path, name))) {
-      // An entry that is not a mount point shows that the host's mounts are not propagated here.
+      // Each named namespace is a mount point. If this file is not, the host's mounts do not propagate to the agent,
+      // and the list is incomplete.
       if (inode === undefined || inode.startsWith(`${own.dev}:`)) isWhole = false
       else inodes.add(inode)
     }

@@ -6,7 +6,7 @@
 import { readdir, readFile, readlink } from 'node:fs/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
 
-/** Limits the wait, for example if a shell is open. */
+/** The longest wait. Some sessions, such as an interactive shell, never end by themselves. */
 const waitMsMax = 2_000
 const pollMs = 20
 

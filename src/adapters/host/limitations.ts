@@ -12,7 +12,7 @@ export interface AgentLimitation {
   readonly mend: string
 }
 
-/** The directory for named network namespaces of `ip netns add` and CNI runtimes. */
+/** The directory in which `ip netns add` and CNI runtimes mount named network namespaces. */
 const named = '/run/netns'
 /** The initial pid namespace always has this inode number (linux/proc_ns.h). */
 const firstPidNamespace = 'pid:[4026531836]'
@@ -24,8 +24,8 @@ const firstPidNamespace = 'pid:[4026531836]'
 let seesAll = false
 
 /**
- * Returns the agent's limitations that affect any of these leases. Leases from the Docker driver, for example, are
- * never affected.
+ * Reports missing privileges that keep the agent from noticing when the containers of these address leases exit. Leases
+ * without a namespace path, such as those from the Docker driver, are never affected.
  */
 export async function readLimitations(
   leases: Iterable<Pick<Lease, 'witness'>>,
@@ -69,8 +69,8 @@ const hasFirstMounts = async (): Promise<boolean> =>
   (await link('/proc/self/ns/mnt')) === (await link('/proc/1/ns/mnt'))
 
 /**
- * Whether the named network namespaces are visible. An entry that is not a mount point shows that the host's mounts are
- * not propagated here.
+ * Whether the agent can see the host's named network namespaces. Each should be a mount point. A plain file means that
+ * the host's mounts do not propagate to the agent.
  */
 async function seesNamespaces(): Promise<boolean> {
   try {
@@ -79,7 +79,7 @@ async function seesNamespaces(): Promise<boolean> {
     const all = await Promise.all(names.map((name) => stat(join(named, name))))
     return all.every((each) => each.dev !== dev)
   } catch {
-    // The directory is not mounted, or the name has just been removed.
+    // The directory is not mounted, or a namespace was removed while it was being read.
     return false
   }
 }

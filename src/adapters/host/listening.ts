@@ -1,4 +1,4 @@
-/** Checks whether the agent's port is in use, from the kernel's list of sockets. */
+/** Checks the kernel's socket list to see whether the agent's TCP port is already in use. */
 
 import { readFile } from 'node:fs/promises'
 import { type Address, address, type Family } from '../../core/ip/address.ts'

@@ -2,7 +2,10 @@
 
 const mebibyte = 1024 * 1024
 
-/** An idle agent uses 40 MiB, its code up to 55 MiB more, and a CLI command under the same limit another 30 MiB. */
+/**
+ * The minimum memory limit. An idle agent uses 40 MiB, plus up to 55 MiB for its code. A CLI command that shares the
+ * agent's limit needs another 30 MiB.
+ */
 const neededBytes = 128 * mebibyte
 
 /** Returns an error message with a fix if the memory limit is too low, or else undefined. */

@@ -36,7 +36,7 @@ export function probeTcp(
     const end = (outcome: TcpProbeResult['outcome'], error = ''): void => {
       clearTimeout(timer)
       socket.on('error', () => {})
-      // A reset leaves no state on either side.
+      // Close with a TCP reset, which leaves no connection state on either host.
       if (outcome === 'answered') socket.resetAndDestroy()
       else socket.destroy()
       resolve({ outcome, error, ms: performance.now() - begun })

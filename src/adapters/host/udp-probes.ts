@@ -1,4 +1,7 @@
-/** Sends and echoes path probes over UDP, with one socket per source address. */
+/**
+ * Sends UDP probes that test network paths to other hosts, and echoes those hosts' probes. Uses one socket per source
+ * address.
+ */
 
 import { createHmac, generateKeySync, timingSafeEqual } from 'node:crypto'
 import { createSocket, type Socket } from 'node:dgram'
@@ -12,7 +15,7 @@ const kind = { probe: 1, echo: 2 } as const
 const at = { size: 2, test: 4, sentAt: 8, tag: 16, end: 32 } as const
 const ipAndUdpBytes = { 4: 28, 6: 48 } as const
 /**
- * Each subnet has two source addresses for probes. This allows for a current and a previous subnet in both address
+ * The limit on open sockets: 2 source addresses per subnet, times 2 subnets (current and previous), times 2 address
  * families.
  */
 const socketsMax = 8
@@ -24,7 +27,10 @@ const overheadBytes = 800
 export class UdpProbes implements ProbeSender {
   readonly #port: number
   readonly #deliver: (event: ProbeEvent) => void
-  /** The HMAC key. A KeyObject makes each tag four times cheaper to compute than raw bytes would. */
+  /**
+   * The key for the HMAC tag in each probe. As a KeyObject, it makes tags four times cheaper to compute than a raw byte
+   * key would.
+   */
   readonly #secret = generateKeySync('hmac', { length: 256 })
   /** The sockets by source address, least recently used first. */
   readonly #sockets = new Map<string, Socket>()
@@ -72,7 +78,8 @@ export class UdpProbes implements ProbeSender {
     const socket = createSocket(`udp${family}`)
     socket.on('error', (error) => {
       this.#close(text)
-      // A new IPv6 address cannot be bound for a moment. The next probe tries again.
+      // EADDRNOTAVAIL is not recorded, because a newly added IPv6 address cannot be bound for a moment. The next probe
+      // tries again.
       if (errorCodeOf(error) !== 'EADDRNOTAVAIL') this.#errors.set(family, error)
     })
     socket.on('listening', () => this.#errors.delete(family))

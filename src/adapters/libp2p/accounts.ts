@@ -1,6 +1,6 @@
 /**
- * Rate-limits the work that each peer can cause. Each known node has its own account. Unknown nodes share one account
- * per address.
+ * Rate-limits the work that each peer can cause. Each known node has its own rate limiter, called an account. Unknown
+ * nodes share one account per IP address.
  */
 
 import QuickLRU from 'quick-lru'
@@ -12,10 +12,10 @@ import type { Clock } from '../../ports/clock.ts'
 import type { SignatureRateLimit } from '../../wire/verified.ts'
 
 export interface PeerRateLimits {
-  /** Signature checks on entries and credentials. Each check takes 75 us. */
+  /** The limit on signature checks, for node records, tombstones and credentials. Each check takes 75 us. */
   readonly checks: TokenRate
   readonly identities: TokenRate
-  /** Entries with an invalid signature. A correct agent never forwards such entries. */
+  /** The limit on records and tombstones with an invalid signature. A correct agent never forwards those. */
   readonly forgeries: TokenRate
   /** How long a peer is banned after exceeding the `forgeries` limit. */
   readonly banMs: Millis
@@ -31,9 +31,9 @@ export const peerRateLimits: PeerRateLimits = {
 /**
  * Returns the higher limits that apply while this node joins.
  *
- * A joining node must receive the whole cluster state in its first response, or it could claim a subnet that is taken.
- * The limits therefore allow for `nodesMax` records. They also allow for the entries of removed nodes and freed
- * prefixes, which have two signatures each.
+ * A joining node must receive the whole cluster state in the first response from a peer, or it could claim a subnet
+ * that is taken. The limits therefore allow for `nodesMax` node records. They also allow for the entries that mark
+ * removed nodes and freed prefixes, which have two signatures each.
  */
 export const rateLimitsWhileJoining = (nodesMax: number): PeerRateLimits => ({
   ...peerRateLimits,
@@ -123,9 +123,11 @@ const overMs = 60_000
 export class PeerRateLimiters {
   readonly #deps: PeerRateLimitersDeps
   readonly #accounts = new QuickLRU<string, PeerRateLimiter>({ maxSize: accountsMax })
-  /** When each reported peer last exceeded a limit. */
+  /** For each peer that has been reported as flooding, the time at which it last exceeded a limit. */
   readonly #lastAt = new Map<string, Millis>()
-  /** For each reported peer, a function that cancels the timer that clears the problem. */
+  /**
+   * Each peer that has been reported as flooding has a timer that clears the report. These functions cancel the timers.
+   */
   readonly #cancels = new Map<string, () => void>()
 
   constructor(deps: PeerRateLimitersDeps) {

@@ -1,4 +1,6 @@
-/** Calls from one agent to another. Each uses its own stream with one frame in each direction. */
+/**
+ * Remote procedure calls between agents. Each call uses its own stream, with one request frame and one response frame.
+ */
 
 import type { Connection, Stream } from '@libp2p/interface'
 import { lpStream } from '@libp2p/utils'

@@ -1,4 +1,4 @@
-/** Noise encryption followed by an exchange of certificates. A peer that is not admitted gets the reason. */
+/** Secures a connection with Noise, and then exchanges node certificates. A peer that is refused is told why. */
 
 import type { MessageStream, SecuredConnection } from '@libp2p/interface'
 import { lpStream } from '@libp2p/utils'
@@ -78,13 +78,13 @@ function prover(
     await frames.write(own() ?? new Uint8Array(), options)
     const certificate = new Uint8Array((await frames.read(options)).subarray())
     const why = refusal(peer, certificate)
-    // On the wire, an empty frame means that the peer is admitted.
+    // Send our verdict: the reason for refusing the peer, or an empty frame to admit it.
     await frames.write(Buffer.from(why ?? ''), options)
     const verdict = Buffer.from((await frames.read(options)).subarray()).toString()
     if (verdict !== '') throw new Error(`${notAdmitted}${plain(verdict)}`)
     if (why !== undefined) {
       watcher.refused({ peer, address, certificate })
-      // Gives the peer time to read the reason. The handshake's time limit applies.
+      // Wait before closing, so that the peer can read why it was refused. The handshake timeout bounds this wait.
       await frames.read(options).catch(() => undefined)
       throw new Error(`refused: ${why}`)
     }

@@ -12,7 +12,10 @@ import {
 } from '../../core/ip/address.ts'
 import { containsAddress, type Prefix, prefix } from '../../core/ip/prefix.ts'
 
-/** Nodes near a seed are assumed to be in the same /24 or /64. */
+/**
+ * The prefix length of the network around each seed (bootstrap peer) that may be dialled. Nearby nodes are assumed to
+ * be in that network.
+ */
 const lengthOfSeeds = { 4: 24, 6: 64 } as const
 /**
  * The maximum number of networks that are allowed because they contain a seed. The operator must configure any others.

@@ -18,7 +18,7 @@ export type DialOutcome =
 
 export interface DialFailure {
   readonly type: 'failed'
-  /** `handshake-failed`: the TCP connection worked, so the host exists. */
+  /** `handshake-failed` means that TCP connected, so the host at least exists. */
   readonly code: 'seed-unreachable' | 'handshake-failed' | 'not-admitted'
   readonly reason: string
   readonly keysDiffer?: true
@@ -50,15 +50,15 @@ export interface DiallerDeps {
 interface ReachOptions {
   readonly signal?: AbortSignal
   readonly force?: boolean
-  /** Called before TCP starts. */
+  /** Called just before the TCP connection attempt starts. */
   connects?(): void
 }
 
 /** Limit on simultaneous dials. More handshakes would slow each other down until they time out. */
 const dialsMax = 16
 /**
- * When a handshake takes longer than `handshakeMs`, only `dialsMax` dials may run at once. That limit lasts for
- * `forMs`.
+ * Throttling after a slow handshake. If one takes longer than `handshakeMs`, concurrent dials are limited to
+ * `slow.dialsMax` for the next `forMs`.
  */
 const slow = { handshakeMs: 1_000, forMs: 10_000, dialsMax: 2 }
 
@@ -78,7 +78,10 @@ export class Dialler {
     this.#deps = deps
   }
 
-  /** Connects to the first address that answers. Calls `answers` when TCP connects. Dials beyond the limit wait. */
+  /**
+   * Connects to the first address that answers, and calls `answers` when TCP connects. Waits in a queue if too many
+   * dials are running.
+   */
   async dial(
     addresses: readonly Multiaddr[],
     answers: () => void = () => undefined,
@@ -133,14 +136,17 @@ export class Dialler {
   }
 
   /**
-   * Aborts the probe of an overdue peer that has replied after all. The peer is busy, and a handshake would add to its
-   * load.
+   * Aborts the probe of a peer that missed its heartbeat deadline but has now replied. The peer is just busy, and the
+   * probe's handshake would add to its load.
    */
   recovered(peer: NodeId): void {
     this.#probed.get(peer)?.abort()
   }
 
-  /** Like `probe`, but a peer that is already connected gets no second connection. */
+  /**
+   * Finds out which node answers at the addresses. Unlike `probe`, it adds no second connection to a peer that is
+   * already connected.
+   */
   async identify(
     peer: NodeId,
     addresses: readonly Multiaddr[],
@@ -150,8 +156,8 @@ export class Dialler {
     const answers = await Promise.all(
       addresses.map((address) => this.#probeOne(peer, address, silentMs, signal)),
     )
-    // Secondary addresses, such as floating or private IPs, may be shared between hosts. Finding a different node there
-    // proves nothing.
+    // `displaced` means that a different node answered. Trust that only for the first address, because the others, such
+    // as floating or private IPs, may be shared between hosts.
     const conclusive = answers.filter(({ type }, at) => at === 0 || type !== 'displaced')
     const best = answerOrder.find((type) => conclusive.some((answer) => answer.type === type))
     return { type: best ?? 'unknown' }
@@ -191,7 +197,8 @@ export class Dialler {
       const dueAt = clock.now() + silentMs
       cancel = clock.schedule(dueAt, () => {
         isLate = clock.now() - dueAt > silentMs / 2
-        // Timers run before sockets are read, so a busy process may not have seen the answer yet.
+        // Abort only after one more round of I/O. Timers run before sockets are read, so in a busy process the answer
+        // may be waiting unread.
         setImmediate(() => answered || abort.abort())
       })
     }
@@ -283,7 +290,8 @@ export class Dialler {
       return connection.remotePeer.toString() as NodeId
     } catch (thrown) {
       const found = keys.map((key) => this.#identified.get(key)).find((id) => id !== undefined)
-      // This node refused the connection because it is already connected to the peer.
+      // Our own connection gater refuses a second connection to a peer. The peer was still reached, so that counts as
+      // success.
       const isDenied = !isSelf(thrown) && hasName(thrown, 'ConnectionInterceptedError')
       if (found && isDenied) return found
       const evidence = keys.map((key) => this.#keyRefusals.get(key)).find(Boolean)
@@ -317,7 +325,10 @@ function failure(thrown: unknown, reached: boolean): DialFailure {
   return { ...failed, reason: `the host answers, but the handshake ${how}` }
 }
 
-/** The best result first. A peer that answers at one address is alive, even if other addresses are silent. */
+/**
+ * Probe results from best to worst. The best result among a peer's addresses wins, because one answer proves that the
+ * peer is alive.
+ */
 const answerOrder = ['connected', 'displaced', 'hung', 'refused', 'unknown', 'silent'] as const
 
 function answerOf(thrown: unknown, answered: boolean): PeerProbeResult {
@@ -342,7 +353,7 @@ function unreachableReason(error: unknown): string {
   }
 }
 
-/** A dial of several addresses fails with several errors. */
+/** Returns the individual errors of a failed dial. Dialling several addresses fails with an AggregateError. */
 const causesOf = (thrown: unknown): unknown[] =>
   thrown instanceof AggregateError && thrown.errors.length > 0
     ? thrown.errors.flatMap(causesOf)

@@ -1,4 +1,7 @@
-/** Creates a `SeedDialler` for each seed, and for each host found by LAN discovery or listed in an inventory. */
+/**
+ * Creates a `SeedDialler` for each host through which this node may join the cluster: configured seeds, hosts found by
+ * LAN discovery, and hosts from an inventory.
+ */
 
 import type { DiscoveredHost } from '../../core/event.ts'
 import { invariant } from '../../core/step/invariant.ts'
@@ -37,8 +40,8 @@ export function seedDiallerFactory(
       clock,
       resolver,
       dialler,
-      // Do not dial a seed that is already a known member, or the whole cluster would stay connected to it. A node
-      // without any connections dials it anyway.
+      // Do not dial a seed that is already a known cluster member, or every node would stay connected to that seed. The
+      // exception is when this node has no connections at all.
       needs: (peer) => !links.has(peer) && !(hasMember(peer) && links.any),
       isOwn: (ip, at) => at === port && (publicAddresses.includes(ip) || isListening(ip, listen)),
       report: (report) => deliver({ type: 'problem-reported', report }),
@@ -71,7 +74,10 @@ export function createSeedDiallers(
   return seekers
 }
 
-/** Dials a discovered host like a seed. Unlike a seed, the host does not extend the allowlist of networks. */
+/**
+ * Creates a dialler for a discovered host. It works as for a seed, except that the host's network is not added to the
+ * networks that may be dialled.
+ */
 export function createNeighbourDialler(
   { address, port, isListed }: DiscoveredHost,
   { networks, deliver }: DiallingDeps,

@@ -1,6 +1,6 @@
 /**
- * Divides a fixed number of slots among source addresses. When all slots are taken, the address with the most slots
- * loses one, so no address can monopolize them.
+ * Divides a fixed number of connection slots among source addresses. When all slots are taken, the address with the
+ * most slots loses one, so no address can monopolize them.
  */
 
 export interface ConcurrencySlotLimits {

@@ -39,11 +39,11 @@ export interface GateLimits {
 export const gateLimits: GateLimits = {
   halfOpen: { most: 512, mostEach: 64, loser: 'first' },
   strangers: { most: 1_024, mostEach: 256, loser: 'last' },
-  // Allows a cluster behind one address to dial its seed all at once.
+  // The burst is large enough for a whole cluster that shares one IP address to dial this node at once.
   handshakes: { burst: 512, perMinute: 1_200 },
   ofPeer: 8,
   handshakeBytes: 65_536,
-  // Allows the records of 4,000 nodes at once, and then 0.5 MiB per second.
+  // The burst fits the records of 4,000 nodes. The sustained rate is 0.5 MiB per second.
   bytes: { burst: 32 * 2 ** 20, perMinute: 30 * 2 ** 20 },
 }
 
@@ -62,7 +62,7 @@ interface InboundConnection {
   peer: NodeId | undefined
 }
 
-/** Beyond this many addresses, the least recently used address is forgotten. */
+/** The limit on source addresses whose handshake rate is tracked. Beyond it, the least recently used is forgotten. */
 const addressesMax = 4_096
 
 /** The methods implement libp2p's connection gater. */

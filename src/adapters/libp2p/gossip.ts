@@ -1,6 +1,6 @@
 /**
- * Sends and receives entries over gossipsub. The publisher sends to all peers. Other nodes forward an entry only if the
- * core accepts it.
+ * Sends and receives entries (signed node records and tombstones) over gossipsub. The publisher sends an entry to all
+ * its peers. A receiver forwards it only after its own core has validated it.
  */
 
 import { hash } from 'node:crypto'
@@ -22,7 +22,7 @@ import type { SignatureRateLimit, VerifiedEntryCache } from '../../wire/verified
 import type { InboundMessageQueue } from './inbox.ts'
 import { openStreamsConcurrently } from './internals/gossip-streams.ts'
 
-/** The protocol that all agents of this version support. */
+/** The gossipsub protocol id that all agents of this version support. */
 export const gossipProtocol = multicodec
 
 export const gossipService =
@@ -33,7 +33,7 @@ export const gossipService =
     return router
   }
 
-/** Configures gossipsub. Several of its default limits could stop gossip in a whole cluster. */
+/** Configures gossipsub. Several default limits are overridden, because they could stop gossip in the whole cluster. */
 const limited = (topic: string) =>
   gossipsub({
     // Entries are already signed by their authors, so gossipsub's signatures are disabled, which saves a third of a
@@ -42,23 +42,23 @@ const limited = (topic: string) =>
     globalSignaturePolicy: 'StrictNoSign',
     msgIdFn: ({ data }) => hash('sha256', data, 'buffer').subarray(0, 20),
     ignoreDuplicatePublishError: true,
-    // A node without peers publishes too. Others get the entry by anti-entropy.
+    // Publishing without any peers is not an error. Other nodes get the message later, through anti-entropy.
     allowPublishToZeroTopicPeers: true,
-    // Sends to every connected peer. Up to 32 nodes, that reaches everybody in one hop.
+    // Publish to every connected peer. In a cluster of up to 32 nodes, that reaches all nodes in one hop.
     floodPublish: true,
     // Encodes each message once for all peers.
     batchPublish: true,
     fallbackToFloodsub: false,
-    // The mesh degree: how many peers forward a message in a larger cluster. Each additional peer costs every node
-    // another copy.
+    // The mesh degree: the number of peers to which a node forwards each message. It matters in larger clusters.
+    // Raising it by one costs every node another copy of each message.
     D: 4,
     Dlo: 3,
     Dhi: 5,
     Dout: 1,
     Dscore: 2,
     Dlazy: 3,
-    // Peers join the mesh when they subscribe. The heartbeat can be slow, because it only repairs the mesh and offers
-    // missed messages, which anti-entropy also finds.
+    // gossipsub's heartbeat can be slow, because peers join the mesh as soon as they subscribe. The heartbeat only
+    // repairs the mesh and offers missed messages, which anti-entropy delivers anyway.
     heartbeatInterval: 2_000,
     allowedTopics: [topic],
     // Size limit for one RPC, which may contain hundreds of messages for a peer that is behind. If an RPC is larger,
@@ -83,11 +83,11 @@ const limited = (topic: string) =>
       // Do not penalize nodes that share an IP address, as Pods, test hosts and hosts behind NAT do. With the default
       // weight, 13 such nodes would block each other.
       IPColocationFactorWeight: 0,
-      // An overloaded host fails to deliver messages that it has advertised. Penalizing the host would make matters
-      // worse.
+      // Do not penalize a peer for advertising messages and then not delivering them. Overloaded hosts do that, and a
+      // penalty would make matters worse.
       behaviourPenaltyWeight: 0,
-      // Give every peer a constant positive score. A few rejected messages, as between different versions, then do no
-      // harm.
+      // Give every peer a positive base score, so that a few rejected messages do no harm. Such rejections can happen
+      // between different agent versions.
       appSpecificScore: () => 1,
       appSpecificWeight: 10,
       retainScore: 60_000,
@@ -180,7 +180,7 @@ export class GossipChannel {
       ({ recipients }) => {
         countMessages(sent, recipients.length * entry.envelope.length, recipients.length)
       },
-      // Peers that missed the entry will get it through anti-entropy.
+      // Ignore a failure to publish. Peers that missed the entry will get it through anti-entropy.
       () => undefined,
     )
   }

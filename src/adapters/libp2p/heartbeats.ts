@@ -1,10 +1,10 @@
 /**
- * Detects silent peers. A connection that has been idle for a while gets a ping, and any frame counts as a reply. A
- * watched peer that does not reply is reported as overdue within seconds; any peer is disconnected after 25 s of
- * silence. Time during which our own event loop was stalled never counts against a peer.
+ * Detects silent peers. An idle connection gets a ping, and any frame counts as a reply. The core picks some peers to
+ * be watched closely; if one of those does not reply, it is reported as overdue within seconds. Any peer is
+ * disconnected after 25 s of silence. Time during which our own event loop was stalled never counts against a peer.
  *
- * Heartbeats are frames on the sync stream. libp2p's connection monitor would open a stream for each heartbeat (2 ms of
- * CPU time at both ends), and abort healthy connections after a stall.
+ * Heartbeats are frames on the existing sync stream. libp2p's connection monitor is not used: it would open a stream
+ * for each heartbeat (2 ms of CPU time at both ends), and abort healthy connections after a stall.
  */
 
 import type { Connection } from '@libp2p/interface'
@@ -28,17 +28,21 @@ export interface HeartbeatDeps {
   readonly gossips: (peer: NodeId, connections: Iterable<Connection>) => boolean
 }
 
-/** Durations for watched peers, in multiples of `watchMs`. */
+/** Durations for closely monitored peers, in multiples of the heartbeat interval `watchMs`. */
 const factors = {
   firstPing: 1.3,
   nextPing: 0.5,
   overdue: 2.3,
-  /** Deadlines that are this close share one wake-up. */
+  /** A ping may be sent this much early, so that nearby deadlines share one timer wake-up. */
   slack: 0.1,
-  /** An overdue peer is pinged less often: TCP retransmits earlier pings, and a slow peer would have to read them all. */
+  /**
+   * The ping interval for a peer whose reply is overdue. It is longer, because TCP retransmits the earlier pings
+   * anyway, and a slow peer would have to read them all.
+   */
   overduePing: 5,
   /**
-   * When one peer becomes overdue, this host may itself be cut off. It then monitors all peers closely for this long.
+   * The length of an alarm, during which all peers are monitored closely. An alarm starts when one peer's reply is
+   * overdue, because this host may itself be cut off.
    */
   alarm: 4,
   /**
@@ -46,12 +50,12 @@ const factors = {
    * the next.
    */
   alarmPause: 15,
-  /** A wake-up that is later than this means that our own event loop was stalled. */
+  /** If the timer fires later than this, our own event loop counts as having stalled. */
   stall: 0.5,
 }
 const unwatchedPingMs = 18_000
 const disconnectMs = 25_000
-/** A wake-up this late means that the process cannot keep up. */
+/** If the timer fires later than this, the process is reported as starved of CPU. */
 const starvedMs = 500
 /** How long gossipsub may take to attach to a connection, even on an overloaded host. */
 const gossipMsMax = 30_000
@@ -61,7 +65,7 @@ const gossipCheckMs = 10_000
 const emptyRoot = '0'.repeat(16)
 
 export class HeartbeatMonitor {
-  /** The digest of this node's records, which every heartbeat carries. */
+  /** The digest of the node records that this node knows. Every heartbeat carries it. */
   root = emptyRoot
   readonly #deps: HeartbeatDeps
   readonly #links: ReadonlyMap<NodeId, PeerLink>
@@ -89,7 +93,10 @@ export class HeartbeatMonitor {
     this.#cancelWaking?.()
   }
 
-  /** Updates the set of closely monitored peers. `peers` is the complete list of peers to stay connected to. */
+  /**
+   * Updates the set of closely monitored peers. `peers` lists all peers to stay connected to, and the `watched` flag
+   * selects among them.
+   */
   watch(peers: readonly WantedPeer[]): void {
     const now = this.#deps.clock.now()
     const before = this.#watched
@@ -164,7 +171,8 @@ export class HeartbeatMonitor {
         if (stalled) this.#noteReceipt(lane, now)
         this.#check(link, lane, now)
       }
-      // If its stream breaks, gossipsub drops the peer, but neither closes the connection nor tries again.
+      // Disconnect a peer that gossip no longer reaches. When a gossip stream breaks, gossipsub forgets the peer, but
+      // neither closes the connection nor reopens the stream.
       if (
         isCheckDue &&
         now - link.openedAt > gossipMsMax &&
@@ -202,7 +210,8 @@ export class HeartbeatMonitor {
   }
 
   /**
-   * Shortens the recorded idle time of a newly watched peer. The peer then gets a ping before it can count as overdue.
+   * Caps the recorded idle time of a peer when close monitoring starts. Otherwise the peer could count as overdue
+   * before it has been pinged.
    */
   #pingSoon(peer: NodeId, now: Millis): void {
     const idleMs = this.#deps.watchMs * factors.firstPing

@@ -8,22 +8,28 @@ import type { Millis } from '../../core/step/rng.ts'
 import type { SyncMessage } from '../../core/sync-message.ts'
 import type { Clock } from '../../ports/clock.ts'
 
-/** Processes one message in steps. Each step yields its cost, where validating one entry costs 1. */
+/**
+ * Processes one message in steps. Each step yields its cost. The unit of cost is validating one entry (a signed record
+ * or tombstone).
+ */
 export type IncrementalMessageReader = Iterator<number, void>
 
 /**
- * Entries processed per turn of the event loop. An entry takes a third of a millisecond, half of which is the signature
- * check.
+ * The normal budget: how many entries (signed records or tombstones) are processed per turn of the event loop. Each
+ * takes a third of a millisecond, half of it for the signature check.
  */
 export const entriesPerEventLoopTurn = 4
-/** If the event loop is running late, the budget grows by one entry for each such interval since the previous turn. */
+/**
+ * When turns of the event loop are far apart, a turn gets a larger budget: one entry for every this many milliseconds
+ * since the previous turn.
+ */
 const pauseMsPerEntry = 2
 /** When more bytes than this are queued, messages are processed without yielding, which makes the senders wait. */
 const waitingBytesMax = 8 * 2 ** 20
 /** The memory overhead of a queued message, in addition to its payload. */
 const overheadBytes = 512
 
-/** Estimates the cost of processing and answering a message, as an equivalent number of entries. */
+/** Estimates the cost of processing and answering a message. Validating one signed record costs 1. */
 export function estimateMessageCost(message: SyncMessage): number {
   if (message.type === 'delta') return message.carried.length
   if (message.type === 'health') return message.reports.length / 2
@@ -40,7 +46,7 @@ export class InboundMessageQueue {
   }[] = []
   readonly #clock: Pick<Clock, 'now'>
   #bytes = 0
-  /** The entries checked in this turn of the event loop, and their limit. */
+  /** The work done in this turn of the event loop, and the turn's budget. Both are measured in validated entries. */
   #turn = { entries: 0, entriesMax: entriesPerEventLoopTurn }
   #pausedAt: Millis = 0
 
@@ -55,7 +61,10 @@ export class InboundMessageQueue {
     this.#read()
   }
 
-  /** Queues `read` for one gossiped entry. The cost is two entries, because forwarding takes as long as validation. */
+  /**
+   * Queues `read`, which handles one gossip message. Its cost is 2: one unit to validate the message, and one to
+   * forward it.
+   */
   gossiped(peer: NodeId, bytes: number, read: () => void): void {
     function* reading(): IncrementalMessageReader {
       read()
@@ -64,7 +73,7 @@ export class InboundMessageQueue {
     this.push(peer, reading(), bytes)
   }
 
-  /** Reads all waiting messages of the peer without a pause. */
+  /** Processes all queued messages from the peer now, regardless of this turn's budget. */
   drain(peer: NodeId): void {
     const own = this.#waiting.filter((each) => each.peer === peer)
     this.#waiting = this.#waiting.filter((each) => each.peer !== peer)

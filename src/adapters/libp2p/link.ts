@@ -10,8 +10,8 @@ export interface PeerLink {
   /** The connections, oldest first. Heartbeats are sent on all of them. */
   readonly lanes: Map<Connection, PeerConnection>
   /**
-   * The connection on which the peer's last message arrived. Replies go there, so that two agents with the same
-   * identity each get the replies to their own requests.
+   * The connection on which the peer's last message arrived. Replies are sent on it, so that they reach the right agent
+   * even if two agents share one identity.
    */
   replyLane: PeerConnection | undefined
   readonly openedAt: Millis

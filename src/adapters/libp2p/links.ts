@@ -23,7 +23,7 @@ export interface PeerLinksDeps extends HeartbeatDeps, SyncReaderDeps {
   readonly inbox: InboundMessageQueue
 }
 
-/** Silence on a new connection counts only after this time, because the peer first has to open its streams. */
+/** The grace period before a new connection's silence is measured. The peer first has to open its streams. */
 const settlingMs = 5_000
 
 export class PeerLinks {
@@ -55,14 +55,17 @@ export class PeerLinks {
     this.#heartbeats.root = root
   }
 
-  /** Updates the set of closely monitored peers. `peers` is the complete list of peers to stay connected to. */
+  /**
+   * Updates the set of closely monitored peers. `peers` lists all peers to stay connected to, and the `watched` flag
+   * selects among them.
+   */
   watch(peers: readonly WantedPeer[]): void {
     this.#heartbeats.watch(peers)
   }
 
   /**
-   * Called when a new connection to an overdue peer has succeeded. If the old connection is still silent, the whole
-   * link is dropped so that it can be re-established. Otherwise the new connection is closed.
+   * Called when a probe has opened a second connection to an unresponsive peer. If the old connection is still silent,
+   * both are closed, so that the peer can be dialled afresh. Otherwise only the new connection is closed.
    */
   refreshed(peer: NodeId): void {
     const link = this.#links.get(peer)
@@ -116,8 +119,8 @@ export class PeerLinks {
       receivedAt: this.#deps.clock.now() + settlingMs,
       pingedAt: Number.NEGATIVE_INFINITY,
     }
-    // Two peers that dial each other at the same time keep both connections. If the peer has instead reconnected after
-    // losing its first connection, that connection will time out.
+    // Keep any existing connection too, because both nodes may have dialled at the same time. If instead the peer has
+    // reconnected, its dead connection will time out.
     link.lanes.set(connection, lane)
     this.#heartbeats.schedule()
     void this.#openStream(link, lane)
@@ -129,7 +132,10 @@ export class PeerLinks {
     if (link && lane) this.#lose(link, lane, 'the connection was closed')
   }
 
-  /** Called when the peer used a protocol of this cluster. Returns false if it is not connected. */
+  /**
+   * Marks the peer as belonging to this cluster, and reports it to the core once. Called when the peer uses one of this
+   * cluster's protocols. Returns false if the peer is not connected.
+   */
   met(peer: NodeId): boolean {
     const link = this.#links.get(peer)
     if (!link) return false
@@ -236,6 +242,6 @@ function abort(connection: Connection, reason: string): void {
   try {
     connection.abort(new Error(reason))
   } catch {
-    // libp2p throws if it cannot send its last frame because the connection is already closing.
+    // Ignore the error. libp2p throws if the connection is already closing, because it cannot send its final frame.
   }
 }

@@ -1,6 +1,6 @@
 /**
- * A transport for dry runs that listens to a cluster but reveals nothing: no records, no clocks, and no lasting
- * presence.
+ * A transport for dry runs. It receives the cluster's state, but sends no records or clock values, and leaves no
+ * lasting trace on other nodes.
  */
 
 import type { Entry, NodeId } from '../../core/records/record.ts'
@@ -43,7 +43,10 @@ export function createListenOnlyTransport(transport: Transport, self: NodeId): T
   }
 }
 
-/** A digest that never matches. A joining peer would otherwise take a match as proof that it is in sync. */
+/**
+ * Sent in place of our real state digest, and never matches a peer's. A joining peer would take a match with this dry
+ * run as proof that it is in sync with the cluster.
+ */
 const unmatchableDigest = 'f'.repeat(16)
 
 /** Returns the message to send in a dry run, or undefined to drop it. Only queries may be sent. */

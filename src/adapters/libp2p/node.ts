@@ -70,32 +70,36 @@ export function createNode(options: NodeOptions) {
         // A connection normally has two gossip and two sync streams.
         maxInboundStreams: 32,
         maxOutboundStreams: 32,
-        // Keep the window smaller than the buffer of `readFrames`, so that a burst cannot overflow that buffer.
+        // Keep yamux's flow-control window smaller than the buffer of `readFrames`, so that a burst cannot overflow
+        // that buffer.
         streamOptions: { maxStreamWindowSize: 2 ** 20 },
       }),
     ],
     connectionGater: options.gater,
     connectionManager: {
-      // High enough never to apply. `ConnectionGate` limits connections per address and prefers known nodes.
+      // These two limits are set too high to take effect. `ConnectionGate` limits connections instead, per address and
+      // in favour of known nodes.
       inboundConnectionThreshold: 100_000,
       maxIncomingPendingConnections: 100_000,
-      // Large enough for all nodes of a large cluster to dial their seed, in addition to the unknown nodes that
+      // On a seed, this must fit a connection from every node of a large cluster, plus the unknown nodes that
       // `ConnectionGate` allows.
       maxConnections: 8_192,
       // Disable libp2p's reconnects, which stop after five attempts. `RedialScheduler` retries indefinitely.
       reconnectRetries: 0,
-      // `Dialler` has a lower limit.
+      // `Dialler` applies its own, lower limit on concurrent dials.
       maxParallelDials: 32,
       maxDialQueueLength: 1_024,
       maxPeerAddrsToDial: 16,
       addressDialTimeout: handshakeTimeoutMs.usual,
       dialTimeout: 30_000,
       inboundUpgradeTimeout: handshakeTimeoutMs.usual,
-      // Use the longest timeout, because giving up at this point would waste a completed handshake.
+      // Use the longest timeout for protocol negotiation, because giving up during it would waste a completed
+      // handshake.
       inboundStreamProtocolNegotiationTimeout: handshakeTimeoutMs.max,
       outboundStreamProtocolNegotiationTimeout: handshakeTimeoutMs.max,
     },
-    // The heartbeats in heartbeats.ts are cheaper and safer.
+    // Disable libp2p's liveness checks. The heartbeats in heartbeats.ts are cheaper, and do not abort healthy
+    // connections after a stall.
     connectionMonitor: { enabled: false },
     services: {
       identify: staticIdentifyService(gossipProtocol),
@@ -104,7 +108,7 @@ export function createNode(options: NodeOptions) {
   })
 }
 
-/** Rejects with a CodedError. Without IPv6 the host listens on IPv4 only. */
+/** Starts the node, or rejects with a CodedError if it cannot listen. A host without IPv6 listens on IPv4 only. */
 export async function startNode(node: Libp2pNode, { listen, port }: NodeOptions): Promise<void> {
   try {
     await node.start()
@@ -134,5 +138,8 @@ const silent: Logger = Object.assign(() => undefined, {
   newScope: (): Logger => silent,
 })
 
-/** Disables libp2p's log, which creates several loggers for each stream. Important events are reported as notes. */
+/**
+ * Disables libp2p's log, which creates several loggers for each stream. The agent reports important events in its own
+ * log.
+ */
 export const silentLogger: ComponentLogger = { forComponent: () => silent }

@@ -12,25 +12,25 @@ export interface Libp2pOptions
   extends Libp2pNodeSettings,
     Pick<TransportView, 'knows' | 'hasMember' | 'joins'>,
     Partial<Pick<TransportView, 'isListed' | 'memberAt' | 'admitsKey'>> {
-  /** Part of the names of topics and protocols, so that clusters do not mix. */
+  /** The cluster's name. It is included in gossip topic and protocol names, so that different clusters do not mix. */
   readonly cluster: string
   /** This node dials others but cannot be dialled. */
   readonly dialsOnly?: boolean
-  /** See `parseSeed`. */
+  /** The peers to dial in order to join the cluster. See `parseSeed` for the format. */
   readonly seeds: readonly string[]
   /**
    * The networks in which addresses from other nodes' records may be dialled. If undefined: private networks,
    * link-local networks and the seeds' networks.
    */
   readonly dialNetworks: readonly Prefix[] | undefined
-  /** This host's addresses outside its 1:1 NAT. */
+  /** This host's public addresses, if it is behind 1:1 NAT. */
   readonly publicAddresses?: readonly string[]
   /** True if the cluster may span the internet, so that public addresses may be dialled. */
   readonly isPublic?: boolean
   /** The port for seeds that do not specify one. */
   readonly defaultPort: number
   readonly nodesMax: number
-  /** Interval between heartbeats of watched neighbours, in ms. */
+  /** The heartbeat interval for closely monitored peers, in ms. */
   readonly watchMs: number
   readonly clock: Clock
   readonly rng: Rng

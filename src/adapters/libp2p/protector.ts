@@ -19,17 +19,18 @@ const nonceBytes = 24
 const header = Buffer.from('\x13/multistream/1.0.0\n')
 
 /**
- * A connection closed within this time counts as a refusal of the key. A later close may just be the peer's timeout.
+ * If the peer closes a connection within this time, it is assumed to have refused our cluster key. A later close may
+ * just be the peer's timeout.
  */
 const refusalMsMax = 3_000
 
 /**
- * How long to keep using an older key for an address. The newest key is then tried again, because the peer may require
- * it from this node.
+ * How long to keep offering a fallback key to an address that refused our newest key. After that, the newest key is
+ * tried again, because the peer may by then require it from this node.
  */
 const offerMs = 10_000
 
-/** Follows the handshakes of connections. */
+/** Callbacks that report the progress of each connection's cluster-key handshake. */
 export interface HandshakeListener {
   reached(address: Multiaddr): void
   /** Called when the peer has a different cluster key, or no key. `evidence` describes the symptom. */
@@ -46,8 +47,8 @@ export function clusterKeyProtector(
   currentKeys: () => readonly Uint8Array[],
   watcher: HandshakeListener,
 ): () => ConnectionProtector {
-  // The dialling side speaks first, so it must guess which key the other side accepts. After a refusal, it offers the
-  // next key at that address.
+  // The key to offer next at each address. The dialling side sends first, so it must guess which key the peer accepts.
+  // After a refusal, it moves on to its next key.
   const offers = new QuickLRU<string, Uint8Array>({ maxSize: 4_096, maxAge: offerMs })
   return () => ({
     async protect(connection, options) {
@@ -150,7 +151,8 @@ class EncryptedConnection extends AbstractMultiaddrConnection {
     let received = 0
     below.addEventListener('message', ({ data }) => {
       const opened = inbound.update(data instanceof Uint8Array ? data : data.subarray())
-      // The first byte of the header is enough to recognize the key 255 times out of 256.
+      // If the first byte decrypts to the start of the expected header, the peer uses this key. A wrong key passes this
+      // test only once in 256 times.
       if (received === 0 && opened[0] === header[0]) keys.taken()
       received += opened.length
       this.onData(opened)

@@ -1,4 +1,4 @@
-/** Dials all addresses of one seed until each is connected, and reports problems once. */
+/** Dials all addresses of one seed (a bootstrap peer) until each is connected. Reports each problem only once. */
 
 import { networkInterfaces } from 'node:os'
 import type { ProblemReport } from '../../core/event.ts'
@@ -15,8 +15,8 @@ export interface SeedDiallerDeps {
   readonly dialler: Dialler
   readonly needs: (peer: NodeId) => boolean
   /**
-   * Returns the known node at an address. Without this, a restarted cluster would not know the seed's identity, and
-   * every node would keep dialling the seed.
+   * Returns the known cluster member at an address. After a cluster-wide restart, this identifies a seed without
+   * dialling it. Otherwise every node would keep dialling the seed.
    */
   readonly memberAt?: ((address: string) => NodeId | undefined) | undefined
   readonly resolved: (ip: string) => void
@@ -106,7 +106,7 @@ export class SeedDialler implements RedialTask {
   #seek(ip: string): Promise<DialOutcome> | DialOutcome {
     const { port, peer } = this.#seed
     const met = this.#identities.get(ip)
-    // Check this before `isOwn`, which lists all interfaces and so blocks the agent on a host with many containers.
+    // Try this cheap check first. `isOwn` lists all interfaces, which blocks the agent on a host with many containers.
     if (met && !this.#deps.needs(met)) return { type: 'connected', peer: met }
     if (this.#deps.isOwn(ip, port)) return { type: 'self' }
     const known = met ?? peer ?? this.#deps.memberAt?.(`${tcpMultiaddr(ip, port)}`)

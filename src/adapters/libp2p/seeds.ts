@@ -1,4 +1,4 @@
-/** Parses seeds and resolves each to its addresses. */
+/** Parses seeds, the peers through which a node joins the cluster, and resolves them to IP addresses. */
 
 import { lookup } from 'node:dns/promises'
 import { isIP, isIPv4 } from 'node:net'
@@ -57,11 +57,11 @@ export class SeedResolver {
     this.#lookUp = lookUp
   }
 
-  /** Never rejects. */
+  /** Resolves the seed to IP addresses. Never rejects: a failure is returned as a result. */
   resolve(seed: Seed): Promise<SeedResolution> {
     if (isIP(seed.host)) return Promise.resolve({ ok: true, addresses: [seed.host] })
-    // getaddrinfo blocks a thread of libuv's small pool until a dead name server times out. Concurrent lookups could
-    // fill the pool and block disk writes.
+    // Run one lookup at a time. If the name server is dead, getaddrinfo blocks a thread of libuv's small pool until it
+    // times out. Concurrent lookups could fill the pool and block disk writes.
     const resolution = this.#turn.then(() => this.#resolveName(seed))
     this.#turn = resolution
     return resolution

@@ -1,7 +1,7 @@
 /**
- * Keeps a single idle TCP connection (a sentinel) open to each hung agent, as a substitute for repeated probes. The
- * remote kernel queues every connection until the agent accepts it, and ignores new connections once the backlog is
- * full. Repeated probes would therefore make a live host look dead.
+ * Monitors each hung remote agent through one idle TCP connection (a sentinel), instead of dialling it repeatedly. A
+ * hung agent accepts no connections, so repeated dials would fill its listen backlog. Its kernel would then ignore
+ * further dials, and the live host would look dead.
  */
 
 import { connect, type Socket } from 'node:net'
@@ -57,8 +57,8 @@ export class SentinelConnections {
   }
 
   /**
-   * Checks a hung agent without dialling it. Resolves with true if the sentinel connection stays open for a whole
-   * handshake timeout. Returns undefined if the address has no sentinel.
+   * Checks, without dialling, whether the agent at `address` is still hung. Resolves with true if its sentinel
+   * connection stays open for a whole handshake timeout. Returns undefined if the address has no sentinel.
    */
   stands(address: Multiaddr): Promise<boolean> | undefined {
     const sentinel = this.#all.get(`${address}`)

@@ -1,6 +1,6 @@
 /**
- * Wires together the components of a running transport, so that lost peers are redialled and successful dials become
- * links.
+ * Wires together the components of a running transport, so that new connections are tracked and lost peers are
+ * redialled.
  */
 
 import type { Connection, ConnectionGater, MultiaddrConnection, PeerId } from '@libp2p/interface'
@@ -42,9 +42,15 @@ export interface TransportSession
   call(peer: NodeId, addresses: readonly string[], request: Uint8Array): Promise<Uint8Array>
 }
 
-/** The TCP connect timeout of a probe, in multiples of `watchMs`. TCP retransmits its SYN after one second. */
+/**
+ * The TCP connect timeout of a probe, in multiples of the heartbeat interval `watchMs`. For comparison, TCP retransmits
+ * a lost SYN after one second.
+ */
 const connectTimeoutFactor = 1.2
-/** Delay before redialling a seed that has a lower node id. If such a seed knows this node, the seed dials first. */
+/**
+ * The delay before redialling a seed whose node id is lower than ours. Between nodes that know each other, the lower id
+ * dials, so this lets the seed reconnect first.
+ */
 const seedRedialDelayMs = 2_000
 
 /** Starts the transport. Rejects if it cannot listen. */
@@ -81,7 +87,7 @@ export async function openTransportSession(
   })
   const accountOf = ({ remotePeer, remoteAddr }: Connection) =>
     accounts.of(remotePeer.toString() as NodeId, rateLimitKeyOf(remoteAddr))
-  // A peer's certificate is needed here only between its handshake and its first message.
+  // Holds each peer's certificate from its handshake until its first message, so a small cache is enough.
   const certificates = new QuickLRU<NodeId, Uint8Array>({ maxSize: 1_024 })
   const keyIds = new QuickLRU<NodeId, string>({ maxSize: 1_024 })
   const keysUsed = new WeakMap<MultiaddrConnection, Uint8Array>()
@@ -144,7 +150,8 @@ export async function openTransportSession(
         return true
       }
       dialler.identified(connection.remoteAddr, peer)
-      // A seed may be a peer that is already connected. One connection is enough.
+      // Refuse a second connection to a peer, unless it is a probe. Dialling a seed can reach a peer that is already
+      // connected.
       const id = peer.toString() as NodeId
       return (links.has(id) || !isOnline) && !dialler.isProbing(id)
     },
@@ -226,7 +233,7 @@ export async function openTransportSession(
       ofNeighbours.clear()
       for (const neighbour of neighbours) {
         const made = createNeighbourDialler(neighbour, parts, seekerOf)
-        // A host from the inventory may also be a seed.
+        // Skip a host that already has a dialler. For example, a host from the inventory may also be a configured seed.
         if (ofNeighbours.has(made.key) || seekers.some(({ key }) => key === made.key)) continue
         const seeker = before.get(made.key) ?? made
         ofNeighbours.set(seeker.key, seeker)
@@ -247,7 +254,8 @@ export async function openTransportSession(
         // be slow. Also keep a connection that was opened during the probe, perhaps to another address.
         const isGone = ['refused', 'silent', 'displaced'].includes(answer.type)
         if (isGone && links.connection(peer) === before) links.disconnect(peer)
-        // If both nodes dialled at once, both connections stay. The peer might drop the link if we closed one.
+        // Close a redundant connection only if the peer was connected before the probe. Otherwise both nodes may have
+        // dialled at once, and closing one connection could make the peer drop both.
         else if (answer.type === 'connected' && hadLink) links.refreshed(peer)
         deliver({ type: 'peer-probed', peer, answer })
       })

@@ -30,7 +30,10 @@ interface FrameSource {
   disconnect(reason: string): void
 }
 
-/** Yields between the parts of a large delta, so that the inbox can serve other peers in the meantime. */
+/**
+ * Decodes one frame and delivers it to the core. A large `delta` message (a batch of records) is split up. The
+ * generator yields after each piece, so that other work can run in between.
+ */
 export function* readSyncFrame(
   frame: Uint8Array,
   source: FrameSource,

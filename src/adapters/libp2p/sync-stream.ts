@@ -10,10 +10,16 @@ import { toError } from '../../ports/errors.ts'
  * anti-entropy requests them again.
  */
 const queueBytesMax = 2 ** 20
-/** Limit on received data that has not been read. It is above the window of 1 MiB, so only a broken peer reaches it. */
+/**
+ * The limit on received data that has not been read. It exceeds yamux's 1 MiB flow-control window, so only a broken
+ * peer reaches it.
+ */
 const readBytesMax = 4 * 2 ** 20
 
-/** A heartbeat with the digest of the sender's records, 16 hex digits. */
+/**
+ * A heartbeat. `asks` is true for a ping and false for a pong. `root` is the digest of the records that the sender
+ * knows, as 16 hex digits.
+ */
 export interface HeartbeatFrame {
   readonly asks: boolean
   readonly root: string
@@ -45,7 +51,7 @@ export class FrameSendQueue {
   #queuedBytes = 0
   #write: ((frame: Uint8Array) => Promise<void>) | undefined
   #writing = false
-  /** True if a delta was dropped and the queue has not been empty since. */
+  /** True if a `delta` frame was dropped, and the queue has not been empty since. See `pushDelta`. */
   #hasGap = false
 
   /** `broken` is called at most once, and only after `opened`. */
@@ -61,7 +67,10 @@ export class FrameSendQueue {
     void this.#drain()
   }
 
-  /** Sends at once if nothing is queued. Returns false if there is no room. */
+  /**
+   * Queues a frame, or sends it at once if the queue is empty. Returns false if the frame is too large or the queue is
+   * full.
+   */
   push(frame: Uint8Array): boolean {
     if (frame.length > syncLimits.messageBytes) return false
     if (this.#queuedBytes + frame.length > queueBytesMax) return false
@@ -72,8 +81,9 @@ export class FrameSendQueue {
   }
 
   /**
-   * Like `push`, but after dropping a delta it also drops later deltas until the queue is empty. Otherwise a joining
-   * peer would receive the final delta and assume that the response was complete.
+   * Queues a `delta` frame, which is one piece of an anti-entropy response. Once a delta has been dropped, later deltas
+   * are dropped too until the queue is empty. Otherwise a joining peer could receive the final piece, and assume that
+   * the response was complete.
    */
   pushDelta(frame: Uint8Array): boolean {
     this.#hasGap = (this.#hasGap && this.#queue.length > 0) || !this.push(frame)
@@ -128,7 +138,7 @@ export async function readFrames(
   try {
     for (;;) received((await frames.read()).subarray())
   } catch (thrown) {
-    // This is how streams usually end, because the peer or the connection is gone.
+    // A read error is the usual end of a stream: the peer or the connection is gone.
     stream.abort(toError(thrown))
   }
 }

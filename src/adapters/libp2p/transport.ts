@@ -25,8 +25,9 @@ export function libp2pTransport(options: Libp2pOptions): Transport & PeerRpc {
     publish(entry) {
       session?.gossip.publish(entry)
       if (entry.body.kind !== 'record') return
-      // Send the record directly to peers that gossip does not reach yet, so that they see a new claim before it is
-      // confirmed. The message is not marked as `last`, because that would end a joining peer's synchronization early.
+      // Send the record directly to peers that gossip does not reach yet, so that they see a new subnet claim before it
+      // is confirmed. `last` is false, because a joining peer would take `last` as the end of its initial
+      // synchronization.
       const carried = [{ entry, remainMs: Number.POSITIVE_INFINITY }]
       for (const peer of session?.links.awaitingGossip() ?? [])
         send(peer, { type: 'delta', carried, want: [], last: false })

@@ -33,7 +33,8 @@ export function createWantedPeerDialler(
         !links.has(id) &&
         dialableAddresses(addresses, networks, id).length === 0,
     )
-    // Report only the first forbidden address, because thousands of records may point to the same third party.
+    // Report only the first address outside the allowed networks, because thousands of node records may point to the
+    // same third party.
     reportForbidden(outside?.addresses[0])
     const before = tasks
     tasks = new Map()

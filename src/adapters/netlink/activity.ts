@@ -1,6 +1,6 @@
 /**
- * Reads the sets of the nftables activity table over netlink. Spawning nft every few seconds would be too costly for an
- * idle agent.
+ * Finds out which prefixes had recent traffic, from the nftables sets that record it. The sets are read over netlink,
+ * because spawning nft every few seconds would be too costly for an idle agent.
  */
 
 import { type Address, address, type Family } from '../../core/ip/address.ts'
@@ -19,7 +19,7 @@ export class TrafficActivityReader {
     this.#table = firewallTableName(protocol) + trafficActivityTable.suffix
   }
 
-  /** Rejects if the table is missing. */
+  /** Returns the prefixes that had recent traffic. Rejects if the nftables table that records them is missing. */
   async read(families: readonly Family[]): Promise<PrefixActivity> {
     const all = async (set: keyof PrefixActivity) =>
       (await Promise.all(families.map((family) => this.#elements(set, family)))).flat()

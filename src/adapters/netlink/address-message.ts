@@ -1,4 +1,4 @@
-/** Reads and writes address messages. */
+/** Decodes and encodes rtnetlink messages about interface addresses. */
 
 import { type MessageWriter, type NetlinkMessage, walkAttributes } from './message.ts'
 import {
@@ -47,7 +47,8 @@ export function readAddress(message: NetlinkMessage): DecodedAddressMessage | un
     if (type === addressAttribute.flags) flags = view.getUint32(from, true)
     if (type === addressAttribute.protocol) protocol = view.getUint8(from)
   })
-  // On a point-to-point link, ADDRESS is the other end. LOCAL is absent if both are the same.
+  // Prefer IFA_LOCAL, because on a point-to-point link IFA_ADDRESS is the remote end. IFA_LOCAL is absent if both are
+  // the same.
   const addressAt = local || address
   if (addressAt === 0) return undefined
   return {
@@ -68,7 +69,7 @@ export interface AddressWriteRequest {
   readonly value: bigint
   readonly length: number
   readonly ifindex: number
-  /** Marks the address as this agent's. Old kernels ignore it. */
+  /** The protocol number that marks the address as added by this agent. Old kernels ignore it. */
   readonly protocol: number
   /**
    * Marks a special-purpose address, for which the kernel adds no prefix route.

@@ -26,7 +26,7 @@ export class BridgeConfigurator {
   /** The index of the bridge whose MAC address has been pinned. */
   #fixed = 0
 
-  /** The bridge's MAC address is derived from `node`. */
+  /** `node` is this node's id, from which the bridge's MAC address is derived. */
   constructor(editor: LinkEditor, ports: BridgePortTracker, node: string) {
     this.#editor = editor
     this.#ports = ports
@@ -84,7 +84,8 @@ export class BridgeConfigurator {
   async #isolate({ ifindex, name, mac: found }: LinkDetails): Promise<void> {
     if (await disableAutoconfig(name, this.#editor.settings)) await this.#forgetLearned(ifindex)
     if (this.#fixed === ifindex) return
-    // A bridge that has lost all its ports has an all-zero MAC address. Use our own address in that case.
+    // Pin the current MAC address. It is all zeros if the bridge has lost all its ports; in that case, derive one from
+    // the node id.
     const mac = found.some((byte) => byte !== 0) ? found : macOf(this.#node)
     await this.#change(`cannot fix the hardware address of ${name}`, ifindex, { mac })
     this.#fixed = ifindex
@@ -101,7 +102,10 @@ export class BridgeConfigurator {
     })
   }
 
-  /** Removes routes and addresses that routers on the bridge advertised before the host stopped accepting them. */
+  /**
+   * Removes the routes and addresses that the host learned from router advertisements on the bridge, before those were
+   * disabled.
+   */
   async #forgetLearned(ifindex: number): Promise<void> {
     for (const one of await this.#editor.addresses()) {
       if (one.ifindex === ifindex && one.isLearned) await this.#writeAddress('remove', ifindex, one)
@@ -165,7 +169,7 @@ export class BridgeConfigurator {
     })
   }
 
-  /** Answers ARP and neighbour solicitations for addresses that are routed elsewhere. */
+  /** Configures proxy ARP and NDP, so that the bridge answers for addresses that are routed elsewhere. */
   async #configureProxies(
     { ifindex, name }: LinkDetails,
     { arp, neighbours, afresh = false }: NeighbourProxyConfig,
@@ -231,7 +235,10 @@ function macOf(node: string): Uint8Array {
   return mac
 }
 
-/** Returns addresses that this agent added anywhere and no longer needs. Never includes another program's. */
+/**
+ * Returns the addresses that this agent added to any interface and no longer needs. Other programs' addresses are never
+ * included.
+ */
 function obsoleteAddresses(
   { name, addresses, former }: BridgeState,
   held: { readonly addresses: readonly KernelAddress[]; readonly links: readonly LinkDetails[] },
@@ -241,7 +248,7 @@ function obsoleteAddresses(
     const link = held.links.find(({ ifindex }) => ifindex === one.ifindex)?.name
     if (link === name && addresses.some((wanted) => isSameAddress(wanted, one))) return false
     const isFormer = former.some((gone) => gone.link === link && isSameAddress(gone, one))
-    // Kernels before 5.18 do not report who added an address.
+    // An address with protocol 0 may be ours too, because kernels before 5.18 do not report who added an address.
     const mayBeOurs = one.protocol === ours || one.protocol === 0
     return (link === name && one.owned) || (isFormer && mayBeOurs)
   })
@@ -278,7 +285,7 @@ function textOf(thrown: unknown): string {
   return cause === undefined ? thrown.message : `${thrown.message} (${cause})`
 }
 
-/** Explains the kernel's errors. */
+/** The likely cause of each kernel error code, for use in error messages. */
 const causes: ReadonlyMap<string, string> = new Map([
   ['EPERM', 'CAP_NET_ADMIN is missing'],
   ['EACCES', 'IPv6 is disabled on it'],

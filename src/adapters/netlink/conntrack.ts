@@ -1,4 +1,4 @@
-/** Removes entries from the kernel's connection tracking. Needs a socket of `netlinkNetfilterProtocol`. */
+/** Removes conntrack entries over netlink. The socket must be opened with `netlinkNetfilterProtocol`. */
 
 import type { Address, Family } from '../../core/ip/address.ts'
 import { dumpObjects } from './dump.ts'
@@ -83,7 +83,7 @@ function writeQuestion(
   writer.header(family)
   for (const type of isTranslated ? [attribute.status, attribute.statusMask] : [])
     writer.attributeBytes(type, Uint8Array.of(0, 0, 0, status.destinationNat))
-  // Some kernels invert this filter for IPv6.
+  // Filter by source address only for IPv4. For IPv6, some kernels invert the match.
   if (from?.family !== 4) return
   writer.attributeNested(attribute.original | nested, () =>
     writer.attributeNested(tuple.addresses | nested, () =>

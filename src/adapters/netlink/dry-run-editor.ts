@@ -139,7 +139,7 @@ class RecordedSettings implements SysctlAccess {
 
   async read(path: string): Promise<string> {
     const is = this.#written.get(path) ?? (await kernelSysctls.read(path).catch(ignoreMissingFile))
-    // A link that does not exist yet will have the defaults.
+    // A link that exists only in this dry run has no sysctls, so read the defaults that it would inherit.
     return is ?? kernelSysctls.read(path.replace(/(?<=\/conf\/).*(?=\/)/, 'default'))
   }
 

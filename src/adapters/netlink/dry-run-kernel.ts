@@ -1,4 +1,7 @@
-/** A Kernel port for dry runs, which reads the real kernel and records writes as iproute2 commands. */
+/**
+ * Implements the `Kernel` interface for dry runs. Reads go to the real kernel, and writes are only recorded, as
+ * iproute2 commands.
+ */
 
 import { routeKeyString } from '../../core/kernel/kernel-routes.ts'
 import type { ResourceOutcome, WireguardState } from '../../core/kernel/resources.ts'
@@ -30,7 +33,9 @@ const dumpPartBytes = 32_768
 /** The kernel's default route metric for each family. */
 const usualMetric = { 4: 0, 6: 1_024 } as const
 
-/** Remembers the simulated writes and includes them in later reads, so that the core converges. */
+/**
+ * Remembers the simulated writes and includes them in later reads. Otherwise the core would keep retrying those writes.
+ */
 export class DryRunKernel implements Kernel {
   readonly #options: NetlinkOptions
   readonly #record: (command: string, isUndone?: 'undone') => void
@@ -43,7 +48,10 @@ export class DryRunKernel implements Kernel {
   #peerCommands: readonly string[] = []
   #located = 0
 
-  /** `record`: called once for each command, and again if a later command undoes it. */
+  /**
+   * `record` is called for each command. If a later change cancels a command, `record` is called for it again with
+   * `'undone'`.
+   */
   constructor(options: NetlinkOptions, record: (command: string, isUndone?: 'undone') => void) {
     const { scope } = options
     this.#options = options
@@ -150,7 +158,7 @@ export class DryRunKernel implements Kernel {
     return ensureForwardingEnabled({ families, links, uplinks }, this.#editor.settings)
   }
 
-  /** A dry run grants no addresses, so it reports no activity. */
+  /** A dry run gives no addresses to containers, so it has no traffic to report. */
   readActivity: Kernel['readActivity'] = async () => ({ sent: [], heard: [] })
 
   forgetNeighbours: Kernel['forgetNeighbours'] = async () => {}

@@ -5,8 +5,8 @@ import * as rt from './rtnetlink.ts'
 import { errorName, NetlinkError, type RequestSocket } from './socket.ts'
 
 /**
- * How often a dump is tried if concurrent changes interrupt it. The last result is used regardless, because
- * notifications will correct it.
+ * The maximum number of attempts at a dump that concurrent changes keep interrupting. The last result is used even if
+ * it was interrupted, because change notifications will correct it.
  */
 const dumpTries = 3
 

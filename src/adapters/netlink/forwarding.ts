@@ -41,7 +41,8 @@ export async function ensureForwardingEnabled(
       }
     }
   }
-  // Cover any uplinks added since forwarding was enabled. An error here does not affect forwarding.
+  // Keep accepting router advertisements on uplinks that were added after forwarding was enabled. Errors are ignored,
+  // because they do not affect forwarding.
   if (wanted.includes(6) && (await hasEnabledIpv6Forwarding(settings)))
     await believe().catch(() => undefined)
   return errors.length > 0 ? { restored, error: errors.join('; ') } : { restored }
@@ -73,7 +74,8 @@ export async function disableAutoconfig(bridge: string, settings: SysctlAccess):
       const changed = await ensureSysctl(settings, `net/${family}/conf/${bridge}/${name}`, '0')
       believed ||= changed && name === 'accept_ra'
     } catch {
-      // The kernel has no IPv6, or /proc/sys is read-only in a container. `starling doctor` reports what remains open.
+      // The kernel has no IPv6, or /proc/sys is read-only in a container. `starling doctor` reports any of these
+      // sysctls that stay enabled.
     }
   }
   return believed
@@ -120,7 +122,7 @@ export const kernelSysctls: SysctlAccess = {
   write: (path, value) => writeFile(root + path, value),
 }
 
-/** Writes the setting only if it differs. Returns true if it did. */
+/** Writes a sysctl unless it already has this value. Returns true if it was written. */
 export async function ensureSysctl(
   settings: SysctlAccess,
   path: string,

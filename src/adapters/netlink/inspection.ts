@@ -37,7 +37,7 @@ const neighbourTimeoutMs = 3_500
 const everyMs = 50
 
 export function createKernelInspector(scope: KernelRouteScope): KernelInspection {
-  // Opened on first use, because most agents never receive such a query.
+  // The netlink socket is opened on first use, because most agents never serve `starling explain`.
   let opened: Inspector | undefined
   const inspector = () => {
     opened ??= new Inspector(scope)

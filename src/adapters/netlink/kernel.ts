@@ -1,4 +1,4 @@
-/** Implements the Kernel port with rtnetlink. */
+/** Implements the core's `Kernel` interface with rtnetlink. */
 
 import type { Address } from '../../core/ip/address.ts'
 import { contains } from '../../core/ip/prefix.ts'
@@ -39,10 +39,11 @@ export interface NetlinkOptions {
   /** The id of this node, from which the bridge's MAC address is derived. */
   readonly node: string
   /**
-   * The path of the native monitor program. An empty string selects the Node fallback, and undefined means auto-detect.
+   * The path of the native program that receives kernel notifications. An empty string selects the Node fallback, and
+   * undefined means auto-detect.
    */
   readonly reader?: string | undefined
-  /** The private key. Absent if encryption is off. */
+  /** This node's WireGuard private key. Absent if encryption is off. */
   readonly wireguardKey?: Uint8Array | undefined
 }
 
@@ -67,7 +68,10 @@ export class NetlinkKernel implements Kernel {
   readonly #turns = new KernelAccessQueue()
   readonly #ledger = new OwnRouteWriteLog()
   readonly #links = new KnownLinks()
-  /** Routes that were just added to the watch list, and may have changed before the watch began. */
+  /**
+   * Other programs' routes that we have just started to watch. They must be read again, because they may have changed
+   * before the watch began.
+   */
   readonly #unread = new Map<string, RouteKey>()
   readonly #staleNeighbours = new Map<string, Address>()
   #deliver: ((event: KernelEvent) => void) | undefined
@@ -134,8 +138,8 @@ export class NetlinkKernel implements Kernel {
   apply: Kernel['apply'] = (changes) => {
     if (changes.length === 0) return Promise.resolve([])
     return this.#turns.take(async () => {
-      // The monitor is also notified of our own writes, and reads more slowly than we write. Pause it if a bulk write
-      // would overrun its buffer.
+      // The monitor process gets a notification for each of our own writes, and reads more slowly than we write. Pause
+      // it if a bulk write would overrun its receive buffer.
       const bulk = changes.length + this.#ledger.unseen > this.#monitor.capacity
       const paused = bulk && (await this.#monitor.pause())
       const written = await this.#writer.write(changes)
@@ -179,8 +183,8 @@ export class NetlinkKernel implements Kernel {
   }
 
   /**
-   * Deletes stale neighbour entries in batches. Leases can arrive faster than single requests complete, and route
-   * requests would queue behind them.
+   * Deletes stale neighbour entries in batches. New address leases can trigger deletions faster than individual
+   * requests complete, and route requests would queue behind that backlog.
    */
   readonly #deleteStaleNeighbours = coalesceRuns(() => {
     const ifindex = this.#ports.bridge
@@ -192,7 +196,8 @@ export class NetlinkKernel implements Kernel {
   })
 
   async probeNeighbours(questions: readonly NeighbourQuery[]): Promise<NeighbourProbeResults> {
-    // Delete cached entries first, because a neighbour may have disappeared a moment ago.
+    // Delete the kernel's neighbour entries first. They could still show a neighbour that has just disappeared as
+    // reachable.
     await this.forgetNeighbours(questions.map(({ address }) => address))
     return probeNeighbours(questions, this.#reader)
   }
@@ -259,8 +264,9 @@ export class NetlinkKernel implements Kernel {
   }
 
   /**
-   * Starts watching other programs' routes that blocked one of our writes, even if they lie outside the pools. Those
-   * routes are then read again, in case they were removed before the watch began.
+   * Starts watching other programs' routes that blocked one of our writes. This is needed only outside the cluster's
+   * address pools, where changes are not normally reported. The routes are then read again, in case they were removed
+   * before the watch began.
    */
   #watchAliens({ results, failures }: RouteWriteOutcome): void {
     let isNew = false
@@ -331,7 +337,7 @@ export class KernelAccessQueue {
     }
   }
 
-  /** Runs at once if nothing else is running. */
+  /** Runs synchronous `work` in its turn, which is immediately if nothing else is running. */
   deliver(work: () => void): void {
     if (!this.#taken) return work()
     this.#waiting.push(() => {

@@ -1,4 +1,7 @@
-/** Mirrors the host's links from dumps and notifications, so that a host with a thousand containers need not dump them often. */
+/**
+ * Caches the host's links, and keeps the cache current from notifications. This avoids frequent link dumps on a host
+ * with a thousand containers.
+ */
 
 import type { LinkDetails } from '../../ports/links.ts'
 

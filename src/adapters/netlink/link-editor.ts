@@ -23,7 +23,7 @@ import type { RequestSocket } from './socket.ts'
 
 export interface LinkEditor
   extends Pick<KernelReader, 'links' | 'addresses' | 'proxied' | 'learned'> {
-  /** The protocol number of the agent's addresses. */
+  /** The protocol number that marks an address as added by this agent. */
   readonly protocol: number
   readonly settings: SysctlAccess
   /** Applies an edit. Rejects with a NetlinkError whose message starts with `failure`, or with a `MissingModuleError`. */

@@ -1,4 +1,4 @@
-/** Reads and writes link messages. */
+/** Decodes and encodes rtnetlink messages about links (network interfaces). */
 
 import type { LinkDetails } from '../../ports/links.ts'
 import { type MessageWriter, type NetlinkMessage, walkAttributes } from './message.ts'
@@ -89,11 +89,17 @@ export function writeLinkQuery(
 export type NewLink =
   /** Without an explicit MAC address, a bridge takes a port's address, which changes as containers come and go. */
   | { readonly type: 'bridge'; readonly name: string; readonly mac: Uint8Array }
-  /** The VXLAN device needs no neighbour entries, because routes and packets carry all addresses. */
+  /**
+   * The VXLAN device needs no neighbour entries, because each route specifies its own tunnel endpoints and each packet
+   * its inner addresses.
+   */
   | { readonly type: 'vxlan'; readonly name: string; readonly port: number }
   | { readonly type: 'wireguard'; readonly name: string }
 
-/** Creates a link that is down. The kernel loads the module if it has one. */
+/**
+ * Writes a request that creates a link, initially down. The kernel loads the module for the link type if it is
+ * available.
+ */
 export function writeNewLink(writer: MessageWriter, link: NewLink): void {
   writer.begin(rt.messageType.newLink, rt.messageFlag.create | rt.messageFlag.exclusive)
   writer.header('any', 0, 0, 0)

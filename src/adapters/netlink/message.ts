@@ -19,12 +19,14 @@ export class MessageWriter {
     this.#view = viewOf(this.#bytes)
   }
 
-  /** Valid only until the next write. */
+  /** The messages written so far. The result shares the internal buffer, so it is valid only until the next write. */
   get bytes(): Buffer {
     return this.#bytes.subarray(0, this.#length)
   }
 
-  /** Zeroes the buffer, because padding bytes are sent to the kernel. */
+  /**
+   * Discards all messages. The buffer is zeroed, or old data would reach the kernel as the padding of later messages.
+   */
   clear(): void {
     this.#bytes.fill(0, 0, this.#length)
     this.#length = 0
@@ -40,7 +42,10 @@ export class MessageWriter {
     view.setUint32(this.#start + 8, this.seq, true)
   }
 
-  /** Writes the usual header: the family and further 32-bit words. */
+  /**
+   * Writes the type-specific header that follows the netlink header: the address family, then the 32-bit words in
+   * `rest`.
+   */
   header(family: NetlinkFamilyName, ...rest: readonly number[]): void {
     this.u32(familyNumber[family])
     for (const word of rest) this.u32(word)
@@ -92,7 +97,7 @@ export class MessageWriter {
     this.attributeBytes(type, Buffer.from(`${text}\0`))
   }
 
-  /** Uses the attributes written by `write` as the value. */
+  /** Writes a nested attribute, which contains the attributes that `write` appends. */
   attributeNested(type: number, write: () => void): void {
     const at = this.#attribute(type, 0)
     write()
@@ -132,7 +137,7 @@ export interface NetlinkMessage {
   readonly flags: number
   readonly seq: number
   readonly port: number
-  /** Position of the message's header. */
+  /** The offset of the message's netlink header in `data`. */
   readonly start: number
   readonly end: number
 }
@@ -152,7 +157,8 @@ export function walkMessages(data: Buffer, visit: (message: NetlinkMessage) => v
       seq: view.getUint32(start + 8, true),
       port: view.getUint32(start + 12, true),
       start,
-      // Includes truncated messages, because the head of a link notification is enough.
+      // A truncated message is still visited. Long link notifications may be cut off, and only their beginning is
+      // needed.
       end: Math.min(start + length, data.length),
     })
     start += (length + 3) & ~3

@@ -1,6 +1,7 @@
 /**
- * The Node fallback for native/starling-monitor.c, with the same protocol. The netlink library aborts the process on a
- * receive overrun, so this runs as a child process that is cheap to restart.
+ * The monitor process, which passes netlink notifications to the agent. This is the Node fallback for
+ * native/starling-monitor.c, and speaks the same protocol. It runs as a child that is cheap to restart, because the
+ * netlink library aborts the process on a receive overrun.
  */
 
 import { writeSync } from 'node:fs'
@@ -22,7 +23,7 @@ const receiveBytes = 4 * 1024 * 1024
  * needed.
  */
 const messageBytes = 4_096
-/** Changes of unrelated routes are counted and reported together. */
+/** Changes to routes that do not concern the agent are only counted. The count is reported after this delay. */
 const foreignDelayMs = 25
 
 const groupNftables = 7
@@ -94,7 +95,7 @@ function followRoutes(): void {
 }
 
 function take(data: Buffer): void {
-  // An exception in a listener would abort the process silently.
+  // Catch and print errors, because the netlink library aborts the process without a message if a listener throws.
   try {
     walkMessages(data, (message) => {
       for (const bytes of sieve.offer(message)) send(bytes)
@@ -113,7 +114,10 @@ function sendForeign(): void {
   send(headerOnlyMessage(messageType.noop, { seq: sieve.takeForeign() }))
 }
 
-/** Blocks while the agent is busy. Unread notifications stay in the receive buffer, which may overrun. */
+/**
+ * Writes to the agent through stdout, and blocks while the agent is busy. New notifications meanwhile collect in the
+ * netlink receive buffer, which may overrun.
+ */
 function send(bytes: Buffer): void {
   for (let done = 0; done < bytes.length; ) done += writeSync(1, bytes, done)
 }

@@ -10,9 +10,15 @@ import {
 
 /** The monitor's complete configuration. Each one that is sent replaces the previous configuration. */
 export interface MonitorConfig {
-  /** The netlink port from which the agent writes routes. Changes from this port are not reported. */
+  /**
+   * The netlink port id of the socket through which the agent writes routes. Changes made through that socket are not
+   * reported.
+   */
   readonly ownPort: number
-  /** False while the agent writes more routes than the receive buffer can hold. */
+  /**
+   * Whether to receive route notifications. False during a bulk write whose notifications would overrun the receive
+   * buffer.
+   */
   readonly readsRoutes: boolean
   readonly scope: SerializedKernelScope
   /** Additional prefixes to report, in the format of `watchedPrefixKey`. */

@@ -1,4 +1,7 @@
-/** Runs one monitor process: native/starling-monitor.c, or a Node program in its place. */
+/**
+ * Runs one monitor, the child process that passes netlink notifications to the agent. It is either
+ * native/starling-monitor.c or a Node fallback.
+ */
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { extname } from 'node:path'
@@ -28,7 +31,7 @@ type PendingAck = PromiseWithResolvers<number | undefined>
 
 type Subject = 'routes' | 'nftables'
 
-/** `.ts` in the sources, `.js` when compiled. */
+/** The path of the Node monitor. It has this file's extension: `.ts` in the sources, `.js` when compiled. */
 const child = fileURLToPath(new URL(`./monitor-child${extname(import.meta.url)}`, import.meta.url))
 const childFlags = [
   '--max-old-space-size=64',

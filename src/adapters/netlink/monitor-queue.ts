@@ -1,4 +1,4 @@
-/** Keeps the latest notification about each object until the core reads it. The queue is bounded. */
+/** A bounded queue that keeps the latest notification about each route, link or address until the core reads it. */
 
 import { readAddress } from './address-message.ts'
 import { readLink } from './link-message.ts'
@@ -23,9 +23,9 @@ export interface NotificationBatch {
   readonly lost: boolean
   /** The sequence number of our latest write that the monitor has seen. */
   readonly seq: number
-  /** The number of unrelated routes that changed. */
+  /** The number of changes to routes that do not concern the agent. */
   readonly foreign: number
-  /** In the kernel's order. */
+  /** The notifications, in the order in which the kernel sent them. */
   readonly notifications: readonly KernelNotification[]
 }
 
@@ -81,7 +81,7 @@ export class MonitorQueue {
     return this.#lost || this.#waiting.size > 0 || this.#foreign > 0 || this.#seq !== this.#seqTaken
   }
 
-  /** Removes and returns everything. */
+  /** Returns all pending notifications and counts, and empties the queue. */
   take(): NotificationBatch {
     const news: NotificationBatch = {
       lost: this.#lost,
@@ -109,8 +109,8 @@ export class MonitorQueue {
     const textAt = (at: number) => (at === 0 ? '' : message.data.toString('latin1', at, at + bytes))
     const identity = `${family}/${length}/${table}/${metric}/${protocol}/${type}/${oif}/${textAt(destinationAt)}/${textAt(gatewayAt)}`
     if ((message.flags & messageFlag.replace) === 0) return this.#keep(identity, message)
-    // A route has replaced another. Use a separate key, so that a later notification about the new route cannot
-    // overwrite this news.
+    // This route replaced another one. Queue the notification under a separate key, so that a later notification about
+    // the new route cannot hide the replacement.
     this.#waiting.delete(identity)
     this.#keep(`${identity}=`, message)
   }
@@ -124,7 +124,8 @@ export class MonitorQueue {
     if (this.#links.get(ifindex) === known) return
     if (removed) this.#links.delete(ifindex)
     else this.#links.set(ifindex, known)
-    // A link that went down and up again has lost routes, so the latest message for each state is kept.
+    // Keep the latest message for each link state. A link loses its routes when it goes down, so a later "up" must not
+    // hide the "down".
     this.#keep(`link ${ifindex} ${state}`, message)
   }
 

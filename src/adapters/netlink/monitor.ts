@@ -1,4 +1,7 @@
-/** Keeps a monitor process running, and reports lost notifications. */
+/**
+ * Supervises the monitor, the child process that receives netlink notifications. Restarts it when it exits, and reports
+ * lost notifications.
+ */
 
 import { existsSync } from 'node:fs'
 import { extname, join } from 'node:path'
@@ -32,8 +35,8 @@ export function nativeMonitorPath(): string {
 }
 
 /**
- * The receive buffer space to budget per route notification. A notification takes 0.8 KiB, and as much again is left
- * for other programs' changes.
+ * The receive buffer space to budget per route notification. A notification takes 0.8 KiB. That is doubled to leave
+ * room for other programs' changes.
  */
 const bytesPerNotification = 1_664
 
@@ -79,8 +82,8 @@ export class KernelMonitor {
   }
 
   /**
-   * Sends the updated watch list. Resolves when the monitor has applied it, or has exited, in which case a dump
-   * follows.
+   * Sends the updated list of watched prefixes to the monitor. Resolves when the monitor has applied it or has exited.
+   * An exit loses nothing, because it triggers a full dump.
    */
   async watch(): Promise<void> {
     await this.#reader?.order()
@@ -102,7 +105,8 @@ export class KernelMonitor {
 
   resume(reason: string): void {
     this.#readsRoutes = true
-    // If the monitor has exited in the meantime, its replacement reads routes from the start.
+    // Nothing needs to be sent if the monitor has exited in the meantime, because its replacement starts with route
+    // notifications enabled.
     if (this.#capacity > 0) void this.#begin(reason)
   }
 
@@ -142,7 +146,8 @@ export class KernelMonitor {
   async #begin(missed: string | undefined): Promise<void> {
     const { seq } = this.#handlers.setup()
     const order = this.#reader?.order()
-    // Several overruns may share one coalesced update, and then need only one dump.
+    // This call was merged into a configuration update that another call already awaits. Leave `ready` to that call, so
+    // that several overruns cause only one dump.
     if (order === this.#beginning) return void (await order)
     this.#beginning = order
     const receiveBytes = await order

@@ -1,4 +1,7 @@
-/** Reads and writes neighbour messages: neighbour entries, proxies, and the forwarding tables of bridges. */
+/**
+ * Decodes and encodes rtnetlink neighbour messages. They cover neighbour entries, proxy ARP and NDP, and the forwarding
+ * tables of bridges.
+ */
 
 import type { Address } from '../../core/ip/address.ts'
 import { type MessageWriter, type NetlinkMessage, walkAttributes } from './message.ts'
@@ -9,9 +12,9 @@ const neighbourHeaderBytes = 12
 
 /** An entry of the neighbour table, or of a bridge's forwarding table. */
 export interface DecodedNeighbourMessage {
-  /** The address as a number. */
+  /** The neighbour's IP address, as a number. */
   readonly value: bigint
-  /** The link or, in a forwarding table, the port. */
+  /** The index of the neighbour's interface. In a bridge's forwarding table, this is the bridge port. */
   readonly ifindex: number
   readonly state: number
   /** The MAC address in hex, or an empty string if unknown. */
@@ -32,7 +35,7 @@ export function writeNeighbourRequest(
   writer.attributeAddress(rt.neighbourAttribute.destination, address.family, address.value)
 }
 
-/** Returns undefined for other messages, and for entries of another table. */
+/** Decodes an entry of `table`. Returns undefined for any other message. */
 export function readNeighbour(
   message: NetlinkMessage,
   table: NeighbourTable,

@@ -7,7 +7,10 @@ import type { BridgeScan, NeighbourProbeResults, NeighbourQuery } from '../../co
 import type { KernelReader } from './reader.ts'
 import { neighbourState } from './rtnetlink.ts'
 
-/** The probe timeout. The kernel waits 5 s after a stale entry is used, and then sends three solicitations. */
+/**
+ * The probe timeout. It must outlast the kernel's own check, which waits 5 s after a stale neighbour entry is used and
+ * then sends three solicitations.
+ */
 const probeTimeoutMs = 12_000
 const everyMs = 1_000
 /**
@@ -55,7 +58,8 @@ export function scanBridge(
         open.delete(question)
         silentPorts.delete(port)
       }
-      // Delete the unresolved entries: the kernel would wait a second before retrying them, and they fill its table.
+      // Delete the unresolved neighbour entries. The kernel would wait a second before retrying them, and they fill up
+      // the neighbour table.
       await bridge.forget([...open].map(({ address }) => address))
     }
     await read()

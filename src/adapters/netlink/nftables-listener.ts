@@ -15,7 +15,7 @@ import { RequestSocket } from './socket.ts'
 const messageType = { newChain: 0xa03, newGeneration: 0xa0f, getGeneration: 0xa10 } as const
 const elementTypes: ReadonlySet<number> = new Set([0xa0c, 0xa0e, 0xa1e])
 const setTypes: ReadonlySet<number> = new Set([0xa09, 0xa0b, 0xa1d, ...elementTypes])
-/** The first attribute of every object names its table. */
+/** Attribute type numbers. For every kind of nftables object, attribute 1 is the name of its table. */
 const attribute = { table: 1, set: 2, generation: 1, chainHook: 4 } as const
 const familyNames: ReadonlyMap<number, string> = new Map([
   [1, 'inet'],
@@ -26,14 +26,14 @@ const familyNames: ReadonlyMap<number, string> = new Map([
 ])
 
 /**
- * Large enough for the notifications of a transaction with 100,000 prefixes. The kernel uses the memory only until they
- * are read.
+ * The receive buffer size, which fits the notifications of a transaction with 100,000 prefixes. The kernel uses the
+ * memory only while notifications are unread.
  */
 const receiveBytesDefault = 32 * 1024 * 1024
 const restartBackoff: Backoff = { minMs: 50, maxMs: 60_000 }
 /**
- * A monitor that does not respond within this time is replaced. The first timeout is longer, because Node starts slowly
- * on a busy host.
+ * A monitor process that does not respond within this time is replaced. Its first response may take longer, because
+ * Node starts slowly on a busy host.
  */
 const timeoutsMs = { running: 1_000, starting: 5_000 } as const
 
@@ -111,7 +111,8 @@ export class NftablesListener implements NftListener {
   /** Waits until the monitor has delivered all pending notifications. Returns false if it has exited. */
   async #drain(monitor: MonitorProcess): Promise<boolean> {
     let isWaiting = true
-    // Kill only after one more round of I/O. If this process was stalled, the response may already be waiting.
+    // On a timeout, kill the monitor only after one more round of I/O. If this process was stalled, the response may be
+    // waiting unread.
     const timer = setTimeout(
       () => setImmediate(() => isWaiting && void monitor.kill()),
       timeoutsMs[this.#hasAnswered ? 'running' : 'starting'],

@@ -7,8 +7,8 @@ import { headerBytes, messageType } from './rtnetlink.ts'
 import { RouteScopeFilter } from './scope.ts'
 
 /**
- * Notifications of our own writes are not forwarded individually, but summarized in one short message. At most this
- * many are held back.
+ * Notifications of the agent's own route writes are held back, and summarized in one short message. The summary is sent
+ * after this many writes at the latest.
  */
 const ownHeldMax = 64
 
@@ -80,7 +80,10 @@ export function headerOnlyMessage(type: number, { seq = 0, port = 0 } = {}): Buf
 const headerOf = ({ type, seq, port }: NetlinkMessage): Buffer =>
   headerOnlyMessage(type, { seq, port })
 
-/** Adds padding and corrects the length of a truncated message. */
+/**
+ * Copies a message and pads it to a multiple of 4 bytes. Also corrects the length field, in case the message was
+ * truncated.
+ */
 function whole(message: Buffer): Buffer {
   const bytes = Buffer.alloc((message.length + 3) & ~3)
   message.copy(bytes)

@@ -20,7 +20,7 @@ interface Notified {
 interface NotificationDeps {
   readonly interner: AddressInterner
   readonly filter: RouteScopeFilter
-  /** The protocol number of the agent's addresses. */
+  /** The protocol number that marks an address as added by this agent. */
   readonly protocol: number
   linkSeen(link: LinkDetails): void
 }
@@ -45,7 +45,8 @@ function changeOf(
 ): KernelChange | undefined {
   const facts = readRoute(message)
   if (facts) {
-    // The monitor does not know the policy rules and passes on routes of all tables.
+    // Filter again here. The monitor process passes on routes from all routing tables, because it does not know which
+    // tables the policy rules use.
     if (!filter.admits(facts)) return { type: 'foreign-routes-changed', count: 1 }
     const route = interner.route(facts, filter)
     return { type: facts.removed ? 'route-removed' : 'route-added', route }

@@ -1,4 +1,7 @@
-/** Remembers our own writes until the monitor has seen them, to recognize notifications that are older than a write. */
+/**
+ * Remembers our own route writes until the monitor process has seen them. This identifies notifications that one of our
+ * later writes has made obsolete.
+ */
 
 import { routeKeyString } from '../../core/kernel/kernel-routes.ts'
 import type { KernelRoute } from '../../core/kernel/route.ts'
@@ -21,7 +24,7 @@ interface Entry extends Writes {
 export class OwnRouteWriteLog {
   #entries: Entry[] = []
   #count = 0
-  /** The sequence number of the last write that was dropped before the monitor saw it. */
+  /** The sequence number of the last write that was dropped from this log before the monitor saw it. */
   #forgotten: number | undefined
 
   record({ firstSeq, results }: Writes): void {
@@ -53,8 +56,9 @@ export class OwnRouteWriteLog {
   }
 
   /**
-   * True if a notification about `route` is obsolete, because we have written the same route key since then. An add
-   * makes any earlier notification obsolete. A removal does so only for our own routes.
+   * True if a notification about `route` is obsolete, because we wrote the same route key after our write number `seq`.
+   * If we added the route, any earlier notification is obsolete. If we removed it, only notifications about our own
+   * routes are.
    */
   supersedes(route: KernelRoute, seq: number): boolean {
     for (const entry of this.#entries) {

@@ -26,7 +26,8 @@ export interface BridgePortSnapshot {
 export interface BridgePortQuery {
   readonly bridge: string
   /**
-   * True if a port belongs to a lease and can be cached. The container runtime may still be configuring any other port.
+   * True if the bridge port belongs to a container with an address lease, so that its details can be cached. The
+   * container runtime may still be configuring any other port.
    */
   isSettled(port: LinkDetails, mac: string): boolean
   /**
@@ -72,7 +73,8 @@ export class BridgePortReader {
     const links = this.#deps.knownLinks() ?? []
     const others = links.filter((link) => !this.#isSettled(link, question))
     if (links.length <= dumpedMax || 2 * others.length > links.length) return undefined
-    // The kernel does not report that the other end of a veth has moved into a container.
+    // Query these links again, because the kernel sends no notification when the other end of a veth moves into a
+    // container.
     const fresh = await this.#ask(others, ({ ifindex }) => ({ ifindex }))
     const unsettled = new Set(others)
     return links

@@ -47,7 +47,7 @@ export interface KernelAddress extends HostAddress {
 }
 
 export interface RouteLookupResult {
-  /** `own`: this host has the destination address. */
+  /** How the destination is reached. `own` means that it is one of this host's addresses. */
   readonly type: 'link' | 'gateway' | 'own' | 'none'
   readonly ifindex: number
   readonly source: Address | undefined
@@ -80,14 +80,14 @@ export class KernelReader {
     this.#protocol = protocol
   }
 
-  /** Dumps the routes in scope, from every table that a policy rule currently refers to. */
+  /** Dumps the routes that concern the agent, from every routing table that a policy rule currently refers to. */
   async routes(): Promise<KernelRoute[]> {
     this.#filter.tables = new Set(
       await this.#dumpBoth(rt.messageType.getRule, [0, 0], readTableOfPolicyRule),
     )
     return this.#dumpBoth(rt.messageType.getRoute, [0, 0], (message, family) => {
       const facts = readRoute(message)
-      // Without IPv6, the kernel answers with IPv4 routes.
+      // Check the family, because a kernel without IPv6 answers an IPv6 dump with IPv4 routes.
       if (facts?.family !== family || !this.#filter.admits(facts)) return undefined
       return this.#interner.route(facts, this.#filter)
     })
@@ -149,7 +149,8 @@ export class KernelReader {
     )
     return questions.map((question, index) => {
       const { type, ifindex } = lookups[index] ?? nowhere
-      // Without an interface, the kernel chooses an arbitrary link for a link-local address.
+      // Discard the result for a link-local address if the query named no interface, because the kernel then picks an
+      // arbitrary link.
       const { nextHop } = question
       const isAnywhere = nextHop.family === 6 && isLinkLocal(nextHop) && question.ifindex === 0
       return { question, ifindex: type === 'link' && !isAnywhere ? ifindex : undefined }

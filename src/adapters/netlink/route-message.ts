@@ -18,23 +18,27 @@ export interface DecodedRouteMessage {
   readonly protocol: number
   readonly type: number
   readonly metric: number
-  /** Position of the address. 0 if the message has none, as for the prefix 0.0.0.0/0. */
+  /**
+   * The offset of the destination address in `message.data`. 0 if the message has none, as for the prefix 0.0.0.0/0.
+   */
   readonly destinationAt: number
   readonly gatewayAt: number
   readonly preferredSourceAt: number
   readonly oif: number
-  /** 0 if the route has none. */
+  /** The route's MTU, or 0 if it has none. */
   readonly mtu: number
   /** The route has one next hop of its own family and no special properties. */
   readonly plain: boolean
-  /** RTNH_F_* flags of the link. */
+  /** The RTNH_F_* flags, which show for example that the next hop's link is down. */
   readonly flags: number
   /** The id of the route's nexthop object, or 0 for none. */
   readonly nextHopId: number
-  /** Position and family of the encapsulation. */
+  /**
+   * For a tunnel route, the byte range of its encapsulation attributes. `wrapped` is the outer packet's address family.
+   */
   readonly wrapping: { readonly from: number; readonly end: number } | undefined
   readonly wrapped: 4 | 6 | undefined
-  /** Position of the next hops, if there are several. */
+  /** For a multipath route, the byte range of its next hops in `message.data`. */
   readonly multipath: { readonly from: number; readonly end: number } | undefined
 }
 
@@ -142,7 +146,7 @@ function readFacts(message: NetlinkMessage, family: 4 | 6): DecodedRouteMessage 
 /** A route from a router advertisement. */
 export interface RouterAdvertisedRoute {
   readonly ifindex: number
-  /** The fields that identify the route for its removal, as received. */
+  /** The raw route header. It is sent back with `attributes` to identify the route when removing it. */
   readonly header: Uint8Array
   readonly attributes: readonly { readonly type: number; readonly value: Uint8Array }[]
 }
@@ -161,7 +165,7 @@ export function readRouterAdvertisedRoute(
   let expires = false
   const attributes: { type: number; value: Uint8Array }[] = []
   walkAttributes(view, { from: at + routeHeaderBytes, end: message.end }, (type, from, end) => {
-    // The third word of struct rta_cacheinfo.
+    // The expiry time is the third 32-bit word of struct rta_cacheinfo.
     if (type === rt.routeAttribute.cacheInfo) expires = view.getInt32(from + 8, true) !== 0
     if (identifying.has(type)) {
       attributes.push({ type, value: Uint8Array.from(data.subarray(from, end)) })
@@ -204,14 +208,19 @@ export function multipathGatewayByteOffsets({ message, multipath }: DecodedRoute
   return found
 }
 
-/** True if the change can be written, which requires a next hop of the prefix's family. */
+/**
+ * True if the change can be encoded. In particular, a route's gateway must have the same address family as its prefix.
+ */
 export function canEncodeRouteChange(change: RouteChange): boolean {
   if (change.type === 'remove') return true
   if (change.target.type !== 'via') return change.target.type !== 'other'
   return change.target.nextHop.family === change.key.prefix.family
 }
 
-/** Writes an add that never replaces a route, or a removal that matches only our protocol number. */
+/**
+ * Encodes a route change. An addition never replaces an existing route, and a removal matches only routes with our
+ * protocol number.
+ */
 export function writeRouteChange(
   writer: MessageWriter,
   change: RouteChange,
@@ -273,7 +282,7 @@ function writeTunnel(
   const { encapsulationAttribute: attribute } = rt
   writer.attributeU16(rt.routeAttribute.encapsulationType, rt.encapsulationType[family])
   writer.attributeNested(rt.routeAttribute.encapsulation, () => {
-    // 64 bits in network byte order.
+    // The tunnel id is a 64-bit number in network byte order.
     writer.attributeBytes(attribute.id, Uint8Array.of(0, 0, 0, 0, 0, 0, id >> 8, id))
     writer.attributeAddress(attribute.far, family, far.value)
     writer.attributeAddress(attribute.near, family, near.value)

@@ -43,7 +43,7 @@ export class NetlinkRouteWriter {
     this.#writer = new MessageWriter(this.#chunkSize * messageBytesMax)
   }
 
-  /** Must not be called again before it resolves. */
+  /** Applies the changes. Calls must not overlap: wait for one to resolve before making the next. */
   async write(changes: readonly RouteChange[]): Promise<RouteWriteOutcome> {
     const firstSeq = this.#socket.reserve(changes.length)
     const failures = new Map<number, string>()
@@ -78,7 +78,10 @@ export class NetlinkRouteWriter {
     }
   }
 
-  /** Returns the sequence number of the last message, or undefined if none was written. */
+  /**
+   * Encodes a chunk of changes. Returns the sequence number of the last message, or undefined if no change could be
+   * encoded.
+   */
   #encode({ changes, from, end, firstSeq, failures }: Chunk): number | undefined {
     this.#writer.clear()
     let lastSeq: number | undefined
@@ -104,7 +107,7 @@ function resultOf(change: RouteChange, error: string | undefined): RouteResult {
 }
 
 function outcomeOf(change: RouteChange, error: string): RouteResult['outcome'] {
-  // EPERM: the agent may not change routes. EACCES, in contrast, means that IPv6 is disabled on the link.
+  // Only EPERM means that the agent lacks permission to change routes. EACCES means that IPv6 is disabled on the link.
   if (error === 'EPERM') return 'forbidden'
   if (change.type === 'remove') return error === 'ESRCH' ? 'absent' : 'failed'
   if (error === 'EEXIST') return 'exists'

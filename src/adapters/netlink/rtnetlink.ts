@@ -61,7 +61,7 @@ export type NetlinkFamilyName = keyof typeof familyNumber
 export const familyOf = (number: number): 4 | 6 | undefined =>
   number === familyNumber[4] ? 4 : number === familyNumber[6] ? 6 : undefined
 
-/** The same for IPv4 and IPv6. */
+/** Route types (RTN_*), which are the same for IPv4 and IPv6. */
 export const routeType = {
   unspecified: 0,
   unicast: 1,
@@ -102,7 +102,10 @@ export const routeAttribute = {
 /** Route metric attributes. `lock` is a bitmask of the metrics that are locked. */
 export const routeMetric = { lock: 1, mtu: 2 } as const
 
-/** The same for IPv4 and IPv6 tunnels, except for the length of addresses. */
+/**
+ * The attributes of a route's tunnel encapsulation. IPv4 and IPv6 tunnels use the same numbers, and differ only in
+ * address length.
+ */
 export const encapsulationAttribute = { id: 1, far: 2, near: 3, ttl: 4, flags: 6 } as const
 /** The encapsulation type for each address family of the outer packet. */
 export const encapsulationType = { 4: 2, 6: 4 } as const
@@ -125,11 +128,11 @@ export const linkAttribute = {
 } as const
 export const linkKindAttribute = 1
 export const linkDataAttribute = 2
-/** nf_call_iptables and nf_call_ip6tables. */
+/** The bridge attributes nf_call_iptables and nf_call_ip6tables, which send bridged packets through netfilter. */
 export const bridgeFilterAttributes: readonly number[] = [36, 37]
 export const vxlanAttribute = { learning: 7, port: 15, collectMetadata: 25, gpe: 27 } as const
 export const linkFlagUp = 0x1
-/** The operational state allows packets. */
+/** IFF_RUNNING: the link is operationally up, and can pass packets. */
 export const linkFlagRunning = 0x40
 /** The driver reports a carrier. */
 export const linkFlagLowerUp = 0x1_0000

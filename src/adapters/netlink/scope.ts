@@ -28,7 +28,10 @@ export const serializeKernelScope = ({
   interest: interest.map(bytePrefix),
 })
 
-/** At this limit the oldest watched prefix is forgotten, and its removal is noticed only at the next resync. */
+/**
+ * The limit on watched prefixes. Beyond it the oldest is forgotten, and the removal of its route is noticed only at the
+ * next resync.
+ */
 const watchedMax = 4_096
 
 export class RouteScopeFilter {
@@ -37,7 +40,10 @@ export class RouteScopeFilter {
    * The tables that policy rules refer to. Until the rules have been read, it is undefined and all tables are in scope.
    */
   #tables: ReadonlySet<number> | undefined
-  /** Prefixes outside the scope for which another program's route has blocked one of our writes. */
+  /**
+   * Extra prefixes to report although they are outside `#scope`. For each, another program's route has blocked one of
+   * our writes.
+   */
   readonly #watched = new Set<string>()
 
   constructor(scope: SerializedKernelScope) {
@@ -64,7 +70,7 @@ export class RouteScopeFilter {
     return facts.protocol === this.#scope.protocol && facts.table === this.#scope.table
   }
 
-  /** Returns the route's table if it is not the agent's. */
+  /** Returns the id of the route's routing table, or undefined if that is the table that the agent writes to. */
   otherTable({ table }: DecodedRouteMessage): number | undefined {
     return table === this.#scope.table ? undefined : table
   }

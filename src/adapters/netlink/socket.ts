@@ -1,4 +1,7 @@
-/** Sends requests to the kernel and collects the answers, one exchange at a time. */
+/**
+ * Sends netlink requests and collects the responses. A batch of requests with its responses is called an exchange, and
+ * only one runs at a time.
+ */
 
 import { getSystemErrorName } from 'node:util'
 import { RawNetlinkSocket } from 'netlink/dist/raw.js'
@@ -12,10 +15,13 @@ import {
 } from './message.ts'
 import { messageType, netlinkRouteProtocol } from './rtnetlink.ts'
 
-/** The kernel silently limits this to twice net.core.rmem_max. */
+/** The receive buffer size to request. The kernel silently caps it at twice net.core.rmem_max. */
 const receiveBytesWanted = 4 * 1024 * 1024
 
-/** The batch size. Each response may take two pages of the receive buffer, which has 52 pages by default. */
+/**
+ * The number of requests sent together. Their responses must fit in the receive buffer: each may take two memory pages,
+ * and the default buffer has 52.
+ */
 const requestsPerExchange = 16
 
 /** The response timeout. The kernel responds immediately, so it expires only if a response was lost. */
@@ -32,10 +38,10 @@ export class NetlinkError extends CodedError<string> {
 }
 
 export interface NetlinkRequestBatch {
-  /** Complete messages, which must not change until the exchange ends. */
+  /** The encoded requests. The buffer must not be modified until the last response has arrived. */
   readonly bytes: Buffer
   readonly firstSeq: number
-  /** The exchange ends with the acknowledgement, error or end of dump for this request. */
+  /** The sequence number of the last request. Its acknowledgement, error or end-of-dump message completes the batch. */
   readonly lastSeq: number
   /** Called for every answer, including the last one. */
   readonly visit: (message: NetlinkMessage) => void
@@ -87,8 +93,8 @@ export class RequestSocket {
   }
 
   /**
-   * The socket's netlink port. It is kept when the socket is reopened, because it identifies our own writes in
-   * notifications.
+   * The socket's netlink port id. It stays the same when the socket is reopened, because it identifies our own writes
+   * in notifications.
    */
   readonly port: number
 
@@ -235,8 +241,8 @@ export class RequestSocket {
   }
 
   /**
-   * Fails the current exchange and reopens the socket with the same port. The kernel may still be serving the failed
-   * dump, and would refuse another dump on the old socket.
+   * Fails the current requests, and reopens the socket with the same netlink port id. The kernel may still be serving
+   * the failed dump, and would refuse another dump on the old socket.
    */
   #reopen(error: Error): void {
     if (this.#renewing) return

@@ -84,8 +84,8 @@ async function readdress(
   }
   const wanted = [...gateways, ...trialAddresses]
   for (const address of wanted) if (!includesAddress(held, address)) await write('add', address)
-  // Before 5.14, Linux treats the first address of the bridge's subnet as a broadcast address, which cannot be used as
-  // a source. Remove that broadcast route. On later kernels it does not exist.
+  // Path probes are sent from these addresses. Before 5.14, Linux treats the first address of the bridge's subnet as a
+  // broadcast address, which cannot be a source. So remove its broadcast route, which later kernels do not create.
   for (const address of trialAddresses.filter(({ family }) => family === 4)) {
     await editor.write('', { type: 'forget-broadcast', address })
   }

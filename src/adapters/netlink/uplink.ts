@@ -16,13 +16,16 @@ import type { KernelAddress, KernelReader } from './reader.ts'
 import { loopbackIndex } from './rtnetlink.ts'
 
 export interface UplinkOptions {
-  /** The interface's name or an alternative name. Undefined to search for it. */
+  /** The configured uplink interface, by name or altname. If undefined, the uplink is detected automatically. */
   readonly interface?: string
-  /** The configured next hops. They are used even if this host does not have these addresses. */
+  /**
+   * The configured addresses through which other hosts route to this host. They are used even if no local interface has
+   * them.
+   */
   readonly nextHops: readonly Address[]
-  /** The container bridge. May be empty. */
+  /** The name of the container bridge, or an empty string if there is none. */
   readonly bridge: string
-  /** Returns the seeds' present addresses, or none if that fails. */
+  /** Resolves the seeds (bootstrap peers) to their current addresses. Returns none if that fails. */
   readonly seedAddresses: () => Promise<readonly Address[]>
 }
 
@@ -67,7 +70,8 @@ const virtualKinds: ReadonlySet<string> = new Set([
 ])
 
 /**
- * Finds the uplink and this host's next hops. Addresses inside `subnets`, the node's container subnets, are ignored.
+ * Finds the uplink interface, and the addresses that other hosts use as next hops to this host. Addresses inside
+ * `subnets`, the node's container subnets, are ignored.
  */
 export async function locateUplink(
   options: UplinkOptions,
@@ -76,7 +80,8 @@ export async function locateUplink(
 ): Promise<Uplink> {
   const seeds = await options.seedAddresses().catch((): readonly Address[] => [])
   const links = await reader.links()
-  // Exclude container-side addresses: the agent's gateways, and anything inside its subnets.
+  // Exclude container-side addresses: those that the agent added as gateways for containers, and any inside this node's
+  // subnets.
   const addresses = (await reader.addresses()).filter(
     ({ address: own, owned }) => !owned && !subnets.some((subnet) => containsAddress(subnet, own)),
   )
@@ -93,8 +98,8 @@ export async function locateUplink(
     if (nextHop) nextHops.push(nextHop)
   }
   const { name = '', mtu = 0, kind = '' } = links.find((link) => link.ifindex === ifindex) ?? {}
-  // Offer no alternate addresses if the operator chose the network or it is a VPN, because traffic must stay on that
-  // network.
+  // Advertise no alternate addresses if the operator chose the uplink, or if the uplink is a VPN. In both cases,
+  // traffic must stay on the uplink's network.
   const isChosen = options.interface !== undefined || options.nextHops.length > 0 || isVpn(kind)
   const uplink = {
     ifindex,
@@ -134,8 +139,8 @@ function alternatesOf({ links, addresses }: HostNetwork, nextHops: readonly Addr
 const isVpn = (kind: string): boolean => kind === 'wireguard' || kind === 'tun'
 
 /**
- * Picks the uplink by the first rule that applies: a configured next hop, the configured interface, the route to a
- * seed, the default route, or the only candidate.
+ * Picks the uplink interface. In order of preference, it is the one that has a configured next-hop address, is
+ * configured by name, leads to a seed, has the default route, or is the only one with a global address.
  */
 async function find(
   options: UplinkOptions,
@@ -174,7 +179,7 @@ async function towards(
     // there.
     if (leads && !hasAddress(ifindex, host)) continue
     if (leads) return { ifindex, source }
-    // The seed is this host itself, so others reach it at that address.
+    // If the seed's address belongs to this host, other hosts reach us through the interface that has it.
     const own = host.addresses.find((held) => isSame(held.address, sought[index]))
     if (own && !isLoopback(own)) {
       return { ifindex: own.ifindex, source: firstOfNetwork(own, host).address }
@@ -200,7 +205,10 @@ const firstOfNetwork = (named: KernelAddress, { addresses }: HostNetwork): Kerne
 const hasAddress = (ifindex: number, { addresses }: HostNetwork): boolean =>
   addresses.some((held) => held.ifindex === ifindex && !isUnroutable(held.address))
 
-/** Without any route, as on an isolated switch, the only interface with a global address is used. */
+/**
+ * Picks the only interface that has a global address. This is the fallback for a host without usable routes, as on an
+ * isolated switch.
+ */
 function onlyOne(
   options: UplinkOptions,
   host: HostNetwork,
@@ -242,7 +250,10 @@ export const uplinkNames = (links: readonly LinkDetails[], located: number): rea
     .filter((link) => link.ifindex === located || isLanLink(link) || isLanBridge(link, links))
     .map(({ name }) => name)
 
-/** Returns the kernel's source address, except for privacy addresses, which change. */
+/**
+ * Returns `source`, the source address that the kernel chose, if it is stable. IPv6 privacy addresses, for example, are
+ * not.
+ */
 function lastingSource(
   host: HostNetwork,
   source: Address | undefined,
@@ -254,7 +265,10 @@ function lastingSource(
     : undefined
 }
 
-/** Prefers permanent global addresses, then other global ones, and for IPv6 finally a link-local one. */
+/**
+ * Picks an address of the interface. Prefers a permanent global address, then any global address, and then, for IPv6
+ * only, a link-local one.
+ */
 function addressAt(host: HostNetwork, ifindex: number, family: 4 | 6): Address | undefined {
   const held = host.addresses.filter(
     (one) => one.ifindex === ifindex && one.address.family === family && !isUnroutable(one.address),

@@ -1,4 +1,7 @@
-/** Builds the node's admission configuration from its keys, certificate file and join token. */
+/**
+ * Builds the configuration that decides which nodes may join the cluster, from this node's keys, certificate file and
+ * join token.
+ */
 
 import { readFile } from 'node:fs/promises'
 import type { AdmissionConfig } from '../../core/config.ts'

@@ -52,7 +52,7 @@ export const pathOf = (place: FileLocation): string => join(place.directory, pla
 export const readIfPresent = (place: FileLocation): Promise<Buffer | undefined> =>
   ifPresent(pathOf(place), (path) => readFile(path))
 
-/** Creates a complete file durably. Returns false if it exists. */
+/** Creates a file atomically and durably. Returns false if the file already exists. */
 export async function createStateFile(place: FileLocation, contents: Uint8Array): Promise<boolean> {
   const temporary = temporaryPathOf(place)
   try {
@@ -62,7 +62,8 @@ export async function createStateFile(place: FileLocation, contents: Uint8Array)
     await syncDirectory(place.directory)
     return true
   } catch (thrown) {
-    // ENOENT: a faster process has removed our temporary file.
+    // Both codes can mean that another process created the file first. With ENOENT, that process also removed our
+    // temporary file.
     const isSecond = ['EEXIST', 'ENOENT'].includes(errorCodeOf(thrown))
     await discard(temporary)
     if (isSecond && (await readIfPresent(place))) return false
@@ -132,7 +133,7 @@ function isRunning(pid: number): boolean {
   }
 }
 
-/** Twice the maximum size of a node's own state. */
+/** The disk space to reserve: twice the maximum size of the file with this node's own state. */
 const reserveBytes = 262_144
 
 /** A placeholder file that is deleted when the disk is full, to make room for essential writes. */

@@ -1,4 +1,7 @@
-/** Reads and writes state files: a frame with owner, format version and checksum around the contents. */
+/**
+ * Encodes and decodes state files. Each file wraps its contents with the owning node's id, a format version and a
+ * checksum.
+ */
 
 import { crc32 } from 'node:zlib'
 import { credentialLimits } from '../../core/admission/credential.ts'
@@ -22,7 +25,10 @@ import {
 } from '../../wire/shape.ts'
 import { VerifiedEntryCache } from '../../wire/verified.ts'
 
-/** `own` and `known` are also the names of the files. `lists` is a directory with a file for each node. */
+/**
+ * The kinds of state files, named as on disk. `own` holds this node's state, and `known` the cached records of other
+ * nodes. `lists` is a directory with one file of published container lists per node.
+ */
 export type StateFileKind = 'own' | 'known' | 'lists'
 
 export type StateFileDecodeResult =
@@ -89,12 +95,15 @@ const checksum = (framed: Buffer): number =>
 const damaged = (fact: string): StateFileDecodeResult => ({ ok: false, code: 'damaged', fact })
 
 /**
- * Limit on the cached entries. It fits the largest cluster that the settings allow. Excess entries are dropped, and
- * fetched from peers again.
+ * The limit on the node records and tombstones that are cached on disk. It fits the largest cluster that the settings
+ * allow. Any excess is dropped, and fetched from peers again.
  */
 export const knownEntriesMax = 81_920
 
-/** Limit on the stored gateway addresses, including those on earlier bridges that could not be cleaned up. */
+/**
+ * The limit on stored gateway addresses, which are the host's own addresses on the container bridge. It includes
+ * addresses that could not be removed from earlier bridges.
+ */
 const gatewaysMax = 64
 /** The maximum length of an interface name. */
 const nameMax = 15
@@ -150,7 +159,10 @@ function rotationFrom(value: unknown): RotationProgress {
 
 const shortText = (value: unknown): string => expectString(value, 64, 'a name')
 
-/** Decodes the stored credentials. Both fields are missing in files from versions without certificates. */
+/**
+ * Decodes the stored credentials. `certificate` and `papers` are missing in files written by versions without
+ * certificate support.
+ */
 function credentialsFrom({ certificate = null, papers = [] }: Record<string, unknown>): {
   certificate?: Uint8Array
   credentials?: readonly Uint8Array[]
@@ -187,7 +199,10 @@ function gatewayFrom(value: unknown): LinkAddress {
 export const packKnownEntries = (known: readonly EntryWithTtl[]): unknown =>
   known.slice(0, knownEntriesMax).map(packEntryWithLifetime)
 
-/** Decodes the cached entries, skipping any that this version cannot read. Their nodes will send them again. */
+/**
+ * Decodes the cached node records and tombstones. Any that this version cannot read are skipped, because their nodes
+ * will send them again.
+ */
 export function decodeKnownEntries(contents: unknown): EntryWithTtl[] {
   const verified = new VerifiedEntryCache()
   const first = Array.isArray(contents) ? contents.slice(0, knownEntriesMax) : contents

@@ -50,7 +50,7 @@ export async function readIdentity(directory: string): Promise<KeyPair | undefin
 
 const version = 1
 
-/** Formats the identity file. The id is derived from the seed, so it doubles as a checksum. */
+/** Formats the identity file. The node id is derived from the private key's seed, so it doubles as a checksum. */
 const print = (keys: KeyPair): string =>
   [
     `starling identity ${version}`,

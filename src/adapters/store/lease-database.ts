@@ -1,4 +1,6 @@
-/** Stores the leases in a SQLite file. `commit` returns when a whole batch is durable. */
+/**
+ * Stores the containers' address leases in a SQLite file. `commit` returns once a whole batch of changes is durable.
+ */
 
 import { chmodSync, closeSync, fsyncSync, openSync, renameSync, rmSync, statSync } from 'node:fs'
 import { basename, dirname } from 'node:path'
@@ -69,7 +71,8 @@ export class LeaseDatabase {
     try {
       if (!isThere) create(setup)
       database = connect(file)
-      // Recreate an empty file. Version 0.1 left one behind if it was killed, or the disk was full, during creation.
+      // If the file is empty, create the database again. Version 0.1 left an empty file if it was killed or ran out of
+      // disk space while creating the database.
       if (!mustExist && isEmpty(database)) {
         database.close()
         database = undefined
@@ -192,7 +195,8 @@ const keyOf = (kind: keyof SerializedLeaseDetails, { address }: Pick<Lease, 'add
 function connect(file: string): DatabaseSync {
   const database = new DatabaseSync(file, { timeout: busyMs })
   try {
-    // EXCLUSIVE must precede WAL. SQLite then needs no shared memory, and a second agent fails at once.
+    // Set EXCLUSIVE locking before WAL mode. In that order SQLite needs no shared memory, and a second agent that opens
+    // the file fails at once.
     const message =
       'PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL;'
     database.exec(message)
@@ -305,7 +309,7 @@ export interface LeaseDatabaseOptions {
 }
 
 export type LeaseWorkerRequest = {
-  /** `replace`: moves the unreadable file aside first. */
+  /** Both types write `changes`. `replace` first moves an unreadable database aside and starts a new one. */
   readonly type: 'commit' | 'replace'
   readonly changes: readonly LeaseChange[]
 }

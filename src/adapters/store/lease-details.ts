@@ -22,8 +22,9 @@ export type SerializedLeaseDetails = Readonly<
 >
 
 /**
- * Serializes a lease's details, prefixed with the lease's start time. After a downgrade, an older version may reassign
- * the address but leave the details behind. A mismatching start time reveals that.
+ * Serializes a lease's details, prefixed with the lease's start time so that stale details can be detected. After a
+ * downgrade, an older version may lease the address to another container but leave the details behind. Their start time
+ * then no longer matches.
  */
 export function serializeLeaseDetails({
   sinceMs,

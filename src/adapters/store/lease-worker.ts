@@ -22,7 +22,7 @@ let isNew = false
 const send = (message: LeaseWorkerMessage): void => parentPort?.postMessage(message)
 
 parentPort?.on('message', ({ type, changes }: LeaseWorkerRequest) => {
-  // The result is sent as a message.
+  // Not awaited, because `commit` posts its result to the main thread.
   void commit(changes, type === 'replace')
 })
 try {
@@ -49,7 +49,8 @@ async function commit(changes: readonly LeaseChange[], anew: boolean): Promise<v
     database.commit(changes, batch)
     send({ type: 'committed' })
   } catch (error) {
-    // After a disk error neither SQLite nor the kernel's cache can be trusted, so the file is read again.
+    // Reopen the file to find out whether the batch was written. After a disk error, neither SQLite's state nor the
+    // kernel's cache can be trusted.
     database.close()
     database = undefined
     const isThere = (await readBatch(error)) === batch

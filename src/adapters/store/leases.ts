@@ -15,10 +15,10 @@ import type {
   LeaseWorkerRequest,
 } from './lease-database.ts'
 
-/** `.ts` in the sources, `.js` when compiled. */
+/** The worker's script. It has this file's extension: `.ts` in the sources, `.js` when compiled. */
 const program = new URL(`./lease-worker${extname(import.meta.url)}`, import.meta.url)
 
-/** The worker holds one batch at a time, and all leases at the start. */
+/** The worker's heap must fit all leases at startup, and after that only one batch of changes at a time. */
 const resourceLimits = { maxOldGenerationSizeMb: 256, maxYoungGenerationSizeMb: 2 }
 
 const closeMs = 2_000
@@ -43,7 +43,7 @@ export async function openLeaseStore(
 ): Promise<OpenedLeaseStore> {
   const setup: LeaseDatabaseOptions = { file: join(directory, 'leases'), owner, mustExist }
   const thread = new LeaseThread(setup)
-  // Without a file there is nothing to read, so delay starting the worker, which takes 20 MB.
+  // If there is no file to read, do not start the worker until the first write. The worker takes 20 MB of memory.
   const isNew = !mustExist && !existsSync(setup.file)
   return {
     stored: isNew ? { leases: [], resting: [] } : await thread.start(),

@@ -1,4 +1,6 @@
-/** Stores each node's lists in a separate file, so that a change rewrites only one file. */
+/**
+ * Stores the container lists that nodes publish. Each node has its own file, so that a change rewrites only that file.
+ */
 
 import { mkdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -15,7 +17,7 @@ import { unwritableError } from './store-error.ts'
 
 export const listsDirectory = (stateDirectory: string): string => join(stateDirectory, 'lists')
 
-/** Rejects with a StoreError. */
+/** Stores one node's published container lists, or removes its file if it has none. Rejects with a StoreError. */
 export async function writeLists(
   stateDirectory: string,
   owner: NodeId,
@@ -34,8 +36,9 @@ export async function writeLists(
 }
 
 /**
- * Reads the lists of all nodes. A file that is damaged, too new or from another identity counts as empty, because the
- * lists can be rebuilt from the leases and from peers. Rejects with a StoreError.
+ * Reads the stored container lists of all nodes. A file counts as empty if it is damaged, or was written by a newer
+ * version or under another node identity. That is safe, because the lists can be rebuilt from the leases and from
+ * peers. Rejects with a StoreError.
  */
 export async function readLists(stateDirectory: string, owner: NodeId): Promise<StoredLists[]> {
   const directory = listsDirectory(stateDirectory)
@@ -52,7 +55,8 @@ function listsFrom(contents: unknown): StoredLists['lists'] {
   try {
     return expectList(contents, listLimits.lists, 'lists', decodePagedList)
   } catch {
-    // The checksum was valid, so the contents come from a newer version.
+    // The contents cannot be decoded although the checksum is valid, so a newer version wrote them. Treat them as
+    // empty.
     return []
   }
 }

@@ -1,11 +1,14 @@
-/** Distinguishes the files that any version of the agent writes to the state directory from the operator's files. */
+/**
+ * Recognizes the files that any version of the agent writes to the state directory, to tell them apart from the
+ * operator's files.
+ */
 
 const names =
   /identity|wireguard-secret|own|known|lists|leases|lock|reserve|docker-network|docker-labels|firewall|kubernetes\.yaml/
     .source
 const ofSqlite = '(?:-wal|-shm|-journal)?'
 
-/** The files in the directory `lists` are named after nodes. */
+/** Matches a node id. Each file in the `lists` directory is named after one. */
 const nodeId = '12D3Koo\\w{45}'
 
 const temporary = new RegExp(`^(?:${names}|${nodeId})(?:\\.[0-9a-f]+)?\\.(\\d+)\\.tmp${ofSqlite}$`)

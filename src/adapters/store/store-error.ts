@@ -1,4 +1,4 @@
-/** Describes problems with the state directory, with the file and a fix. */
+/** Errors about the state directory. Each message names the affected file and suggests a fix. */
 
 import { CodedError, errorCodeOf, errorMessageOf } from '../../ports/errors.ts'
 
@@ -55,8 +55,8 @@ export const unwritableError = (file: string, thrown: unknown): StoreError =>
   systemError('unwritable', file, thrown)
 
 /**
- * Builds the error for an unusable lease file. While it lasts, the agent grants no addresses, to avoid granting one
- * twice.
+ * Builds the error for an unusable lease file. Until the problem is fixed, the agent grants no addresses, because it
+ * cannot tell which are already in use.
  */
 export function leaseFileError(code: LeaseFileCode, file: string, fact: string): LeaseFileError {
   return new LeaseFileError(`${file} ${leaseProblems[code](fact)}: ${leaseFixes[code]}`)

@@ -1,6 +1,6 @@
 /**
- * Implements the Store port in the state directory. Every file must be complete, belong to this node and have a known
- * version.
+ * Implements the `Store` interface with files in the state directory. Every file must be complete, belong to this node
+ * and have a known format version.
  */
 
 import { existsSync, readFileSync } from 'node:fs'
@@ -71,16 +71,16 @@ export async function readStoredState(
 }
 
 /**
- * Returns the pools from the node's last run, so that their subnet lengths can be kept. Returns none if the node never
- * had containers or peers.
+ * Returns the address pools from the node's last run, so that the size of per-node subnets can stay the same. Returns
+ * none if the node never had containers or peers.
  */
 export function readStoredPools(directory: string): readonly Pool[] {
   try {
     const bytes = readFileSync(pathOf({ directory, name: 'own' }))
     const unframed = decodeStateFile(bytes, { kind: 'own', owner: 'any' })
     const record = unframed.ok ? recordOfEntry(decodeOwnState(unframed.contents).entry) : undefined
-    // Trust the `used` flag only if the agent managed a bridge, because containers otherwise get their addresses
-    // elsewhere. Only an agent with a bridge has a `probePort`.
+    // A subnet's `used` flag shows whether it ever had containers, but only if the agent managed the bridge. Otherwise
+    // containers get their addresses elsewhere. A non-zero `probePort` shows that the agent had a bridge.
     const isUnused = record?.paths?.probePort && !record.claims.some(({ used }) => used)
     return !record || (isUnused && !knowsOthers(directory)) ? [] : record.pools
   } catch {

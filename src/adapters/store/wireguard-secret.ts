@@ -1,4 +1,7 @@
-/** The file from which the node's WireGuard key is derived. Without it, the next start makes a new key. */
+/**
+ * Stores the secret from which the node's WireGuard key is derived. If the file is deleted, the next start creates a
+ * new key.
+ */
 
 import { randomBytes } from 'node:crypto'
 import { createStateFile, pathOf, readIfPresent } from './durable-file.ts'

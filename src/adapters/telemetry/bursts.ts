@@ -1,4 +1,7 @@
-/** Logs the first notes of a burst and counts the rest, so that logs never flood. */
+/**
+ * Rate-limits the logging of notes (events reported to the operator). The first notes of a burst are logged, and the
+ * rest are only counted.
+ */
 
 import type { SeverityLevel } from '../../core/codes/code.ts'
 import type { Note } from '../../core/note.ts'
@@ -6,7 +9,7 @@ import type { Clock } from '../../ports/clock.ts'
 
 export interface SuppressedLogSummary {
   readonly code: Note['code']
-  /** The highest level among the suppressed notes. */
+  /** The highest severity among the suppressed log lines. */
   readonly level: SeverityLevel
   readonly suppressed: number
   readonly windowMs: number
@@ -49,7 +52,7 @@ export function createBurstLimiter(
       if (window.admit(subjectOf(note))) return true
       if (window.suppressed === 0) {
         const opened = window
-        // Only a window with suppressed notes needs a timer.
+        // Start the timer at the first suppressed line. A time window in which nothing was suppressed needs no summary.
         window.cancel = clock.schedule(window.endsAt, () => end(code, opened))
         window.level = level
       }
@@ -91,7 +94,10 @@ class Window {
   }
 }
 
-/** Returns the prefix, node or other subject of a note. Notes without a subject share one limit. */
+/**
+ * Returns what a logged event is about, such as a prefix or a node. Events without a subject return an empty string,
+ * and so share one rate limit.
+ */
 function subjectOf(note: Note): string {
   for (const fact of ['prefix', 'subject', 'node', 'peer', 'from', 'name', 'pool'] as const) {
     const value: unknown = fact in note ? note[fact as keyof Note] : undefined

@@ -1,4 +1,4 @@
-/** Writes notes and other messages as pino lines to stderr. */
+/** Logs notes (events reported to the operator) and other messages to stderr, using pino. */
 
 import { Writable } from 'node:stream'
 import { isatty } from 'node:tty'
@@ -20,7 +20,10 @@ export interface Log extends Telemetry {
   warn(message: string, fields?: Fields): void
   /** Used only when the process is stopping. */
   error(message: string, fields?: Fields): void
-  /** Reports suppressed notes. There is nothing to flush, because every line is written immediately. */
+  /**
+   * Logs the pending counts of rate-limited lines. Nothing else needs flushing, because every line is written
+   * immediately.
+   */
   close(): void
   readonly lost: number
 }
@@ -52,7 +55,7 @@ export function createLogger({ level, format, clock, describe, fd = 2 }: LogOpti
     const { lost } = outlet
     logger[at](fields, message)
     if (lost === reportedLost || outlet.lost > lost) return
-    // The reader has caught up.
+    // The log accepts lines again, so report how many were dropped in the meantime.
     const text = `${lost - reportedLost} lines were lost: nobody read the log`
     logger.warn({ lost: lost - reportedLost }, text)
     if (outlet.lost === lost) reportedLost = lost
@@ -91,6 +94,6 @@ const prettyLines = (outlet: LogOutput, fd: number): DestinationStream =>
     singleLine: true,
   })
 
-/** Formats a note for people on one line, without control characters. */
+/** Formats a message and its suggested fix as one human-readable line, without control characters. */
 const sentence = (message: string, fix: string): string =>
   toPrintable(`${message}${fix === '' ? '' : ` -> ${fix}`}`)

@@ -1,4 +1,7 @@
-/** Passes each note to the log, the metrics and subscribers, and remembers the latest ones. */
+/**
+ * Passes each note (an event reported to the operator) to the log, the metrics and subscribers. Also keeps a history of
+ * recent notes.
+ */
 
 import type { Note } from '../../core/note.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
@@ -27,7 +30,7 @@ export function createNoteFanOut(
       }
     },
     watch: (listener) => {
-      // Wrapped, so that the same listener can subscribe twice and unsubscribe once.
+      // Wrap the listener, so that two subscriptions of the same function can be cancelled separately.
       const own = (note: Note): void => listener(note)
       listeners.add(own)
       return () => {

@@ -12,7 +12,7 @@ import { decodeText } from '../../wire/files/text.ts'
 export interface WebEndpoint {
   readonly host: string
   readonly port: number
-  /** Permitted host names in addition to `localhost` and all addresses. */
+  /** The names to accept in the Host header. `localhost` and IP addresses are always accepted. */
   readonly names: readonly string[]
   readonly tls: WebTls | undefined
 }
@@ -61,7 +61,7 @@ export async function startHttpServer(
     try {
       answer(request, response)
     } catch {
-      // Does not reveal details of the error or the request.
+      // Reply with a generic message that reveals nothing about the error or the request.
       if (!response.headersSent) response.writeHead(500, plain)
       response.end('The agent could not answer.\n')
     }

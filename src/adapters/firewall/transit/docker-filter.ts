@@ -47,7 +47,7 @@ export async function readFilterTables(wanted: readonly Family[]): Promise<Filte
  * not be the variant that Docker uses.
  */
 async function findDockersFilter(): Promise<FilterTable | undefined> {
-  // The service may lack permission to read the legacy variant.
+  // Ignore errors, because the agent's service may lack permission to read legacy iptables.
   const flavours = await readIptablesVariants(4, { table: 'filter' }).catch(() => undefined)
   return flavours?.found
     .map(({ family, program, saved }) => ({

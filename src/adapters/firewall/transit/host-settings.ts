@@ -52,7 +52,7 @@ export function wouldDockerSetDropPolicy(root = '/'): boolean {
   return !filesOf(dockerFiles, root).some((path) => refusal.test(withoutComments(path)))
 }
 
-/** A cheap test for Docker, so that hosts without it need not list their rules. */
+/** A cheap test for Docker, which saves listing the firewall rules on hosts without Docker. */
 export const mayDockerBeRunning = (): boolean =>
   ['/proc/sys/net/ipv4/conf/docker0', '/run/docker.sock'].some((path) => existsSync(path))
 

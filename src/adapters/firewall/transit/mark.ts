@@ -1,6 +1,6 @@
 /**
- * Records what starling has done to the host's forwarding. The mark is stored in a sysctl, so it lasts until the next
- * boot.
+ * Records whether starling has enabled IP forwarding and changed the FORWARD policy. This marker is stored in a sysctl,
+ * so it lasts until the next boot.
  */
 
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -11,7 +11,7 @@ const marks = [
   'none',
   /** starling has switched forwarding on, and has not detected Docker since. */
   'switched-on',
-  /** starling has also set the policy of FORWARD to DROP. */
+  /** starling has switched forwarding on, and has set the FORWARD policy to DROP. */
   'limited',
   /** starling has detected Docker, and has decided not to change the FORWARD policy. */
   'left-alone',
@@ -21,7 +21,7 @@ export type ForwardingChangeMarker = (typeof marks)[number]
 
 /**
  * The kernel ignores this sysctl, so it can store our marker. The value is 83 (starling's route protocol number),
- * followed by one digit per address family.
+ * followed by one digit for IPv4 and one for IPv6. Each digit is an index into `marks`.
  */
 const tag = '/proc/sys/net/ipv4/conf/lo/tag'
 
@@ -30,7 +30,10 @@ export function readForwardingChangeMarker(family: Family): ForwardingChangeMark
   return marks[Number(digits?.[family === 4 ? 1 : 2])] ?? 'none'
 }
 
-/** Stores the mark of one family. Synchronous, so that updates for the two families cannot overwrite each other. */
+/**
+ * Stores the marker of one address family. Both families share one sysctl, so this is synchronous to keep their updates
+ * from overwriting each other.
+ */
 export function writeForwardingChangeMarker(family: Family, mark: ForwardingChangeMarker): void {
   const digitOf = (each: Family) =>
     marks.indexOf(each === family ? mark : readForwardingChangeMarker(each))
@@ -38,8 +41,8 @@ export function writeForwardingChangeMarker(family: Family, mark: ForwardingChan
   try {
     writeFileSync(tag, digits === '00' ? '0' : `83${digits}`)
   } catch {
-    // /proc/sys is read-only in a container. No mark is needed there, because the agent cannot enable forwarding
-    // either.
+    // /proc/sys is read-only in a container. The agent then cannot enable forwarding either, so there is nothing to
+    // record.
   }
 }
 

@@ -30,12 +30,12 @@ interface PassChainContext {
   readonly dockerBridges: readonly string[]
 }
 
-/** Rules as `iptables-save` prints them. */
+/** The rules of the pass-through chain and its helper chains, in the format of `iptables-save`. */
 export interface PassThroughChainRules {
   readonly pass: readonly string[]
   /**
-   * The rules of two helper chains, which check that a packet's source (`from`) or destination (`to`) is in the
-   * cluster. All announced prefixes share them.
+   * The rules of two helper chains, which accept a packet if its source (`from`) or destination (`to`) is in the
+   * cluster. They are shared by all the extra prefixes that this host announces to the cluster.
    */
   readonly from: readonly string[]
   readonly to: readonly string[]
@@ -54,13 +54,13 @@ export function acceptClusterTrafficRules(
   const pools = inFamily(surroundings.pools)
   const cluster = inFamily(traffic.announced).length > 0 ? inFamily(traffic.cluster) : []
   const announced = cluster.length > 0 ? inFamily(traffic.announced) : []
-  // Without a bridge, the containers can be behind any interface.
+  // Without a container bridge, the containers can be behind any interface, so match their traffic by subnet.
   const unbridged = bridge === '' ? inFamily(traffic.subnets) : []
   const pass = [
     ...rulesFor('-d', announced, `${chain}-FROM`),
     ...rulesFor('-d', unbridged),
-    // Do not accept traffic to Docker's other networks, even if they lie inside the pool. Docker's own rules decide
-    // what may reach them.
+    // Do not accept traffic to Docker's own bridges, even if their subnets lie inside the cluster's address pool.
+    // Docker's rules decide what may reach them.
     ...dockerBridges.toSorted().map((link) => `-o ${link} -j RETURN`),
     ...rulesFor('-s', announced, `${chain}-TO`),
     ...rulesFor('-s', unbridged),
@@ -77,8 +77,8 @@ export function acceptClusterTrafficRules(
 }
 
 /**
- * Returns rules that accept traffic to and from a bridge. `pools` restricts them to container addresses, for an
- * operator's bridge that may also carry the LAN.
+ * Returns rules that accept traffic to and from a bridge. If `pools` is given, they match only container addresses.
+ * That is needed for an operator's own bridge, which may also carry LAN traffic.
  */
 export function acceptBridgeTrafficRules(bridge: string, pools?: readonly Prefix[]): string[] {
   if (!pools) return [`-i ${bridge} -j ACCEPT`, `-o ${bridge} -j ACCEPT`]
@@ -88,7 +88,10 @@ export function acceptBridgeTrafficRules(bridge: string, pools?: readonly Prefix
   ])
 }
 
-/** Returns the lines for `iptables-restore --noflush` that give the chains these rules. A chain without rules is removed. */
+/**
+ * Returns the lines for `iptables-restore --noflush` that set `chain` and its two helper chains to the `wanted` rules.
+ * A chain that would be empty is removed.
+ */
 export function passThroughChainChanges(
   filter: IptablesTable,
   chain: string,
@@ -108,8 +111,8 @@ export function passThroughChainChanges(
   const forward = filter.rules.get('FORWARD') ?? []
   const unhook = forward.filter((rule) => rule === jump).map(() => `-D FORWARD ${jump}`)
   const hook = wanted.pass.length > 0 ? [`-A FORWARD ${jump}`] : []
-  // Our jump counts as last if only other starling jumps follow it. Otherwise two agents would keep reordering their
-  // rules.
+  // Our jump belongs at the end of FORWARD, but other starling agents' jumps may follow it. Otherwise two agents would
+  // keep competing for the last position.
   const isLast = forward.slice(forward.indexOf(jump)).every((rule) => /-j STARLING\S*$/.test(rule))
   return [
     // This line creates or empties a chain.

@@ -1,10 +1,10 @@
 /**
  * Sets the FORWARD policy that Docker would have set if starling were not installed.
  *
- * Docker sets the policy to DROP only if it enables forwarding itself. If starling enables forwarding first, it stores
- * a mark in the kernel, and sets DROP as soon as Docker is running or about to start. Like Docker, it does so once per
- * boot, so the operator can still change the policy. The same transaction adds a chain that accepts the cluster's
- * traffic.
+ * Docker sets the policy to DROP only if it enables forwarding itself. If starling enables forwarding first, it records
+ * that in a sysctl, and sets DROP as soon as Docker is running or about to start. Like Docker, it does so once per
+ * boot, so the operator can still change the policy. The same transaction adds the pass-through chain, which accepts
+ * the cluster's traffic.
  */
 
 import type { Family } from '../../../core/ip/address.ts'
@@ -42,9 +42,12 @@ const families = [4, 6] as const
 
 export interface ForwardPolicyOptions {
   readonly name: string
-  /** True if dockerd is about to start, so that its chains may not exist yet. */
+  /** True if dockerd is about to start, in which case its chains may not exist yet. */
   readonly expectsDocker?: boolean
-  /** True if the caller does not know the agent's settings or state. An existing chain is then left unchanged. */
+  /**
+   * True if the caller does not know the agent's settings or state, and so can only guess the rules. An existing
+   * pass-through chain is then left unchanged.
+   */
   readonly isGuess?: boolean
   /** A dry run passes a function that only records the changes. */
   readonly write?: RunFirewallCommand | undefined
@@ -53,8 +56,8 @@ export interface ForwardPolicyOptions {
 export class ForwardPolicyRules {
   readonly #options: ForwardPolicyOptions
   /**
-   * Whether our pass chain exists. Unknown until the rules have been read, because an earlier run may have left it
-   * behind.
+   * Whether our pass-through chain, which accepts cluster traffic, exists. Unknown until the rules have been read,
+   * because an earlier run may have left it behind.
    */
   #hasChain: boolean | 'unknown' = 'unknown'
 
@@ -66,7 +69,7 @@ export class ForwardPolicyRules {
     return this.#hasChain === true
   }
 
-  /** Updates the policy and the pass chain as needed. Rejects with a ProgramError. */
+  /** Updates the FORWARD policy, and the chain that exempts cluster traffic from it. Rejects with a ProgramError. */
   async keep(transit: ForwardPolicyState): Promise<void> {
     const owed = families.filter((family) => isPolicyUndecided(family, transit))
     for (const family of owed) this.#mark(family, 'switched-on')
@@ -102,10 +105,11 @@ export class ForwardPolicyRules {
       const isDue = hasDocker && owed.includes(family) && !this.#isReadOnly(family)
       const isLimited =
         readForwardingChangeMarker(family) === 'limited' || (isDue && shouldLimit(filter))
-      // Distinguish a firewall reload, which resets the policy and removes our chain, from an operator who only changed
-      // the policy.
+      // Detect a firewall reload, which both resets the policy to ACCEPT and removes our chain. If our chain still
+      // exists, it was the operator who changed the policy.
       const wasReset = isLimited && !isDue && isOpen(filter) && !hasPassThroughChain(filter)
-      // Wait until Docker has restored its rules, or DROP would cut its containers off from each other.
+      // After a reload, do not set DROP again until Docker has restored its rules. Without them, DROP would cut
+      // Docker's containers off from each other.
       if (wasReset && family === 4 && !hasDockerChains(filter)) continue
       const passes = traffic && (isLimited || (hasDocker && opensAnnounced(transit)))
       const own = passes
@@ -129,8 +133,8 @@ export class ForwardPolicyRules {
   }
 
   /**
-   * True if the sysctl that holds the mark is read-only, as in a container. Call it only after `keep` has tried to set
-   * the mark.
+   * True if the sysctl that holds the forwarding marker is read-only, as in a container. This is inferred from the
+   * marker being unset, so call it only after `keep` has tried to set the marker.
    */
   #isReadOnly(family: Family): boolean {
     return !this.#options.write && readForwardingChangeMarker(family) === 'none'
@@ -160,12 +164,15 @@ export const familiesWithForwardingEnabled = (): Family[] =>
       !isConfiguredAsRouter(family),
   )
 
-/** True if starling set the IPv6 policy to DROP. `removeForwardPolicyRules` must then undo that, even if the chain is gone. */
+/**
+ * True if starling set the IPv6 FORWARD policy to DROP. `removeForwardPolicyRules` must then undo that, even if our
+ * pass-through chain is already gone.
+ */
 export const hasSetIpv6DropPolicy = (): boolean => readForwardingChangeMarker(6) === 'limited'
 
 /**
- * Removes the pass chain and undoes the IPv6 changes. IPv4 keeps forwarding and the DROP policy, as it would with
- * Docker alone. Rejects with a ProgramError.
+ * Removes our pass-through chain, and undoes our changes to IPv6 forwarding and its policy. For IPv4, forwarding stays
+ * on and the policy stays DROP, as they would with Docker alone. Rejects with a ProgramError.
  */
 export async function removeForwardPolicyRules(name: string): Promise<void> {
   const chain = passThroughChainName(name)
@@ -189,7 +196,8 @@ export async function removeForwardPolicyRules(name: string): Promise<void> {
 }
 
 /**
- * Disables IPv6 forwarding and resets the policy to ACCEPT, each only if no other program relies on the current state.
+ * Disables IPv6 forwarding and resets the FORWARD policy to ACCEPT. Either step is skipped if another program relies on
+ * the current setting.
  */
 async function undoIpv6(filter: FilterTable, dockerBridges: readonly string[]): Promise<void> {
   const links = linksWithIpv6()
@@ -210,7 +218,10 @@ const isAnyLimited = (): boolean =>
 const existingFamilies = (): readonly Family[] =>
   hasSetIpv6DropPolicy() || linksWithIpv6().length > 0 ? families : [4]
 
-/** True if starling has switched forwarding on or is about to, and has not decided about the policy yet. */
+/**
+ * True if starling has yet to decide whether to set the FORWARD policy to DROP. That decision is due once starling has
+ * enabled forwarding, or is about to.
+ */
 function isPolicyUndecided(
   family: Family,
   { pools, switchedOn, traffic }: ForwardPolicyState,
@@ -226,15 +237,15 @@ function isPolicyUndecided(
 }
 
 /**
- * True if `openForward` requires accept rules for this host's announced networks. They are needed whether starling or
- * Docker set the DROP policy.
+ * True if the `openForward` setting is on and this host announces extra networks to the cluster. Those networks then
+ * need accept rules, no matter whether starling or Docker set the DROP policy.
  */
 const opensAnnounced = ({ traffic }: ForwardPolicyState): boolean =>
   traffic?.opens === true && traffic.announced.length > 0
 
 /**
- * True if starling should manage the FORWARD policy. An ACCEPT policy is ours to change if Docker would have changed
- * it. A DROP policy is ours if our pass-through chain exists.
+ * True if starling should manage the FORWARD policy. If the policy is ACCEPT, that is the case when Docker would have
+ * changed it to DROP. If it is already DROP, our pass-through chain shows that we set it.
  */
 const shouldLimit = (filter: FilterTable): boolean =>
   isOpen(filter)
@@ -251,7 +262,8 @@ const isOpen = ({ chains }: FilterTable): boolean =>
 function bystanderRules(filter: FilterTable, dockerBridges: readonly string[]): string[] {
   if (filter.family === 4) return []
   return [
-    // Added only if br_netfilter is loaded, because the match would load it.
+    // Add this rule only if br_netfilter is already loaded, because `-m physdev` would load that module as a side
+    // effect.
     ...(isBridgeNetfilterLoaded() ? ['-m physdev --physdev-is-bridged -j ACCEPT'] : []),
     ...(hasDockerChains(filter)
       ? []

@@ -15,7 +15,10 @@ export function socketOf(connection: MultiaddrConnection): Socket {
   throw new Error('@libp2p/tcp has changed: its connections have no field called socket')
 }
 
-/** libp2p passes whole connections to protectors and encrypters, but types them as streams without a remote address. */
+/**
+ * Casts a stream to the connection that it really is. libp2p passes connections to protectors and encrypters, but types
+ * them as streams without a remote address.
+ */
 export function asConnection(stream: MessageStream): MultiaddrConnection {
   if ('remoteAddr' in stream) return stream as MultiaddrConnection
   throw new Error('libp2p has changed: it upgrades streams that have no remote address')

@@ -21,7 +21,7 @@ export function openStreamsConcurrently(gossipsub: GossipSub): void {
     const key = peer.toString()
     const opened = (pending.get(key) ?? Promise.resolve()).then(() => open(peer, connection))
     pending.set(key, opened)
-    // Never rejects, because gossipsub logs errors.
+    // `opened` never rejects, because gossipsub catches and logs its own errors.
     void opened.then(() => pending.get(key) === opened && pending.delete(key))
   }
 }

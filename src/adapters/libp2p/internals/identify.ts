@@ -12,7 +12,10 @@ interface Components {
   readonly registrar: Registrar
 }
 
-/** Assumes that every peer speaks `protocol`. A peer that does not speak it refuses the stream. */
+/**
+ * Creates a stand-in for the identify service that reports every peer as speaking `protocol`. If a peer does not, it
+ * simply refuses the stream.
+ */
 export const staticIdentifyService =
   (protocol: string) =>
   ({ events, registrar }: Components) => {

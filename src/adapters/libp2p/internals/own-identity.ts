@@ -16,11 +16,12 @@ export type Encrypter = (components: Parameters<ReturnType<typeof noise>>[0]) =>
 export const selfConnectionMessage = 'this process has reached itself'
 
 /**
- * Creates a Noise encrypter that detects connections to this process itself. Each handshake carries a fresh nonce in an
- * extension that TCP peers ignore. A fixed nonce would not work, because a snapshot of a running machine would copy it.
+ * Creates a Noise encrypter that detects when this process has connected to itself. Each handshake carries a nonce, in
+ * a WebTransport extension that TCP peers ignore. Receiving one of our own nonces reveals a self-connection. Each nonce
+ * is fresh, because a clone made from a snapshot of the running machine would share a fixed one.
  */
 export function noiseWithSelfDetection(copyMet: (address: Address) => void): Encrypter {
-  // Room for all handshakes that can be open at once.
+  // The nonces that we sent recently. There is room for as many as there can be concurrent handshakes.
   const sent = new QuickLRU<string, true>({ maxSize: 1_024 })
   const nonces: Uint8Array[] = []
   const shake = async (secure: () => Promise<SecuredConnection<NoiseExtensions>>, self: PeerId) => {

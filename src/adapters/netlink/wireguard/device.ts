@@ -34,8 +34,8 @@ export class WireguardDevice {
     let link = await this.#find()
     if (link && link.kind !== 'wireguard' && link.kind !== 'tun')
       return { error: `${this.#name} exists and is not a WireGuard device` }
-    // Removing the device also stops wireguard-go. Remove it too if its control socket is gone, since it can never be
-    // configured again.
+    // Remove the device if it is no longer wanted, which also stops wireguard-go. Also remove a wireguard-go device
+    // whose control socket is gone, because it can never be configured again.
     if (link && (!wanted || (link.kind === 'tun' && !this.#userspace.hasSocket))) {
       await this.#editor.write(`cannot remove ${this.#name}`, {
         type: 'remove',
@@ -51,7 +51,7 @@ export class WireguardDevice {
     const control = this.#controlOf(link)
     const found = await control.read()
     const { port } = wanted
-    // Compare without the key's first and last byte, which the device clamps.
+    // Ignore the key's first and last byte, because WireGuard changes bits in them (Curve25519 clamping).
     const hasKey =
       Buffer.compare(found.privateKey.subarray(1, 31), privateKey.subarray(1, 31)) === 0
     if (!hasKey || found.port !== port) await control.writeSettings({ privateKey, port })

@@ -137,7 +137,7 @@ function writeList<T>(
   })
 }
 
-/** struct sockaddr_in and sockaddr_in6. */
+/** The layout of struct sockaddr_in and sockaddr_in6: the byte range of the IP address, and the total size. */
 const socketLayout = { 4: { at: 4, end: 8, bytes: 16 }, 6: { at: 8, end: 24, bytes: 28 } } as const
 
 function socketAddressOf({ address: { family, value }, port }: PeerEndpoint): Buffer {
