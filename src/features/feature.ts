@@ -1,4 +1,7 @@
-/** The type of a feature, which combines its hooks for all layers. Hooks that are functions load their code lazily. */
+/**
+ * The type of an optional feature, which combines its hooks into the daemon and into the CLI. Hooks that are functions
+ * load their code lazily.
+ */
 
 import type { CliFeature } from '../cli/feature.ts'
 import type { SettingFields } from '../config/field.ts'

@@ -14,8 +14,13 @@ import { services } from './services/feature.ts'
 import { stellar } from './stellar/feature.ts'
 
 /**
- * Features start in this order, after those that they use: docker and cni use policy, names uses services and docker,
- * and cni uses names. If the node's record is full, the fields of the last features are dropped first.
+ * Features start in this order, so each comes after the features that it uses:
+ * - `docker` and `cni` use `policy`.
+ * - `names` uses `services` and `docker`.
+ * - `cni` uses `names`.
+ *
+ * The order is also a priority. If the record that this node gossips reaches its size limit, the fields of the last
+ * features are dropped first.
  */
 export const features: readonly Feature[] = [
   policy,

@@ -21,11 +21,11 @@ declare module '../core/view.ts' {
   interface AgentView {
     readonly names?: NamesView
     readonly services?: ServicesView
-    /** The mode of network policy. */
+    /** The network policy mode, as given by the setting `isolate`. */
     readonly isolate?: string
     /**
      * Returns the ports on which network policy lets `peer` connect to the local container `server`. If `peer` is a
-     * gateway, `node` is its host's address.
+     * host's bridge address, `node` is that host's address on the underlay network.
      */
     readonly admittedPorts?: (connection: {
       readonly server: Address
@@ -41,12 +41,18 @@ export const labelKeys: Readonly<Record<'policy' | 'services', readonly string[]
   services: ['starling.address', 'starling.check', 'starling.lan'],
 }
 
-/** True if a workload's labels may make it a service backend. Its `state` is then kept up to date. */
+/**
+ * True if a container's labels may make it a service backend. The agent keeps `Workload.state` up to date for such
+ * containers.
+ */
 export const mayBeServiceBackend = ({ labels = [], imageLabels = [] }: Workload = {}): boolean =>
   labels.some(([key]) => !labelKeys.policy.includes(key)) ||
   imageLabels.some(([key]) => labelKeys.services.includes(key))
 
-/** Waits for the rules of the container with these new leases. Returns why it must not start, or undefined. */
+/**
+ * Waits until the network policy rules are in place for the container with these new leases. Resolves with undefined if
+ * the container may start, or else with the reason why not.
+ */
 export type ContainerStartGate = (leases: readonly Lease[]) => Promise<string | undefined>
 
 export interface DnsServer {
@@ -62,7 +68,7 @@ export interface DnsServer {
 /** Extracts the agent's DNS addresses from its status, preferred address first. Undefined if DNS is off. */
 export function dnsAddressesIn(status: object): readonly string[] | undefined {
   const { dns } = status as { dns?: Record<'nameservers' | 'addresses', readonly string[]> | null }
-  // Older agents report only their gateways, in `addresses`.
+  // Older agents send no `nameservers`. They report only their bridge addresses, in `addresses`.
   return dns ? [...dns.nameservers, ...dns.addresses] : undefined
 }
 
@@ -71,16 +77,19 @@ export interface DockerContainers {
   readonly revision: number
   /** Returns the running container that has this address on any of its networks. */
   at(address: string): DockerContainer | undefined
-  /** The addresses on other Docker networks from which containers may send DNS queries to the agent. */
+  /**
+   * The containers' addresses on Docker networks other than starling's, from which they may send DNS queries to the
+   * agent.
+   */
   otherAddresses(): readonly Address[]
-  /** True while Docker may be about to report who has this address. */
+  /** True while the agent is waiting for details from Docker that may identify the container with this address. */
   isPending(address: string): boolean
 }
 
 export interface DockerContainer {
   /** One of the container's addresses on starling's network. */
   readonly leased: Address | undefined
-  /** Resolves a name on the container's other networks, as Docker would. */
+  /** Resolves a name as Docker would, on the container's networks other than starling's. */
   resolve(name: string): readonly Address[]
 }
 
@@ -91,13 +100,13 @@ export interface DockerContainer {
 export interface NamesView {
   /** Changes whenever the result of any lookup may have changed. */
   readonly revision: number
-  /** False after a start, until the names of the other hosts have arrived. */
+  /** False from the agent's start until it has received the other hosts' container names. */
   readonly isInSync: boolean
   /** True if the rules that redirect DNS queries to the agent could not be written. */
   readonly lacksRedirect: boolean
   /**
-   * Resolves a name in the client's project, and then in its parent projects. If many containers share the name, `turn`
-   * selects a subset.
+   * Resolves a name within the DNS client's project (such as a Compose project), and then within its parent projects.
+   * If many containers share the name, `turn` selects which of them are returned.
    */
   resolve(query: NameQuery, turn: number): readonly Address[]
   /** Whether any name exists under this name, as `db.shop` does under `shop`. */
@@ -111,7 +120,10 @@ export interface NamesView {
 }
 
 export interface NameQuery extends Readonly<Record<'name' | 'project', string>> {
-  /** A service's addresses replace those of the containers that have its name. */
+  /**
+   * The services to consult. If a service has the queried name, its addresses are returned instead of those of
+   * containers with that name.
+   */
   readonly services?: Pick<ServicesView, 'answerFor'> | undefined
 }
 
@@ -134,7 +146,10 @@ export interface ServicesView {
 
 export interface ServiceDnsAnswer {
   readonly addresses: readonly Address[]
-  /** False if a container with this name on one of the client's other networks takes precedence. */
+  /**
+   * True if this answer takes precedence over a container with the same name on one of the DNS client's other Docker
+   * networks.
+   */
   readonly isFirm: boolean
 }
 
@@ -150,7 +165,7 @@ export interface ServiceView {
     /** Why the container is not ready, or is ready in only one address family. */
     readonly reason: string
   }[]
-  /** The service's LAN addresses, each with the names of the nodes that hold it. */
+  /** The service's addresses on the LAN, each with the names of the nodes that currently answer for it. */
   readonly lan: readonly { readonly address: string; readonly holders: readonly string[] }[]
 }
 

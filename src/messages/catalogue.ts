@@ -57,7 +57,7 @@ const isMessage = (
   entry: [string, EventDefinition | FailureDefinition],
 ): entry is [string, EventDefinition] => 'describe' in entry[1]
 
-/** Describes a note whose code does not belong to a feature. */
+/** Returns the message for a log event. Knows only the base codes, not those that features add. */
 export const describeBaseNote: DescribeNote = catalogueOf([]).describe
 
 export const isProblem = (message: EventDefinition): message is ProblemDefinition =>

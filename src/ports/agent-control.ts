@@ -9,6 +9,6 @@ export interface AgentControl {
   view(): AgentView
   /** Runs a command. Never rejects: a failure is reported in the result. */
   command(command: Command): Promise<CommandResult>
-  /** Calls back for every note until the returned function is called. */
+  /** Calls `listener` for every log event until the returned function is called. */
   watch(listener: (note: Note) => void): () => void
 }

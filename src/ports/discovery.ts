@@ -10,7 +10,8 @@ export type DiscoveryEvent = Extract<Event, { type: 'neighbours-found' | 'proble
 export interface DiscoveryOptions {
   readonly cluster: string
   /**
-   * The node is advertised under one name per key. Without keys, anyone who knows the cluster's name can find the node.
+   * Returns the cluster's secret keys. The node is advertised under one name derived from each key. Without keys,
+   * anyone who knows the cluster's name can find the node.
    */
   readonly clusterKeys: () => readonly Uint8Array[]
   /** The port at which peers can dial this node. If undefined, the node sends queries but never responds to any. */

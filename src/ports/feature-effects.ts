@@ -1,4 +1,4 @@
-/** Lets the adapter of a feature receive effects from the core. */
+/** Lets a feature's I/O code subscribe to the effects that the agent's core state machine emits. */
 
 import type { FeatureEffect } from '../core/effect.ts'
 

@@ -1,4 +1,4 @@
-/** Manages starling's table and rule in the host's firewall. */
+/** The interface for managing starling's own tables and rules in the host's firewall. */
 
 import type { FirewallRequest, ResourceOutcome } from '../core/kernel/resources.ts'
 import type { OwnNftTableStates } from '../core/kernel/tables/tables.ts'

@@ -32,14 +32,16 @@ export interface HostInspector {
   answers(ends: { from: Address; to: Address }): Promise<boolean>
   forwarding(family: Family, link: string): Promise<'on' | 'off' | 'unknown'>
   firewall(packet: Packet): Promise<FirewallVerdict>
-  /** The state of starling's own nftables tables. Absent if only the kernel is inspected. */
+  /**
+   * Returns the state of starling's own nftables tables. An inspector that only queries the kernel lacks this method.
+   */
   tables?(): OwnNftTableStates
   readonly evaluators?: readonly FlowEvaluator[]
 }
 
 /**
- * Evaluates a flow for a feature in `starling explain`. The `leaving` step is shown before the host's steps, and
- * `arriving` after them.
+ * Lets a feature add its own steps to the packet trace of `starling explain`. The `leaving` step is shown before the
+ * host's steps, and the `arriving` step after them.
  */
 export type FlowEvaluator = (
   flow: InspectedFlow,

@@ -1,4 +1,6 @@
-/** The host's network stack. Adapters read, write and watch it, but make no decisions. */
+/**
+ * The interface to the host's network stack. Implementations read, write and watch kernel state, but make no decisions.
+ */
 
 import type { Event } from '../core/event.ts'
 import type { Address } from '../core/ip/address.ts'
@@ -32,25 +34,25 @@ export type KernelEvent = Extract<
 >
 
 export interface KernelRouteScope {
-  /** The routing table for owned routes. 254 is main. */
+  /** The routing table that holds starling's routes. 254 is the main table. */
   readonly table: number
   /** The route protocol number that marks our routes. No other route is ever changed. */
   readonly protocol: number
   /**
-   * Other programs' routes are reported if they lie inside these prefixes, in any table that a routing rule refers to.
-   * Routes elsewhere are only counted, which keeps unrelated churn cheap.
+   * The prefixes within which other programs' routes are reported. This covers every routing table that a routing rule
+   * refers to. Routes outside these prefixes are only counted, which keeps unrelated route churn cheap.
    */
   readonly interest: readonly Prefix[]
 }
 
 export interface Kernel {
   /**
-   * Starts watching the kernel. Changes are delivered in order, except those that this agent made. The queue is
-   * bounded. If notifications are lost, `kernel-overrun` is delivered once watching has resumed, so a dump taken then
-   * misses nothing.
+   * Starts watching the kernel. Changes are delivered in order, through a bounded queue. Changes that this agent made
+   * are not delivered. If notifications are lost, `kernel-overrun` is delivered once watching has resumed, so a dump
+   * taken then misses nothing.
    *
-   * A foreign route that made `apply` fail with `exists` is reported until it is removed, even if it is outside
-   * `interest`.
+   * If another program's route makes `apply` fail with `exists`, that route is reported until it is removed, even if it
+   * is outside `KernelRouteScope.interest`.
    */
   start(deliver: (event: KernelEvent) => void): Promise<void>
   dump(): AsyncResult<KernelDump>
@@ -84,7 +86,7 @@ export interface Kernel {
    * port has a responding address.
    */
   scanBridge(questions: readonly NeighbourQuery[]): AsyncResult<BridgeScan>
-  /** Reads the traffic activity that starling's nftables activity table has recorded. */
+  /** Reads which prefixes had recent traffic, from the nftables sets that record it. */
   readActivity(families: readonly (4 | 6)[]): AsyncResult<PrefixActivity>
   stop(): Promise<void>
 }

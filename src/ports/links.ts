@@ -1,4 +1,7 @@
-/** The host's links in detail, for features that look at the bridge's ports. */
+/**
+ * Detailed information about the host's network interfaces, for features that inspect the interfaces attached to the
+ * bridge.
+ */
 
 import type { Link } from '../core/kernel/route.ts'
 

@@ -1,4 +1,4 @@
-/** Sends and echoes the datagrams that test paths. */
+/** Sends and echoes the probe datagrams that test the network paths to other hosts. */
 
 import type { Event } from '../core/event.ts'
 import type { ProbeBatch } from '../core/paths/probe.ts'

@@ -1,4 +1,4 @@
-/** Reports a condition when it begins, changes or ends. */
+/** Reports a problem when it appears, changes or clears. */
 
 import type { ProblemReport } from '../core/event.ts'
 import { errorMessageOf } from './errors.ts'

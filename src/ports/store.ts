@@ -13,9 +13,15 @@ export interface Store {
   load(): Promise<Omit<StoredState, 'leases'>>
   /** Stores this node's own state, and resolves once it is durable. A crash leaves either the old or the new state. */
   persistOwn(own: OwnNodeState): AsyncResult<void>
-  /** Caches the other nodes' entries. A crash may lose the latest write, but never leaves a partial write. */
+  /**
+   * Caches the signed records and tombstones of other nodes. A crash may lose the latest write, but never leaves a
+   * partial write.
+   */
   persistKnown(known: readonly EntryWithTtl[]): AsyncResult<void>
-  /** Replaces the stored lists of one node, or removes them if there are none. Calls must not overlap. */
+  /**
+   * Replaces the stored copy of the lists that one node publishes, such as its container list. Removes the copy if the
+   * node has no lists. Calls must not overlap.
+   */
   persistLists(lists: StoredLists): AsyncResult<void>
 }
 
@@ -25,6 +31,6 @@ export interface LeaseStore {
    * leaves the outcome unknown. Calls must not overlap. The rest of the process is never blocked.
    */
   commit(changes: readonly LeaseChange[]): AsyncResult<void>
-  /** Like `commit`, but moves unreadable stored leases aside first and starts anew. */
+  /** Like `commit`, but first moves the unreadable lease store aside and starts with an empty one. */
   replace(changes: readonly LeaseChange[]): AsyncResult<void>
 }

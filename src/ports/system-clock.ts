@@ -1,4 +1,7 @@
-/** The machine's monotonic clock and the daemon's only timer. */
+/**
+ * The real implementation of `Clock`, based on the machine's monotonic clock. The daemon schedules its timers through
+ * it.
+ */
 
 import type { Clock } from './clock.ts'
 

@@ -1,14 +1,14 @@
-/** Receives the agent's notes for logs, metrics and subscribers. */
+/** Receives the agent's structured log events ("notes"), and passes them on to logs, metrics and subscribers. */
 
 import type { Note } from '../core/note.ts'
 
-/** A note with its wall-clock time, in milliseconds since the Unix epoch. */
+/** A log event with its wall-clock time, in milliseconds since the Unix epoch. */
 export interface TimestampedNote {
   readonly note: Note
   readonly timeMs: number
 }
 
 export interface Telemetry {
-  /** Never throws and never waits. */
+  /** Records a log event. Never throws and never blocks. */
   note(note: Note): void
 }

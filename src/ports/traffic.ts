@@ -9,7 +9,10 @@ import type { SyncMessage } from '../core/sync-message.ts'
 export type SyncMessageKind = SyncMessage['type'] | 'beat' | 'broken'
 
 export interface TrafficCounters {
-  /** `sent` counts this node's own entries, once per recipient. `received` counts only the first copy of each entry. */
+  /**
+   * Gossiped entries (signed records and tombstones). `sent` counts those that this node publishes, once per recipient.
+   * `received` counts only the first copy of each.
+   */
   readonly gossip: { readonly sent: MessageCounter; readonly received: MessageCounter }
   readonly sync: {
     readonly sent: Record<SyncMessageKind, MessageCounter>

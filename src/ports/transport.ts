@@ -1,4 +1,7 @@
-/** Connections between agents. Adapters dial and decode, but know nothing about claims. */
+/**
+ * The interface for connections between agents. Implementations dial peers and decode messages, but know nothing about
+ * how subnets are claimed.
+ */
 
 import type { GossipVerdict, WantedPeer } from '../core/effect.ts'
 import type { DiscoveredHost, Event } from '../core/event.ts'
@@ -27,16 +30,18 @@ export type TransportEvent = Extract<
 
 export interface Transport {
   /**
-   * Starts to listen. Rejects only if that is impossible. Each peer has one `peer-connected` before anything else and
-   * one `peer-disconnected` at the end. The signatures of delivered entries are valid. Malformed input never throws and
-   * never reaches the core. All queues are bounded.
+   * Starts listening, and rejects only if that is impossible. Implementations guarantee that:
+   * - A peer's events begin with one `peer-connected` and end with one `peer-disconnected`.
+   * - Delivered records and tombstones have valid signatures.
+   * - Malformed input never throws and is never delivered.
+   * - All queues are bounded.
    */
   start(deliver: (event: TransportEvent) => void): Promise<void>
   /** While online, the transport keeps dialling the seeds. Going offline closes all connections and stops dialling. */
   goOnline(isOnline: boolean): void
   /**
-   * Publishes the entry to all peers. New peers that gossip does not cover yet get records directly. Failures are
-   * ignored, because anti-entropy repairs them.
+   * Gossips a signed record or tombstone to all peers. A record is also sent directly to new peers that gossip does not
+   * reach yet. Failures are ignored, because anti-entropy repairs them.
    */
   publish(entry: Entry): void
   /** Reports the result of validating a gossip message. Only accepted messages are forwarded. */
@@ -50,13 +55,13 @@ export interface Transport {
    */
   connect(peers: readonly WantedPeer[]): void
   /**
-   * Sets the complete list of discovered neighbours. Like seeds, they are dialled until connected, if `dialNetworks`
-   * allows it.
+   * Sets the complete list of agents discovered on the LAN. Like seeds, they are dialled until connected, provided that
+   * `dialNetworks` allows their address.
    */
   seek(neighbours: readonly DiscoveredHost[]): void
   /**
-   * Tests a peer by opening a new connection, even if one exists, and emits `peer-probed` within a second or two. A
-   * peer that does not respond is disconnected first.
+   * Tests a peer by opening a new connection, even if one exists, and emits `peer-probed` within a second or two. If
+   * the peer does not respond, its existing connection is closed before that event.
    */
   probe(peer: NodeId, addresses: readonly string[]): void
   /** Like `probe`, but always keeps the existing connection and discards the new one. Emits `dialled-back`. */

@@ -1,4 +1,4 @@
-/** Turns operators' commands into events, and the replies into promises. */
+/** Sends operators' commands to the core state machine as events, and returns its replies as promises. */
 
 import type { CommandResult } from '../core/effect.ts'
 import type { Command, Event } from '../core/event.ts'

@@ -1,4 +1,4 @@
-/** Performs the core's effects through the ports and returns the results as events. */
+/** Performs the I/O that the core state machine requests ("effects"), and feeds the results back to it as events. */
 
 import type { CommandResult, Effect } from '../core/effect.ts'
 import type { Event } from '../core/event.ts'
@@ -54,7 +54,10 @@ export class EffectRunner {
     return this.#kernelSince === undefined ? 0 : this.#options.clock.now() - this.#kernelSince
   }
 
-  /** Performs feature effects and notes last, so that they delay neither routes nor messages to peers. */
+  /**
+   * Performs a batch of effects. Feature effects and log events go last, so that they delay neither route changes nor
+   * messages to peers.
+   */
   readonly perform = (effects: readonly Effect[]): void => {
     for (const effect of effects) if (!isDeferred(effect)) this.#perform(effect)
     for (const effect of effects) if (isDeferred(effect)) this.#perform(effect)
@@ -134,7 +137,8 @@ export class EffectRunner {
         return this.#enqueueKernelRequest(
           () => kernel.lookUpNextHops(effect.questions),
           (answers) => ({ type: 'next-hops-looked-up', answers }),
-          // Do not report a failure as an overrun. That would trigger a dump and another lookup, in an endless loop.
+          // Do not report a failed lookup as `kernel-overrun`. That event triggers a kernel dump and another lookup,
+          // which would loop endlessly.
           unreadable,
         )
       case 'look-up-usage':
@@ -293,7 +297,10 @@ const unwritable = (reason: string | undefined): Event => ({
   },
 })
 
-/** `stop` is deferred too, so that the note with its reason is logged first. */
+/**
+ * True for the effects that run last in a batch. `stop` is one of them, so that it does not overtake the log event that
+ * gives the reason for stopping.
+ */
 const isDeferred = ({ type }: Effect): boolean =>
   type === 'feature' || type === 'note' || type === 'stop'
 

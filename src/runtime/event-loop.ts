@@ -25,7 +25,10 @@ export interface EventLoopOptions {
   readonly failed: (error: unknown) => void
 }
 
-/** A deadline that is still due after this many steps is a bug. */
+/**
+ * Guards against an endless timer loop. If a deadline is still due after this many consecutive steps, the state machine
+ * has a bug, and the event loop fails.
+ */
 const deadlineStepsMax = 100
 
 export class EventLoop {
@@ -82,8 +85,8 @@ export class EventLoop {
     const { machine, clock } = this.#options
     const effects: Effect[] = []
     for (const event of this.#waiting.splice(0)) effects.push(...machine.step(event, clock.now()))
-    // Read the time only once. Deadlines that expire meanwhile wait for the timer, so that I/O is served between the
-    // batches of a long task.
+    // Read the time only once. A deadline that falls due during this loop then waits for the next timer, so that
+    // pending I/O can run between the batches of a long task.
     const now = clock.now()
     for (let steps = 0; machine.nextDeadline().at <= now; steps += 1) {
       const { reason } = machine.nextDeadline()

@@ -19,7 +19,7 @@ export class FeatureEffectDispatcher implements FeatureEffectSource {
 
   dispatch(effect: FeatureEffect): void {
     for (const handlers of this.#subscribers) {
-      // The compiler cannot see that the key and the argument come from the same member of the union.
+      // The cast is needed because the compiler cannot see that the handler for `effect.type` accepts this `effect`.
       const handle = handlers[effect.type] as ((effect: FeatureEffect) => void) | undefined
       try {
         handle?.(effect)

@@ -1,6 +1,6 @@
 /**
- * Encodes bodies and envelopes as msgpack. Fields that this version does not know stay in the envelope and are passed
- * on.
+ * Encodes node records and tombstones ("bodies"), and the signed envelopes around them, as msgpack. Fields from a newer
+ * version stay in the envelope's bytes, so they are still forwarded to other nodes.
  */
 
 import { credentialLimits } from '../core/admission/credential.ts'
@@ -80,7 +80,7 @@ export function encodeBody(body: EntryBody): Uint8Array {
 
 export interface BodyDecodingContext {
   readonly parsed: AddressParseCache
-  /** Reads the record inside a tombstone. Throws on malformed input. */
+  /** Decodes the signed record that a tombstone embeds and revokes. Throws on malformed input. */
   ended(envelope: Uint8Array): Entry<NodeRecord>
 }
 
@@ -252,7 +252,10 @@ function headsFrom(value: unknown): ListHead[] {
 
 const baseTexts = ['kind', 'cluster', 'name', 'software']
 
-/** Collects the record's extensions: all string fields that are not in `baseTexts`. */
+/**
+ * Collects the fields that features add to a record. These are all its string fields except the built-in ones in
+ * `baseTexts`.
+ */
 function extensionsFrom(fields: Record<string, unknown>): Pick<NodeRecord, 'extensions'> {
   const extensions = Object.entries(fields)
     .filter(
@@ -292,7 +295,10 @@ function tombstoneFrom(
   return tombstoneOf(ended, { reason, author, ...certificateFrom(fields) })
 }
 
-/** The certificate is checked elsewhere, with the operator's key. */
+/**
+ * Extracts the certificate's bytes without verifying them. They are verified elsewhere, against the operator's public
+ * key.
+ */
 const certificateFrom = ({ certificate }: Record<string, unknown>): { certificate?: Uint8Array } =>
   certificate === undefined
     ? {}
@@ -328,7 +334,10 @@ function claimFrom(value: unknown, parsed: AddressParseCache): Claim {
   }
 }
 
-/** Decodes `witnessed`, which is omitted if no prefix is contested. */
+/**
+ * Decodes `witnessed`: for each prefix that several nodes claim, the node that the author saw holding it first. The
+ * field is omitted if there is no such prefix.
+ */
 function allWitnessedFrom(value: unknown, parsed: AddressParseCache): PrefixWitnessReport[] {
   const all = expectList(value ?? [], recordLimits.witnessed, 'witnessed', (each) =>
     witnessedFrom(each, parsed),
@@ -363,7 +372,10 @@ function observedFrom(value: unknown): FailureReport {
   }
 }
 
-/** Decodes `kept`, which is omitted unless the node lost a subnet that was in use. */
+/**
+ * Decodes `kept`: the addresses that the node's containers still use in subnets that it has lost. The field is omitted
+ * if there are none.
+ */
 function allKeptFrom(value: unknown, parsed: AddressParseCache): AddressList[] {
   const all = expectList(value ?? [], recordLimits.kept, 'kept', (each) => {
     const [packedPrefix, packed] = expectTuple(each, 16, 'a list of addresses')
@@ -374,7 +386,10 @@ function allKeptFrom(value: unknown, parsed: AddressParseCache): AddressList[] {
   return within(all, recordLimits.keptBytes)
 }
 
-/** Decodes `awarded`, which is omitted unless other nodes still use addresses in the node's subnets. */
+/**
+ * Decodes `awarded`: the node's decisions on who gets which addresses in its subnets. The field is present only while
+ * other nodes still use addresses in those subnets.
+ */
 function allAwardedFrom(value: unknown, parsed: AddressParseCache): AddressAward[] {
   const all = expectList(value ?? [], recordLimits.awarded, 'awarded', (each) => {
     const [node, packedPrefix, packed] = expectTuple(each, 16, 'an award')

@@ -1,4 +1,7 @@
-/** Derives ids and proofs from cluster keys, and encodes the string that carries a new key to the other hosts. */
+/**
+ * Derives a cluster key's id, and the proof that a node knows the key. Also encodes the string that carries a new key
+ * to the other hosts during a rotation.
+ */
 
 import { createHmac } from 'node:crypto'
 import {
@@ -15,7 +18,7 @@ export interface KeyChange {
   readonly serial: number
   /** The ids of the keys that the new key replaces. */
   readonly replaces: readonly string[]
-  /** The nodes that remain in the cluster, each as a tag derived from the new key and its id. */
+  /** The nodes that remain in the cluster. Each is a short tag derived from the new key and the node's id. */
   readonly roster: readonly string[]
   readonly lockedOut: readonly NodeId[]
 }

@@ -43,7 +43,8 @@ export type DecodeResult<T> =
     }
 
 /**
- * Decodes a signed entry from gossip. Each signature that is not in `verified` counts against `limit`.
+ * Decodes and verifies a signed record or tombstone from gossip. Each signature that is not in the `verified` cache
+ * counts against the sender's rate limit, `limit`.
  */
 export function decodeEntry(
   packed: Uint8Array,
@@ -71,7 +72,7 @@ export function decodeEntry(
   }
 }
 
-/** An entry whose signature has not been checked yet. */
+/** A decoded record or tombstone whose signature has not been checked yet. */
 interface Unchecked {
   readonly entry: Entry
   readonly payload: Uint8Array
@@ -91,7 +92,8 @@ function readEntry(
   const hash = hashEnvelope(envelope)
   const known = verified.entry(hash)
   if (known) return { entry: known, unchecked: [] }
-  // Pass a fresh view of the bytes, because msgpackr attaches a DataView to its input.
+  // Pass a throwaway view of the bytes. msgpackr attaches a DataView to its input, which would otherwise stay in memory
+  // along with `envelope`.
   const { payload, publicKey, signature } = decodeEnvelope(envelope.subarray())
   // Require the canonical encoding. Otherwise a forwarding node could re-encode an entry, giving it a new hash with the
   // same signature.
@@ -192,8 +194,8 @@ export function decodeMessage(
 }
 
 /**
- * Splits a delta into deltas of at most `entries` entries, without verifying them. Any other message is returned
- * unchanged.
+ * Splits an encoded `delta` sync message into several, each with at most `entries` records or tombstones. Signatures
+ * are not verified. Any other message is returned unchanged.
  */
 export function splitDelta(packed: Uint8Array, entries: number): Uint8Array[] {
   try {
@@ -329,15 +331,18 @@ function stampFrom(value: unknown): VersionStamp {
   }
 }
 
-/** Encodes an entry with its remaining lifetime. Records never expire, so their lifetime is encoded as null. */
+/**
+ * Encodes a record or tombstone with its remaining lifetime. Records never expire, so their lifetime is encoded as
+ * null.
+ */
 export const packEntryWithLifetime = ({ entry, remainMs }: EntryWithTtl): unknown => [
   entry.envelope,
   Number.isFinite(remainMs) ? Math.ceil(remainMs) : null,
 ]
 
 /**
- * The inverse of `packEntryWithLifetime`. Returns undefined if the entry cannot be decoded, and throws MalformedError if the pair
- * around it is malformed.
+ * The inverse of `packEntryWithLifetime`. Throws MalformedError if `value` is not an [envelope, lifetime] pair. Returns
+ * undefined if only the envelope's content cannot be decoded.
  */
 export function decodeEntryWithLifetime(
   value: unknown,

@@ -133,8 +133,8 @@ function read(
 class ForgedError extends Error {}
 
 /**
- * Whether a certificate stays within its token's grant. A token fixes the name pattern and the expiry, and grants no
- * prefixes.
+ * Whether a certificate signed with a join token claims only what the token allows. The name must match the token's
+ * pattern, and the expiry must equal the token's. A token never allows a node to pin or announce prefixes.
  */
 function allows(grant: JoinTokenGrant, content: Omit<Certificate, 'kind' | 'token'>): boolean {
   return (
@@ -165,7 +165,10 @@ export function matchesNamePattern(name: string, pattern: string): boolean {
   return name.endsWith(tail) && name.length - tail.length >= at
 }
 
-/** Throws if the envelope is not canonical or not signed by its key. */
+/**
+ * Decodes and verifies a signed envelope. Throws if its encoding is not canonical, or if its signature does not match
+ * the public key that it contains.
+ */
 function opened(packed: Uint8Array): { payload: Uint8Array; publicKey: Uint8Array } {
   const envelope = decodeEnvelope(packed.subarray())
   if (!isSame(encodeEnvelope(envelope), packed))

@@ -41,7 +41,10 @@ export const healthCodec = (keys: KeyPair, describe: HealthCodec['describe']): H
   },
 })
 
-/** `kind` is signed too, so that a health report cannot be passed off as a record. */
+/**
+ * The signed payload of a health report. It includes `kind`, so that a report cannot be passed off as a node record,
+ * which is signed with the same key.
+ */
 const packedReport = ({ query, convergence, problems, problemCount }: HealthReport) => ({
   protocol: 1,
   kind: 'health',

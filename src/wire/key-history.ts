@@ -14,7 +14,10 @@ export interface KeyHistory {
   readonly changes: readonly AppliedKeyChange[]
 }
 
-/** Returns the changes whose previous key is still accepted. `keyIds` lists the keys that the running agent accepts. */
+/**
+ * Returns the key rotations that are still in progress, meaning that their previous key is still accepted. `keyIds`
+ * lists the keys that the running agent accepts.
+ */
 export const unfinishedKeyChanges = (
   changes: readonly AppliedKeyChange[],
   keyIds: readonly string[],
@@ -32,7 +35,8 @@ export interface RotationRequest {
 
 export function createKeyChange({ changes }: KeyHistory, request: RotationRequest): KeyChange {
   const { key, wallMs, keyIds, staying, leaving } = request
-  // Carry over the lock-outs of unfinished rotations, so that a host that skips one still locks out the same nodes.
+  // Also list the nodes locked out by earlier rotations that are still in progress. A host that missed one of those
+  // rotations then locks out the same nodes.
   const earlier = unfinishedKeyChanges(changes, keyIds).flatMap(({ lockedOut }) => lockedOut)
   return {
     key,
@@ -69,8 +73,8 @@ export function classifyKeyChange(
 }
 
 /**
- * Applies a change to the history, and drops the finished changes. Without `keyIds` from a running agent, all changes
- * are kept.
+ * Adds a key change to the history, and drops earlier changes whose previous key is no longer accepted. `keyIds` lists
+ * the accepted keys. It is undefined if no agent is running, and then nothing is dropped.
  */
 export function applyKeyChange(
   { key, changes }: KeyHistory,

@@ -1,4 +1,7 @@
-/** Hashes the pages of lists, and converts pages and their messages to plain values and back. */
+/**
+ * Encodes and decodes the lists that nodes publish, such as their container lists. Each list is split into chunks
+ * ("pages"), which are hashed and transferred separately.
+ */
 
 import { hash } from 'node:crypto'
 import {
@@ -57,7 +60,10 @@ export function decodeListMessage(
   return { type, id, lists }
 }
 
-/** Encodes a list for storage. The page hashes are included, so that they need not be recomputed at start-up. */
+/**
+ * Encodes a node's published list for storage. The hash of each chunk ("page") is included, so that it need not be
+ * recomputed at start-up.
+ */
 export const packPagedList = ([name, { root, hashes, pages }]: readonly [string, PagedList]) => [
   name,
   root,

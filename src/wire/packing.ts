@@ -1,4 +1,7 @@
-/** Encodes msgpack for the wire and for files: plain maps, and no structures shared between messages. */
+/**
+ * Encodes msgpack for the wire and for files. Objects become plain maps rather than msgpackr's shared record
+ * structures, so each message can be decoded on its own.
+ */
 
 import { Packr } from 'msgpackr'
 

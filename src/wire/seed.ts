@@ -1,9 +1,9 @@
-/** Parses the address of a seed in all supported notations. */
+/** Parses the address of a seed, a host that a node contacts to join the cluster. */
 
 import { isIP } from 'node:net'
 
 export interface SeedAddress {
-  /** A name or an address. */
+  /** A host name or an IP address. */
   readonly host: string
   /** Undefined if none is given. */
   readonly port: number | undefined

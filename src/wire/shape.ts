@@ -94,7 +94,10 @@ export function expectCanonicalAddress(value: unknown, what: string): Address {
     : throwMalformed(`${what} is not a canonical address`)
 }
 
-/** The size of each cache. A node contributes only a few entries, of about 200 bytes each. */
+/**
+ * The capacity of each cache in `AddressParseCache`. A node's record adds only a few prefixes and addresses, of about
+ * 200 bytes each.
+ */
 const textsMax = 2_048
 
 /** Caches parsed prefixes and addresses, because most stay the same between versions of a node's record. */
@@ -102,12 +105,12 @@ export class AddressParseCache {
   readonly #prefixes = new QuickLRU<unknown, Prefix>({ maxSize: textsMax })
   readonly #addresses = new QuickLRU<unknown, Address>({ maxSize: textsMax })
 
-  /** Throws MalformedError. */
+  /** Parses a prefix in canonical notation. Throws MalformedError for anything else. */
   prefix(value: unknown, what: string): Prefix {
     return this.#prefixes.get(value) ?? keep(this.#prefixes, expectCanonicalPrefix(value, what))
   }
 
-  /** Throws MalformedError. */
+  /** Parses an address in canonical notation. Throws MalformedError for anything else. */
   address(value: unknown, what: string): Address {
     return this.#addresses.get(value) ?? keep(this.#addresses, expectCanonicalAddress(value, what))
   }

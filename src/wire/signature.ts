@@ -1,4 +1,7 @@
-/** A node's Ed25519 key pair (RFC 8032). It authenticates connections in libp2p and signs entries. */
+/**
+ * A node's Ed25519 key pair (RFC 8032). It authenticates the node's libp2p connections, and signs the records and
+ * tombstones that it publishes.
+ */
 
 import { createPrivateKey, createPublicKey, hash, type KeyObject, sign, verify } from 'node:crypto'
 import { base58btc } from 'multiformats/bases/base58'
@@ -10,7 +13,7 @@ export interface KeyPair {
   readonly privateKey: KeyObject
   /** 32 bytes, from which libp2p derives the same key pair. */
   readonly seed: Uint8Array
-  /** 32 bytes. */
+  /** The raw 32-byte public key. */
   readonly publicKey: Uint8Array
 }
 
@@ -62,8 +65,8 @@ export class SignerIdentity {
   }
 
   /**
-   * The public key as a KeyObject. Created lazily, because that is slower than decoding an entry and uses off-heap
-   * memory.
+   * The public key as a KeyObject. It is created on first use, because creating one takes longer than decoding a whole
+   * record, and uses off-heap memory.
    */
   get key(): KeyObject {
     this.#key ??= createPublicKey({

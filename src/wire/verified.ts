@@ -1,4 +1,7 @@
-/** Caches recently verified entries and authors. In a burst, many peers send the same entry. */
+/**
+ * Caches recently verified records and tombstones, and their signers' keys. This saves signature checks when many peers
+ * send the same record in a burst.
+ */
 
 import QuickLRU from 'quick-lru'
 import type { Entry, EntryBody } from '../core/records/record.ts'
@@ -26,7 +29,10 @@ export class VerifiedEntryCache {
     return this.#entries.get(hash)
   }
 
-  /** Must be called only after the signature was checked. Otherwise forged entries could displace valid ones. */
+  /**
+   * Caches an entry and its signer. Call it only after verifying the signature, or forged entries could displace valid
+   * ones.
+   */
   add(entry: Entry, author: SignerIdentity): void {
     this.#entries.set(entry.hash, entry)
     this.#authors.set(nameOf(author.publicKey), author)

@@ -1,6 +1,6 @@
 /**
- * A node's WireGuard key, and the proof that it has the private half. X25519 keys cannot sign, so the proof is a
- * signature by the Ed25519 key with the same secret scalar.
+ * A node's WireGuard key pair, and the proof that the node holds the private key. X25519 keys cannot sign, so the proof
+ * is a signature by the Ed25519 key with the same secret scalar.
  */
 
 import { createPrivateKey, createPublicKey, hash, hkdfSync, sign } from 'node:crypto'
@@ -45,7 +45,8 @@ export function verifyKeyProof(key: PublicKeyWithProof, node: NodeId): boolean {
   const signer = proof.subarray(0, 32)
   const u = numberOf(Buffer.from(key.publicKey, 'base64'))
   const y = BigInt.asUintN(255, numberOf(signer))
-  // RFC 7748, 4.1: both keys are the same point if u = (1 + y) / (1 - y).
+  // Check that the WireGuard key (u) and the signing key (y) are the same curve point. They are if u = (1 + y) / (1 -
+  // y) (RFC 7748, 4.1).
   if (u >= prime || (u * (1n - y) - (1n + y)) % prime !== 0n) return false
   if (!verifySignature(statementOf(node), new SignerIdentity(signer), proof.subarray(32)))
     return false

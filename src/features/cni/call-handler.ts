@@ -73,11 +73,11 @@ export class CniCallHandler {
   readonly #deps: CniCallHandlerDeps
   readonly #queue: CniDelQueue
   readonly #turns = new KeyedMutex()
-  /** The ADDs in progress, by attachment key. */
+  /** The ADDs in progress, keyed by attachment (a container's interface on a network). */
   readonly #adding = new Map<string, Set<PendingAdd>>()
-  /** The time since which the agent has been unable to serve containers. */
+  /** When the agent stopped being ready to give containers addresses. Undefined while it is ready. */
   #unservedSince: Millis | undefined
-  /** The attachments of rolled-back ADDs whose leases still have to be released. */
+  /** The container interfaces whose ADD was rolled back, but whose leases still have to be released. */
   readonly #undone = new Map<string, Attachment>()
 
   constructor(deps: CniCallHandlerDeps) {
@@ -148,7 +148,8 @@ export class CniCallHandler {
     const all = this.#adding.get(key) ?? new Set()
     this.#adding.set(key, all.add(mine))
     try {
-      // A stored DEL of this container must be executed before its ADD, as the runtime intended.
+      // Execute the DELs queued on disk first. One of them may be for this container, and the runtime issued it before
+      // this ADD.
       const waiting = await this.#queue.drain()
       if (waiting.has(key)) return await caller.answer(failed(unfinished, call))
       mine.isReady = true
@@ -169,7 +170,8 @@ export class CniCallHandler {
     if (this.#isGivenUp(caller, timestampOfCall(call)) || mine.isDeleted) return
     this.#undone.delete(key)
     const former = this.#held(request.attachment)
-    // Detect a new container that has the same id as an old container whose DEL never arrived.
+    // If the existing leases belong to another network namespace, this is a new container that reuses an id. The old
+    // container's DEL never arrived, so release its leases first.
     const isAnother = former.some(({ witness }) => areDifferentNamespaces(witness, request.witness))
     const granted =
       isAnother && !(await this.#release(request.attachment))
@@ -226,7 +228,8 @@ export class CniCallHandler {
     const moment = timestampOfCall(call)
     this.#cancelAddsUntil(key, moment.uptimeMs)
     const isReleased = await this.#turns.take(key, async () => {
-      // Skip a stale DEL: the plugin has timed out, and the runtime has recreated the container since.
+      // Skip a stale DEL, which would release a new container's leases. A DEL is stale if its plugin has stopped
+      // waiting and the runtime has since recreated the container.
       if (this.#isGivenUp(caller, moment) && this.#isNewer(attachment, moment)) return true
       return this.#end(request)
     })
@@ -235,7 +238,10 @@ export class CniCallHandler {
     if (isReleased) await caller.answer(done)
   }
 
-  /** Executes a stored DEL. Resolves with the attachment's key if it must be tried again later. */
+  /**
+   * Executes a DEL that the plugin queued on disk. If it must be retried later, resolves with the key of its container
+   * interface.
+   */
   async #runQueuedDel(body: Buffer): Promise<string | undefined> {
     const call = parseCall(body)
     const request = call && parseRequest(call)
@@ -244,7 +250,7 @@ export class CniCallHandler {
     const { attachment } = request
     const key = attachmentKey(attachment)
     const moment = timestampOfCall(call)
-    // An ADD in the same millisecond counts as later than the queued DEL.
+    // Cancel the ADDs that started before this DEL. Subtract 1, because an ADD in the same millisecond counts as later.
     this.#cancelAddsUntil(key, moment.uptimeMs - 1)
     const ready = [...(this.#adding.get(key) ?? [])].filter(({ isReady }) => isReady)
     // Drop the DEL if a later ADD for the same container is in progress, because that ADD now owns the leases.
@@ -255,7 +261,7 @@ export class CniCallHandler {
     })
   }
 
-  /** Cancels the ADDs that started at or before `uptimeMs`, without waiting for their plugins. */
+  /** Cancels the ADDs that started at or before `uptimeMs`, so that they stop waiting for their plugin processes. */
   #cancelAddsUntil(key: string, uptimeMs: number): void {
     for (const adding of this.#adding.get(key) ?? []) {
       if (adding.uptimeMs > uptimeMs) continue
@@ -283,7 +289,8 @@ export class CniCallHandler {
     await Promise.all(
       leases.map(async (lease, at) => {
         const key = attachmentKey(lease.attachment)
-        // Keep the lease of a live container: it may belong to another runtime that uses the same network.
+        // Keep the lease of a live container even though the GC call did not list it. The container may belong to
+        // another runtime that uses the same network.
         const life = answers[at]?.life
         const isThere = life === 'alive' || life === 'elsewhere'
         if ((isThere && lease.witness.bootId === now.bootId) || this.#adding.has(key)) return
@@ -316,8 +323,9 @@ export class CniCallHandler {
   }
 
   /**
-   * Releases the attachment's leases. If the agent lost its state and rediscovered the container's addresses without
-   * knowing their owner, those leases are released too.
+   * Releases the leases of the container interface that a DEL names. Also releases any placeholder leases on the
+   * container's addresses. The agent creates those after losing its state, for addresses that it finds in use by an
+   * unknown container.
    */
   async #end({ attachment, previous }: DelRequest): Promise<boolean> {
     const { ipam } = this.#deps.operator.view()
@@ -339,7 +347,10 @@ export class CniCallHandler {
 
 const pluginMs = 2_000
 
-/** How long a temporary problem is tolerated. `starling-ipam` tolerates an unresponsive agent for the same time. */
+/**
+ * How long a temporary problem may last before CNI STATUS fails. The `starling-ipam` plugin allows an unresponsive
+ * agent the same time.
+ */
 const toleratedOutageMs = 60_000
 
 const unfinished = new CniFailure(

@@ -1,4 +1,4 @@
-/** Codes about CNI's plugins and networks. */
+/** The problem codes and messages of the CNI feature. */
 
 import { defineProblem, type ReportedProblemFields, warn } from '../../core/codes/code.ts'
 
@@ -27,7 +27,7 @@ export const codes = {
     check: '`ls -l /etc/cni/net.d /opt/cni/bin`',
     fix: 'Mount the directories writable; with systemd, [allow them](../guides/install.md#what-the-service-may-do). Install `containernetworking-plugins`, or set `cniBinDir`.',
   }),
-  /** `reason`: the files that runtimes prefer. */
+  /** `reason`: the network files that sort before starling's, and which runtimes therefore use instead. */
   'network-preceded': defineProblem<ReportedProblemFields>({
     meaning:
       "Another file in `cniConfDir` comes before the agent's by name, so most runtimes use that. No route leads to their containers.",

@@ -1,4 +1,7 @@
-/** Executes the DELs that no agent answered. The plugin stored each in a file, which is removed afterwards. */
+/**
+ * Executes the CNI DEL calls that no agent answered at the time. The plugin queued each call as a file, which is
+ * removed once the call has been executed.
+ */
 
 import { readdirSync, statSync } from 'node:fs'
 import { readdir, readFile, rename, stat, unlink } from 'node:fs/promises'
@@ -12,18 +15,22 @@ export class CniDelQueue {
   readonly #execute: (body: Buffer) => Promise<string | undefined>
   readonly #executeAll = coalesceRuns(() => this.#all())
 
-  /** `execute` resolves with a key if the DEL must be tried again later. */
+  /**
+   * `execute` runs one DEL. If the DEL must be retried later, it resolves with the key of the DEL's container
+   * interface.
+   */
   constructor(directory: string, execute: (body: Buffer) => Promise<string | undefined>) {
     this.#directory = directory
     this.#execute = execute
   }
 
   /**
-   * Executes all files that exist now. Resolves with the keys of those that must be tried again later. Rejects if the
-   * directory cannot be read.
+   * Executes all DELs that are queued now. Resolves with the keys of the container interfaces whose DEL must be retried
+   * later. Rejects if the directory cannot be read.
    */
   async drain(): Promise<ReadonlySet<string>> {
-    // Fast path for an empty queue. A DEL that is still running keeps its file, so the queue does not look empty then.
+    // Fast path for an empty queue. It cannot overtake a running DEL, because a DEL's file stays in the directory until
+    // it has finished.
     if (isEmpty(this.#directory)) return nothing
     // A caller that arrives during a run waits for the next run, because the current run may have missed newer files.
     return this.#executeAll()
@@ -52,7 +59,10 @@ export class CniDelQueue {
     return later
   }
 
-  /** Removes incomplete files of killed plugins. */
+  /**
+   * Removes a temporary file that a killed plugin left behind. A recent file is kept, because a plugin may still be
+   * writing it.
+   */
   async #sweep(name: string): Promise<undefined> {
     const path = join(this.#directory, name)
     const stats = await stat(path).catch(ignoreMissingFile)

@@ -1,4 +1,4 @@
-/** Installs and removes the CNI plugin and its networks. */
+/** Installs and removes starling's CNI plugin and its network configuration files. */
 
 import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
@@ -73,7 +73,7 @@ export async function install(wanted: CniInstallRequest): Promise<CniInstallResu
   const mtu = await mtuOf(wanted.uplink)
   if (mtu === undefined) warnings.push('the MTU of the uplink is not known: containers get 1500')
 
-  // Install the plugin first, because runtimes start using a new network immediately.
+  // Install the plugin before the network files that refer to it, because runtimes start using a new file immediately.
   const binary = await installPlugin(directory, wanted.cniSocket)
   const conflists: string[] = []
   for (const name of networks) {
@@ -128,7 +128,7 @@ export function pluginSockets(
   )
 }
 
-/** Returns the removed files. */
+/** Removes starling's CNI plugins and network files, and returns their paths. */
 export async function uninstall(places: CniDirectories): Promise<readonly string[]> {
   const ours = await installedFiles(places)
   await withInstallationErrors(async () => {
@@ -145,7 +145,7 @@ export async function installedFiles({
   const ours: string[] = []
   for (const path of await networkFiles(confDir)) {
     const name = starlingNetworkNameIn(decodeText(await readFile(path)))
-    // If the file name does not match the network's name, someone has edited the network, so keep it.
+    // If the file name does not match the network's name, someone has edited the file, so it no longer counts as ours.
     if (name !== undefined && path.endsWith(`/${conflistFileName(name)}`)) ours.push(path)
   }
   const binDirs = binDir === undefined ? usualDirs : [binDir]
@@ -206,7 +206,10 @@ export async function inspectCniInstallation({
   }
 }
 
-/** Returns the network's name if the file is exactly what `install` writes for an agent without `dns`. */
+/**
+ * Returns the network's name if nobody has edited its file, or else undefined. The file is compared with what `install`
+ * writes when `dns` is off.
+ */
 export async function networkNameIfUnedited(
   path: string,
   bridge: string,
@@ -248,7 +251,10 @@ interface Survey {
   readonly failsAtCheck: boolean
 }
 
-/** Finds the standard plugins. Rejects with an InstallationError if they cannot attach a container. */
+/**
+ * Finds the standard CNI plugins, such as `bridge`. Rejects with an InstallationError if the installed ones are not
+ * enough to attach a container.
+ */
 export async function findStandardPlugins(binDir: string | undefined): Promise<Survey> {
   const dirs = [...(binDir === undefined ? [] : [resolve(binDir)]), ...usualDirs]
   const bridge = await findPlugin('bridge', dirs)
@@ -326,7 +332,7 @@ async function refuseForeign(path: string): Promise<void> {
   throw new InstallationError('foreign', `${path} ${fault}: rename or remove it`)
 }
 
-/** Returns the files that runtimes read, in their order. */
+/** Returns the CNI network files in a directory, in the order in which runtimes read them. */
 async function networkFiles(directory: string): Promise<readonly string[]> {
   const names = existsSync(directory) ? await readdir(directory) : []
   return names

@@ -28,7 +28,9 @@ export function replaceIfChanged(
   })
 }
 
-/** Creates a file unless it exists, even if another installer creates it concurrently. */
+/**
+ * Creates a file if it is missing. Never overwrites one, not even a file that another installer creates concurrently.
+ */
 export const createIfMissing = (path: string, contents: Buffer, mode: number): Promise<void> =>
   withInstallationErrors(async () =>
     createFile(path, contents, mode, await draftFor(path)).catch((thrown) => {

@@ -1,4 +1,4 @@
-/** Writes the CNI network once this node can serve containers, and reports what prevents that. */
+/** Writes the CNI network file once this node can give containers addresses, and reports a problem if that fails. */
 
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
@@ -34,8 +34,8 @@ export function maintainCniNetwork(options: {
   const check = async (): Promise<void> => {
     const view = operator.view()
     if (view.phase === 'left') return
-    // If the operator has purged the agent and run `cni uninstall`, do not reinstall the files. On Kubernetes the agent
-    // is still running at that point.
+    // Do not reinstall files that the operator has removed with `cni uninstall` after purging starling from the host.
+    // On Kubernetes the agent is still running at that point.
     if (view.phase === 'purged' && written && isUninstalled(written)) return
     if (written === undefined && !isFullyReady(view)) return
     try {

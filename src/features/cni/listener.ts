@@ -37,7 +37,7 @@ export async function listenForCni(
   }
   const server = createServer((socket) => void serve(socket))
   const { close } = withGracefulClose(server, clock)
-  // Further connections are refused, which looks to the plugin as if there were no agent.
+  // Connections beyond this limit are refused. The plugin then behaves as if no agent were running.
   server.maxConnections = callersMax
 
   const attending = runRepeatedly(clock, async () => {
@@ -45,7 +45,8 @@ export async function listenForCni(
       // Execute the queued DELs before accepting new calls.
       await handler.sweep()
       if (!server.listening) await listen(server)
-      // Plugins use this file to measure how long there has been no agent.
+      // The plugin creates this file when no agent answers, and takes its age as the length of the outage. The outage
+      // is over, so remove it.
       await rm(join(dirname(queue), 'unanswered'), { force: true })
       report(undefined)
     } catch (thrown) {
@@ -55,8 +56,8 @@ export async function listenForCni(
   })
   await attending.first
 
-  // Close the server twice. The first close ends calls that a running sweep may be waiting for. The second is needed
-  // because that sweep may have reopened the socket.
+  // Close the server twice. The first close ends the plugin calls that a running `handler.sweep()` may be waiting for.
+  // The second is needed because the loop above may reopen the socket after that sweep.
   return { close: () => Promise.all([close(), attending.stop()]).then(close) }
 }
 

@@ -69,7 +69,7 @@ export class PluginConnection {
     frame.writeUInt32BE(length, 1)
     frame.write(text, answerHeadBytes)
     this.#socket.write(frame)
-    // The plugin exits right after acknowledging, so whichever event comes first decides.
+    // The plugin exits right after acknowledging, so its exit means failure only if no acknowledgement came first.
     return Promise.race([this.#receipt.promise, this.#gone.promise])
   }
 }

@@ -18,7 +18,7 @@ const busy = { tries: 30, pauseMs: 10 }
 const sqlite = { unknownTable: 1, busy: 5 }
 
 export class PodmanReadFailure {
-  /** Names the file and the cause. */
+  /** The error message, which names the database file and the cause. */
   readonly text: string
   readonly isLocked: boolean
 
@@ -35,7 +35,8 @@ export async function readPodmanRows(
 ): Promise<Map<string, JsonObject> | PodmanReadFailure> {
   if (ids.length === 0) return new Map()
   const file = join(await graphRoot(), 'db.sql')
-  // Before 4.8, podman did not use SQLite, and upgraded installations keep their old database.
+  // The SQLite file may not exist. podman used another database before 4.8, and upgraded installations keep using that
+  // one.
   if (!existsSync(file)) return new Map()
   const { DatabaseSync } = process.getBuiltinModule('node:sqlite')
   for (let tries = 1; ; tries += 1) {

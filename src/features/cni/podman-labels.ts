@@ -1,6 +1,6 @@
 /**
- * Completes a container's description from podman's database. netavark passes no labels, and `podman inspect` would wait
- * for the lock that podman holds during the call.
+ * Reads a container's labels directly from podman's database. netavark, podman's network backend, passes no labels to
+ * its plugins. `podman inspect` would block, because podman holds a lock while it calls the plugin.
  */
 
 import { containerDnsNames } from '../../core/addresses/naming.ts'
@@ -14,8 +14,8 @@ import { CniFailure } from './wire/failure.ts'
 type Details = Pick<ContainerDescription, 'workload' | 'naming'>
 
 /**
- * Adds a container's labels from podman's database. With isolation on, the labels are needed before the container
- * starts, so an unreadable database fails the call. Without isolation, the labels can be read later.
+ * Adds a container's labels from podman's database. If network policy is on (`isolates`), the labels are needed before
+ * the container starts, so an unreadable database fails the CNI call. Otherwise they can be read later.
  */
 export async function withPodmanLabels<T extends ContainerDescription>(
   described: T,
@@ -42,7 +42,10 @@ export function serviceDetailsFromPodman(config: JsonObject, given: Workload): D
   return mayBeServiceBackend(details.workload) ? details : undefined
 }
 
-/** Merges podman's container config into a workload. An empty config adds nothing. */
+/**
+ * Adds the details in podman's container config to `given`, the description of the container so far. An empty config
+ * adds nothing.
+ */
 export function detailsFromPodman(config: JsonObject, given: Workload): Details {
   // podman stores image labels and command-line labels together, so use the create command to tell them apart.
   const command = asStrings(config.CreateCommand) ?? []

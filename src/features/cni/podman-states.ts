@@ -1,6 +1,6 @@
 /**
- * Polls the state of podman containers that may back a service. podman does not notify its plugin of state changes
- * until a container has exited.
+ * Polls the state of podman containers that may be backends of a service. Polling is needed because podman tells its
+ * network plugin nothing about a container's state until it has exited.
  */
 
 import { readFile } from 'node:fs/promises'
@@ -38,14 +38,17 @@ export function pollPodmanStates({
   effects,
 }: Pick<DaemonContext, 'operator' | 'clock' | 'effects'>): ClosableListener {
   const { ipam } = operator.view()
-  /** podman's config of each followed container, by id. It is empty for containers of other runtimes. */
+  /** podman's config of each polled container, by id. A container that podman does not know has an empty object. */
   const configs = new Map<string, JsonObject>()
   /** Leases that are known to belong to other runtimes. */
   const foreign = new WeakSet<Lease>()
   let polling: ReturnType<typeof runRepeatedly> | undefined
   let isWanted = false
 
-  /** Containers that were started while isolation was off lack their labels and their project. */
+  /**
+   * True until the labels of existing containers have been read. Project isolation needs them, but a container that
+   * started while it was off has no labels or project in its lease.
+   */
   let lacksLabels = operator.view().isolate === 'projects'
   const completeLabels = async (): Promise<void> => {
     const leases = ipam.leases().filter(({ attachment }) => attachment.door === 'cni')
@@ -136,7 +139,7 @@ async function stateOf(
     : join(dirname(String(stored.runDir)), 'healthcheck.log')
   const text = await readFile(file, 'utf8').catch(() => '{"Status": "starting"}')
   const { Status } = parseObjectOrEmpty(text)
-  // podman is in the middle of writing the file.
+  // A missing status means that podman is in the middle of writing the file, so the state is unknown for now.
   if (Status === undefined) return false
   return Status === 'healthy' ? 'running' : Status === 'unhealthy' ? Status : 'starting'
 }

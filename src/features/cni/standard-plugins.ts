@@ -11,7 +11,10 @@ import { join } from 'node:path'
 import { createIfMissing, replaceIfChanged } from './installed-file.ts'
 import { optionalPlugins } from './wire/conflist.ts'
 
-/** containerd calls `loopback` for each Pod, whatever the network lists. */
+/**
+ * The plugins to install. `loopback` is included because containerd calls it for every Pod, even if the network file
+ * does not mention it.
+ */
 const names = ['bridge', 'loopback', ...optionalPlugins] as const
 const folder = 'starling-plugins'
 /** This directory exists only in starling's container image. */

@@ -1,4 +1,4 @@
-/** Codes about discovery on the LAN. */
+/** The problem codes and messages of LAN discovery. */
 
 import { defineProblem, type ReportedProblemFields, warn } from '../../core/codes/code.ts'
 

@@ -29,12 +29,15 @@ const pauses: Backoff = { minMs: 1_000, maxMs: 120_000 }
 const answerMs = { least: 20, spread: 100 }
 /** The minimum time between two responses, which limits the load that queries can cause. */
 const answerAgainMs = 1_000
-/** Packets per second. Beyond that the socket is closed for a while, so that a flood costs nothing. */
+/**
+ * The limit on received packets per second. Above it, the socket is closed for `floodedMs`, so that a flood costs no
+ * CPU time.
+ */
 const packetsMax = 250
 const floodedMs = 10_000
 /**
- * The delay before reopening a failed socket. Duplicate address detection blocks a new IPv6 address for 1 to 2 s, and a
- * joining node waits only 3 s.
+ * The delay before reopening a failed socket. Opening can fail for 1 to 2 s while a new IPv6 address undergoes
+ * duplicate address detection. The retry must come soon, because a joining node waits only 3 s to discover others.
  */
 const retryMs = 1_000
 
@@ -42,7 +45,7 @@ type Uplink = Parameters<Discovery['follow']>[0]
 
 export class MdnsDiscovery implements Discovery {
   readonly #options: MdnsOptions
-  /** Caches the names derived from the keys, so that they are not hashed again for each packet. */
+  /** Caches the mDNS names derived from the cluster keys, so that the keys are not hashed again for each packet. */
   #named: { readonly keys: readonly Uint8Array[]; readonly names: readonly string[] } | undefined
   readonly #instance = randomInstanceName()
   readonly #neighbours = new DiscoveredNeighbours()
@@ -190,7 +193,7 @@ export class MdnsDiscovery implements Discovery {
   #wake(): void {
     const now = this.#options.clock.now()
     if (this.#neighbours.forget(now)) this.#report()
-    // An address may have changed, or the socket may be lost.
+    // Before each query, reopen the socket if it has been closed or the interface's addresses have changed.
     if (this.#askAt <= now) this.#settle()
     if (this.#askAt <= now) this.#ask(now)
     if (this.#answerAt <= now) this.#answer(now)

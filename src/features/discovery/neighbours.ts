@@ -1,9 +1,9 @@
-/** Remembers recently found neighbours. When the list is full, new ones are ignored. */
+/** Remembers the agents recently discovered on the LAN. Once the limit is reached, new ones are ignored. */
 
 import type { DiscoveredHost } from '../../core/event.ts'
 import type { Millis } from '../../core/step/rng.ts'
 
-/** The list can be short, because a single neighbour is enough to join a cluster. */
+/** The most neighbours to remember. A low limit is fine, because a single neighbour is enough to join a cluster. */
 const neighboursMax = 64
 /** The limit per address, so that one host cannot fill the list by announcing many ports. */
 const ofAddressMax = 4

@@ -10,7 +10,7 @@ import { type Answer, AUTHORITATIVE_ANSWER, decode, encode } from 'dns-packet'
 export const ttlMs = 300_000
 
 export interface DiscoveryPacket {
-  /** True if the packet is a query for all of this node's names. */
+  /** True if the packet is a query that covers every mDNS service name under which this node advertises itself. */
   readonly asks: boolean
   /** The sender's instance name, TCP port and TTL. A TTL of 0 means that the sender is leaving. */
   readonly announcement:
@@ -40,7 +40,7 @@ export function encodeResponse(
  * to a quarter of a million.
  */
 const recordsMax = 16
-/** The header ends with the record counts of four sections. */
+/** The size of the DNS header. Its last 8 bytes are the record counts of the packet's four sections. */
 const headerBytes = 12
 
 /** Returns undefined if the packet is malformed or from another cluster. */
@@ -49,8 +49,8 @@ export function decodePacket(
   names: readonly string[],
 ): DiscoveryPacket | undefined {
   const bytes = Buffer.from(packet.buffer, packet.byteOffset, packet.byteLength)
-  // Most packets on a LAN concern other services. Searching for the first label, which is never compressed, is faster
-  // than decoding.
+  // Most mDNS packets on a LAN concern other services, so reject them without decoding. A byte search for the first
+  // label of our names is enough, because DNS name compression never removes that label.
   if (!names.some((name) => bytes.includes(name.slice(0, name.indexOf('.'))))) return undefined
   if (bytes.length < headerBytes) return undefined
   const records = [4, 6, 8, 10].reduce((sum, offset) => sum + bytes.readUInt16BE(offset), 0)
@@ -70,7 +70,7 @@ export function decodePacket(
     const forMs = Math.min((place.ttl ?? 0) * 1_000, ttlMs)
     return { asks: false, announcement: { instance, port: place.data.port, forMs } }
   } catch {
-    // Malformed packets from other programs are normal.
+    // Ignore the packet silently: malformed packets from other programs are normal.
     return undefined
   }
 }

@@ -12,7 +12,7 @@ export interface MulticastSocket {
 
 const port = 5353
 const groups = { 4: '224.0.0.251', 6: 'ff02::fb' } as const
-/** One Ethernet frame. Agents send nothing longer. */
+/** The longest packet accepted: one Ethernet frame. Agents send nothing longer. */
 const packetBytesMax = 1_500
 
 /** Opens the socket. Calls `failed` if it cannot be opened or breaks later, after which no packets are delivered. */
@@ -35,7 +35,8 @@ export function openSocket(
   const group = groups[family]
   let open = true
   const closed = Promise.withResolvers<void>()
-  // Shared with other multicast DNS programs on this host. Each gets every packet to the group.
+  // `reuseAddr` shares UDP port 5353 with other mDNS programs on this host. Each of them receives every multicast
+  // packet.
   const socket = createSocket({ type: family === 4 ? 'udp4' : 'udp6', reuseAddr: true })
   // A second socket for sending from `source`. Otherwise the kernel would choose the link-local address.
   const speaker = source === undefined ? undefined : createSocket({ type: 'udp6', reuseAddr: true })
@@ -74,7 +75,8 @@ export function openSocket(
   speaker?.bind({ address: source, port }, () => {
     try {
       prepare(speaker, at)
-      // Connecting to the group keeps this socket from receiving, because no packet has a multicast source.
+      // Make this socket send-only. A connected socket receives only from its peer address, and no packet comes from a
+      // multicast address.
       speaker.connect(port, address, (error?: Error) => (error ? fail(error) : ready.resolve()))
     } catch (thrown) {
       fail(thrown)
@@ -100,6 +102,6 @@ export function openSocket(
 function prepare(socket: Socket, at: string): void {
   socket.setMulticastInterface(at)
   socket.setMulticastTTL(255)
-  // Another agent may run on this host.
+  // Loop our packets back, so that another agent on this same host can discover us.
   socket.setMulticastLoopback(true)
 }

@@ -1,4 +1,4 @@
-/** Starts the IPAM driver, and follows dockerd. */
+/** Starts the Docker feature: serves the IPAM driver, and watches dockerd's events. */
 
 import { basename } from 'node:path'
 import { listenOnSocket } from '../../api/socket.ts'
@@ -26,13 +26,14 @@ export async function start(context: DaemonContext<DockerSettings>): Promise<Run
           driver: basename(dockerPlugin, '.sock'),
         })
   if (watch) context.offers.docker = watch
-  // The agent runs even if this socket is unavailable.
+  // A failure to open the plugin socket is reported and retried, and does not stop the agent.
   const listener = await listenForDocker({
     ...context,
     silent,
     startGate: context.offers.startGate,
     listen: (server) => listenOnSocket(server, dockerPlugin, '--docker-plugin'),
   })
-  // Let running requests finish on shutdown, because Docker retries a failed request with an empty body.
+  // Let running requests finish on shutdown. Docker would retry an interrupted request with an empty body, which the
+  // driver cannot serve.
   return { drain: () => listener.close(), close: async () => watch?.close() }
 }

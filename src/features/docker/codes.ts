@@ -1,4 +1,4 @@
-/** Codes about Docker. */
+/** The problem codes and messages of the Docker feature. */
 
 import { clusterNameserver } from '../../core/addresses/naming.ts'
 import { defineProblem, error, type ReportedProblemFields, warn } from '../../core/codes/code.ts'

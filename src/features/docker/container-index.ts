@@ -1,4 +1,7 @@
-/** Indexes Docker's running containers by address, and by name on Docker networks other than starling's. */
+/**
+ * Keeps two indexes of Docker's running containers. The index by address covers all Docker networks. The index by name
+ * leaves out starling's own network.
+ */
 
 import { clusterNameserver } from '../../core/addresses/naming.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
@@ -79,7 +82,8 @@ export class ContainerIndex {
   #build(): Tables {
     const { byAddress, byName }: Tables = { byAddress: new Map(), byName: new Map() }
     for (const { name, endpoints } of this.#containers.values()) {
-      // Docker does not resolve names on its default network.
+      // Index names only on the container's other networks. Skip Docker's default network too, because Docker resolves
+      // no names on it.
       const others = endpoints.filter((each) => !each.isDefault && !this.#leased(each))
       for (const endpoint of others) {
         for (const each of new Set([name, ...endpoint.aliases].map((one) => one.toLowerCase()))) {

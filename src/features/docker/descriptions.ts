@@ -29,7 +29,7 @@ export interface ContainerDescriberDeps
   extends Pick<DaemonContext, 'operator' | 'reportProblem' | 'clock'> {
   readonly engine: Pick<DockerEngine, 'containers' | 'container' | 'imageLabels'>
   readonly stateDir: string
-  /** Called with a lease's address once its description has been stored. */
+  /** Called with a lease's address once the container's names, labels and state have been stored in the lease. */
   readonly described: (address: string) => void
 }
 
@@ -50,7 +50,10 @@ export class ContainerDescriber {
   readonly #stopping = new Map<string, Millis>()
   /** For each container with a query in flight, the state changes that have arrived since the query was sent. */
   readonly #news = new Map<string, Partial<InspectedContainer>>()
-  /** Undefined unless projects are isolated. */
+  /**
+   * Warns about labels on containers that share a network namespace. Undefined unless the setting `isolate` is
+   * `projects`.
+   */
   readonly #shared: SharedNetworkWarnings | undefined
 
   constructor(deps: ContainerDescriberDeps) {
@@ -75,7 +78,7 @@ export class ContainerDescriber {
     }
   }
 
-  /** Forgets the containers that were removed while the agent did not follow Docker. */
+  /** Deletes the stored labels of containers that were removed while the agent was not watching Docker's events. */
   async prune(): Promise<void> {
     for (const id of this.#origins.ids.filter((each) => !this.index.of(each))) {
       try {
@@ -188,14 +191,15 @@ export class ContainerDescriber {
     const stored = this.#storedFor(container)
     if (!stored || (stored.startedAt ?? '') !== startedAt) return container
     if (!indexed && stored.state === 'stopping') this.#markStopping(container)
-    // With live-restore, a restart of dockerd resets the health of running containers.
+    // With live-restore, a restart of dockerd resets the health of running containers to `starting`. Keep treating a
+    // container as healthy if it was healthy before.
     const wasReset = health === 'starting' && stored.state === undefined
     return wasReset ? { ...container, health: 'healthy' } : container
   }
 
   /**
-   * Separates a container's own labels from its image's. Falls back to stored results, because Docker can delete an
-   * image that is still in use.
+   * Separates a container's own labels from those inherited from its image. Docker can delete an image that is still in
+   * use. In that case, the result stored earlier for this container is used.
    */
   async #labelled(container: InspectedContainer): Promise<WorkloadLabels> {
     const keys = [...container.labels.keys()]

@@ -43,8 +43,9 @@ export async function findRootlessDockerSocket(): Promise<string | undefined> {
 }
 
 /**
- * Checks whether daemon.json makes the agent the resolver of all containers, and returns the offending keys. The
- * cluster's search domain counts as evidence too, because the resolver's address may be an outdated gateway.
+ * Checks whether daemon.json makes the agent the DNS server of all containers, and returns the offending JSON keys.
+ * `gateways` are this host's bridge addresses. The cluster's search domain counts as evidence too, because the file may
+ * name a bridge address that the host no longer has.
  */
 export async function findDaemonWideDnsSettings(
   gateways: readonly string[],

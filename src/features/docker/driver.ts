@@ -34,19 +34,20 @@ export function createDriverHandlers(deps: DriverDeps): ReadonlyMap<string, Driv
   const driver = new Driver(deps)
   return new Map<string, DriverHandler>([
     ['Plugin.Activate', async () => ({ Implements: ['IpamDriver'] })],
-    // Requests have no id. The MAC address distinguishes a repeated request from a new one.
+    // Ask Docker to send the MAC address. Address requests have no id, so the MAC address is what tells a repeated
+    // request from a new one.
     [
       'IpamDriver.GetCapabilities',
       async () => ({ RequiresMACAddress: true, RequiresRequestReplay: true }),
     ],
-    // If both address spaces have the same name, Docker 27 and later skips checking pools for overlap with the host's
-    // networks.
+    // Give both address spaces the same name. Docker 27 and later then skips checking whether our subnet overlaps the
+    // host's networks.
     [
       'IpamDriver.GetDefaultAddressSpaces',
       async () => ({ LocalDefaultAddressSpace: 'starling', GlobalDefaultAddressSpace: 'starling' }),
     ],
     ['IpamDriver.RequestPool', (body) => driver.requestPool(body)],
-    // A pool stands for the host's subnet, so there is nothing to release.
+    // A Docker pool is just this host's subnet, which the agent keeps, so there is nothing to release.
     ['IpamDriver.ReleasePool', async () => ({})],
     ['IpamDriver.RequestAddress', (body) => driver.requestAddress(body)],
     ['IpamDriver.ReleaseAddress', (body) => driver.releaseAddress(body)],
@@ -57,7 +58,7 @@ const option = {
   type: 'RequestAddressType',
   gateway: 'com.docker.network.gateway',
   mac: 'com.docker.network.endpoint.macaddress',
-  /** Since Docker 29. */
+  /** The endpoint's name, which Docker sends from version 29 on. */
   name: 'com.docker.network.endpoint.name',
 } as const
 
@@ -67,7 +68,7 @@ const again = 'a restart of the agent cut the call off: start the container agai
 
 const instead = 'create the network with: starling docker network NAME'
 
-/** How long a request waits for a subnet after the agent has started. */
+/** How long a request from Docker waits for a newly started agent to claim its subnet. */
 const claimMsMax = 10_000
 const pollMs = 100
 
@@ -119,7 +120,8 @@ class Driver {
     if (mac === '' && !requested)
       throw new DriverError('neither a MAC address nor an address is given')
     const held = mac === '' && requested && this.#leaseAt(requested, prefix)
-    // Docker may omit the MAC address when it replays requests at start-up.
+    // When Docker replays requests at start-up, it may omit the MAC address. Answer with the existing lease on the
+    // requested address.
     if (held) return granted(held.address, prefix)
     const attachment: Attachment = {
       door: 'docker',
@@ -136,27 +138,31 @@ class Driver {
       families: [prefix.family],
       mac,
     })
-    // This node may have lost the subnet during the request.
+    // Check that the address is in the subnet that Docker asked for. This node may have lost that subnet to another
+    // node during the request.
     const isServed = containsAddress(prefix, lease.address)
     const refusal = isServed
       ? await this.#deps.startGate?.([lease])
       : notServed(prefix.text, [lease.subnet])
     if (!refusal) return granted(lease.address, prefix)
-    // Keep the lease of a repeated request, because Docker replays the requests of running containers at start-up.
+    // The request is refused, so release its lease. The exception is a valid lease that existed before: Docker replays
+    // requests at start-up, so a running container may be using it.
     if (!isServed || !isRepeated)
       await this.#operator.command({ type: 'release', attachment, address: lease.address })
     throw new DriverError(refusal)
   }
 
   async releaseAddress(body: JsonObject): Promise<object> {
-    // The empty retry does not say which address to release. Probing the bridge finds the leaked lease within minutes.
+    // Docker retries an interrupted call with an empty body, so the address to release is unknown. Report success: the
+    // agent probes the bridge, and finds the leaked lease within minutes.
     if (isEmptyRetry(body)) return {}
     const network = textIn(body, 'PoolID')
     const address = addressIn(body)
     if (!address) throw new DriverError('no address is given')
     const { ipam } = this.#operator.view()
     const lease = ipam.at(address)
-    // The gateway belongs to the bridge and stays. Without a lease, this is a repeated request.
+    // There is nothing to release in two cases. An address without a lease was released by an earlier request. The
+    // gateway address belongs to the bridge, which keeps it.
     if (!lease || ipam.subnets.some(({ gateway }) => gateway.text === address.text)) return {}
     const { attachment } = lease
     if (attachment.door !== 'docker' || attachment.network !== network) {
@@ -170,7 +176,8 @@ class Driver {
     requested: Address | undefined,
     wanted: Pick<LeaseRequest, 'attachment' | 'name' | 'naming' | 'families' | 'mac'>,
   ): Promise<Lease> {
-    // Docker does not identify the container.
+    // Leave the identity of the container's network namespace empty, because Docker's request does not identify the
+    // container.
     const witness = { bootId: '', path: '', inode: '' }
     const request = { ...wanted, addresses: requested ? [requested] : [], witness }
     const allocate = () => this.#operator.command({ type: 'allocate', request })
@@ -202,7 +209,10 @@ class Driver {
     return isDockers ? lease : undefined
   }
 
-  /** Returns this host's subnet that `pool` names. Waits if the agent has just started. */
+  /**
+   * Returns the subnet of this host that equals Docker's `pool`. If the agent has just started, first waits for it to
+   * claim a subnet.
+   */
   async #served(pool: string): Promise<SubnetView> {
     const wanted = parsePrefix(pool)
     if (!wanted) throw new DriverError(`${JSON.stringify(pool)} is not a subnet: ${instead}`)

@@ -22,7 +22,10 @@ export class DockerHealthMonitor {
   readonly #reportDown: Reporter
   readonly #reportDns: Reporter
   #reportNetwork: Reporter = () => undefined
-  /** The names of the containers that Docker has given up on, by id. */
+  /**
+   * The names of the containers that Docker failed to restart for lack of an address, by id. Docker does not retry
+   * them.
+   */
   readonly #down = new Map<string, string>()
   /** The last known name of starling's Docker network. Empty if the network never existed. */
   #name = ''
@@ -71,7 +74,7 @@ export class DockerHealthMonitor {
     this.checkNetwork()
   }
 
-  /** Called when a container runs or is removed. */
+  /** Stops reporting a container as down. Called when it is running again or has been removed. */
   recovered(id: string): void {
     if (this.#down.delete(id)) this.#updateDownReport()
   }

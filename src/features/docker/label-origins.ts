@@ -1,6 +1,6 @@
 /**
- * Remembers which of a container's labels the operator set and which come from its image, because a rebuild can delete
- * the image.
+ * Remembers which of a container's labels the operator set and which come from its image. Telling them apart requires
+ * the image, which a rebuild can delete while the container still exists.
  */
 
 import { readFileSync } from 'node:fs'

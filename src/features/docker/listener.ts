@@ -69,7 +69,7 @@ async function answerCall(
   request: IncomingMessage,
   response: ServerResponse,
 ): Promise<void> {
-  // A broken connection affects only this call.
+  // Ignore errors from a broken connection, which affects only this call.
   response.on('error', () => {})
   try {
     const call = calls.get((request.url ?? '').slice(1))

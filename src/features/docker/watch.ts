@@ -1,4 +1,7 @@
-/** Follows Docker through its API for as long as dockerd runs, and compares its state with the agent's. */
+/**
+ * Watches Docker through its API for as long as dockerd runs, and checks its containers and networks against the
+ * agent's state.
+ */
 
 import type { Lease } from '../../core/addresses/lease.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
@@ -34,7 +37,10 @@ const pollMs = 2_000
  * take this long.
  */
 const stoppingMs = 30_000
-/** The longest time that a new container's DNS queries are held while waiting for Docker to describe it. */
+/**
+ * The longest time that a new container's DNS queries are delayed while the agent waits for its names and labels from
+ * Docker.
+ */
 const describeTimeoutMs = 10_000
 
 /**
@@ -51,15 +57,21 @@ export class DockerEventWatcher implements ClosableListener, DockerContainers {
   readonly #reportProblem: (thrown: unknown) => void
   readonly #unsubscribe: () => void
   readonly #checking: ReturnType<typeof runRepeatedly>
-  /** For each leased address that Docker has not described yet, the deadline for holding its DNS queries. */
+  /**
+   * The leased addresses whose container Docker has not reported yet. DNS queries from each address are delayed, at
+   * most until the given time.
+   */
   readonly #unnamed = new Map<string, Millis>()
-  /** The pending requests to Docker, each with a deadline for holding DNS queries. */
+  /**
+   * The requests to Docker that are in flight. Their responses may identify a DNS client, so queries from unknown
+   * addresses are delayed, at most until `until`.
+   */
   readonly #pendingRequests = new Set<{ readonly until: Millis }>()
   #connection: AbortController | undefined
   #hasListed = false
-  /** The dockerd that was tried last, and when it may be tried again. */
+  /** The dockerd instance of the last connection attempt, and the earliest time for another attempt. */
   #tried = { instance: '', againAt: 0 }
-  /** True if Docker has requested an address but has not described the container yet. */
+  /** True if Docker has requested an address but has not yet reported which container uses it. */
   #isExpected = false
   #failures = 0
   #isClosed = false
@@ -73,7 +85,7 @@ export class DockerEventWatcher implements ClosableListener, DockerContainers {
     })
     this.#index = this.#descriptions.index
     this.#health = new DockerHealthMonitor(deps)
-    // Without DNS, names are only used for display, so missing names are not a problem.
+    // Report missing container names only if the agent serves DNS. Otherwise the names are only used for display.
     this.#reportProblem = problemReporter(operator.view().names ? reportProblem : () => undefined, {
       code: 'docker-names-missing',
       subject: 'Docker',
@@ -106,7 +118,8 @@ export class DockerEventWatcher implements ClosableListener, DockerContainers {
     const now = clock.now()
     const address = parseAddress(text)
     if (address && operator.view().ipam.at(address)) return now < (this.#unnamed.get(text) ?? 0)
-    // An unknown address may belong to a starting container that sends its query from one of its other networks.
+    // The address has no lease, but may belong to a starting container that sends its DNS query from another Docker
+    // network. So it counts as pending while details of any container are awaited from Docker.
     const untils = [
       ...this.#unnamed.values(),
       ...[...this.#pendingRequests].map(({ until }) => until),
@@ -135,8 +148,8 @@ export class DockerEventWatcher implements ClosableListener, DockerContainers {
   }
 
   /**
-   * Holds a lease's DNS queries until Docker describes it. Skips leases without a MAC address, which may not belong to
-   * a container.
+   * Delays DNS queries from a lease's address until Docker has reported its container. Skips leases without a MAC
+   * address, which may not belong to a container.
    */
   #expect({ address, mac }: Lease): void {
     if (mac !== '') this.#unnamed.set(address.text, this.#deps.clock.now() + describeTimeoutMs)

@@ -1,6 +1,6 @@
 /**
- * Derives a workload from a Docker container. Docker merges image labels into the container's labels, so they must be
- * separated again.
+ * Converts a Docker container to a `Workload`, the agent's runtime-independent description of a container. Docker
+ * merges the image's labels into the container's, so they are separated again here.
  */
 
 import {
@@ -13,7 +13,7 @@ import {
 } from '../../core/addresses/workload.ts'
 import type { DockerLabels, InspectedContainer } from './engine.ts'
 
-/** The part of a workload that follows from labels. */
+/** The fields of a container's description that are derived from its labels. */
 export type WorkloadLabels = Pick<Workload, 'project' | 'service' | 'labels' | 'imageLabels'>
 
 const compose = (key: string): string => `com.docker.compose.${key}`
@@ -28,8 +28,8 @@ export function workloadLabelsOf(
 ): WorkloadLabels {
   const { labels } = container
   const isOwn = (key: string): boolean => image !== undefined && labels.get(key) !== image.get(key)
-  // Compose's project and service labels prove nothing, because images built by Compose carry them too. Look instead
-  // for labels that Compose sets only on containers.
+  // Decide whether Compose created this container. Its project and service labels prove nothing, because images built
+  // by Compose carry them too. Look instead for labels that Compose sets only on containers.
   const isOfCompose = image
     ? ['config-hash', 'image', 'slug'].map(compose).some(isOwn)
     : isNamedByCompose(container)
@@ -64,7 +64,7 @@ export function containerStateOf(
   return health === 'starting' || health === 'unhealthy' ? health : undefined
 }
 
-/** Builds the workload of a container. `aliases` are its aliases on starling's network. */
+/** Builds the agent's description of a Docker container. `aliases` are its aliases on starling's network. */
 export function dockerWorkload(
   { id, name }: InspectedContainer,
   { project, service, labels, imageLabels }: WorkloadLabels,

@@ -63,8 +63,8 @@ function coalesced(clock: Clock, act: () => void): () => void {
 }
 
 /**
- * Clears the Node's NetworkUnavailable condition, which cloud providers set and which blocks scheduling. Other agents
- * also use the condition to choose their seeds.
+ * Clears this Node's NetworkUnavailable condition, which cloud providers set and which blocks scheduling. Other agents
+ * also read the condition when choosing which Nodes to contact first.
  */
 function markNode(
   nodes: KubernetesNodes,
@@ -75,8 +75,8 @@ function markNode(
 }
 
 /**
- * Warns about NetworkPolicies that nothing enforces, since Kubernetes accepts them silently. Skipped if `isolate` is
- * set explicitly.
+ * Warns about NetworkPolicies that nothing enforces, since Kubernetes accepts them silently. Skipped if the operator
+ * has explicitly turned enforcement on or off with the setting `isolate`.
  */
 function checkPolicies(
   server: KubernetesClient,
@@ -94,7 +94,8 @@ function checkPolicies(
     {
       clock,
       rng: Math.random,
-      // Ignore failures: older manifests do not permit this request, and routing does not need it.
+      // Ignore failures. Older starling manifests grant no permission to list NetworkPolicies, and routing works
+      // without it.
       reportProblem: () => undefined,
       changed: () => {
         const names = [...policies.objects.keys()].sort()

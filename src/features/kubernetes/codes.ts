@@ -1,4 +1,4 @@
-/** Codes about Kubernetes. */
+/** The problem codes and messages of the Kubernetes feature. */
 
 import { defineProblem, error, type ReportedProblemFields, warn } from '../../core/codes/code.ts'
 

@@ -1,4 +1,4 @@
-/** Takes seeds, key and pool from Kubernetes, and follows its Nodes. */
+/** Gets the initial peers, the cluster key and the address pool from Kubernetes, and watches its Nodes. */
 
 import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'

@@ -78,8 +78,8 @@ export class KubernetesNodes {
   }
 
   /**
-   * Sets the `networkIsUp` condition on a Node once `serves` returns true. Patches each resource version only once,
-   * because the watch may lag.
+   * Sets the `networkIsUp` condition on a Node once `serves` returns true. The watch may be slow to show our patch, so
+   * each resource version is patched only once to avoid repeats.
    */
   async mark(name: string, serves: () => boolean): Promise<void> {
     const own = this.#present.find(({ facts }) => facts.name === name)

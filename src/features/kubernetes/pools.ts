@@ -1,4 +1,4 @@
-/** Chooses the pools of a new installation. */
+/** Chooses the address pools for Pods when starling is first installed in a Kubernetes cluster. */
 
 import type { ConfigMap } from 'kubernetes-types/core/v1.d.ts'
 import { addressBits, parseAddress } from '../../core/ip/address.ts'
@@ -59,8 +59,8 @@ export function guessPodNetwork(nodes: readonly NodeFacts[]): Prefix[] {
 }
 
 /**
- * Returns the default pools in `usual`, or another pool if they contain a Node's address or the Service address
- * `service`.
+ * Returns a pool that contains neither a Node's address nor the Service address `service`. Prefers the default pools in
+ * `usual`, and falls back to them if no pool qualifies.
  */
 export function chooseUnusedNetwork(
   usual: readonly Prefix[],
@@ -76,8 +76,8 @@ export function chooseUnusedNetwork(
 }
 
 /**
- * Chooses a pool's subnet length: that of the Nodes' podCIDRs, or else at least 256 addresses. The subnets always have
- * room for kubelet's maximum number of Pods.
+ * Chooses the size of each node's subnet in a pool. It is the size of the Nodes' podCIDRs if they are in the pool, or
+ * else at least 256 addresses. Either way, it is enlarged to fit kubelet's maximum number of Pods.
  */
 export function sizeSubnetsForPods(
   { prefix: pool, subnetLength: usual }: Pool,
@@ -86,7 +86,7 @@ export function sizeSubnetsForPods(
   const bits = addressBits(pool.family)
   const assigned = nodes.flatMap(({ subnets }) => subnets).find((each) => contains(pool, each))
   const pods = Math.max(0, ...nodes.map(({ podsMax }) => podsMax))
-  // The network, gateway and broadcast addresses are not for Pods.
+  // Add 3 for the network, gateway and broadcast addresses, which Pods cannot use.
   const needed = bits - Math.ceil(Math.log2(pods + 3))
   const length = Math.min(assigned?.length ?? Math.min(usual, bits - 8), needed)
   return { prefix: pool, subnetLength: Math.max(length, pool.length + 1) }

@@ -37,7 +37,7 @@ export interface ReflectorOptions<Facts> {
   readonly clock: Clock
   readonly rng: Rng
   readonly reportProblem: (report: ProblemReport) => void
-  /** Called after each list, and when facts change. */
+  /** Called after each full listing, and whenever the fields that `factsOf` extracts change. */
   readonly changed: () => void
   /** Called before `changed`, for each object that was added, changed or removed. */
   readonly each?: (key: string, after: Facts | undefined) => void
@@ -60,8 +60,8 @@ type Step =
   | 'start-over'
 
 /**
- * The minimum duration that we request for a watch; the actual value is randomly up to twice as long. If the server
- * does not end the watch by then, the connection is dead.
+ * The minimum timeout that we request for a watch. Each watch uses a random value between one and two times this. If
+ * the server has not ended the watch after that timeout, the connection counts as dead.
  */
 const watchSecondsMin = 120
 /** A watch that ends sooner than this counts as failed, even if it delivered events. */
@@ -177,7 +177,8 @@ export class Reflector<T extends ApiObject, Facts> {
     }
     const lastedMs = clock.now() - openedAt
     if (lastedMs < openMs) throw new Error('the server ends each watch at once')
-    // A server that shuts down ends its watches early, and without an error.
+    // A watch that ended well before its timeout counts as interrupted. A server that shuts down ends its watches this
+    // way, without an error.
     if (lastedMs < seconds * 1_000 - requestTimeoutMs) return
     this.#auditAt = auditAt
     if (auditAt !== undefined && clock.now() >= auditAt) this.#next = 'audit'

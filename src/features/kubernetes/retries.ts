@@ -8,7 +8,7 @@ import { KubernetesStatusError } from './api-server.ts'
 
 /** The backoff keeps a thousand agents from overloading a server that has just recovered. */
 const backoff: Backoff = { minMs: 1_000, maxMs: 30_000 }
-/** How many consecutive failures are reported as a problem. Fewer are normal when an API server restarts. */
+/** A problem is reported after this many consecutive failures. Fewer are normal when an API server restarts. */
 const failuresMin = 4
 /** The cap on Retry-After, so that a misconfigured proxy cannot stall the agent for a day. */
 const retryAfterMsMax = 300_000
@@ -40,7 +40,7 @@ export class ApiRetries {
     }
   }
 
-  /** Clears the problem but keeps the backoff, in case the current attempt still fails. */
+  /** Withdraws the reported problem. The backoff is not reset, because the current attempt may still fail. */
   clearProblem(): void {
     this.#report(undefined)
   }

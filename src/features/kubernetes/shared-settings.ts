@@ -32,12 +32,15 @@ import {
 import { listOnce } from './reflector.ts'
 import { retryAfterDelayMs } from './retries.ts'
 
-/** The settings that only a new installation gets. */
+/** The Kubernetes-specific default settings. They are applied to a new installation, but not to an existing one. */
 const newSettings = ({ keysWhere, fieldOf }: SettingsSchema): Shared =>
   Object.fromEntries(
     keysWhere(({ inKubernetes }) => inKubernetes).map((key) => [key, fieldOf(key).inKubernetes]),
   )
-/** Only these settings are shared, so that no node can reconfigure the others. */
+/**
+ * The only settings that are shared through the Secret. The list is fixed, so that a node cannot use the Secret to
+ * change any other setting on its peers.
+ */
 const sharedKeys = (schema: SettingsSchema): string[] => [
   'clusterKey',
   'pool',
@@ -118,8 +121,9 @@ const readSecret = async (server: KubernetesClient): Promise<Secret> =>
   server.get(await secretPath(server))
 
 /**
- * Returns the settings in the Secret, first writing our proposal if it is empty. The first write wins and makes the
- * Secret immutable. An empty proposal leaves the choice to another node.
+ * Returns the shared settings in the Secret. If the Secret is empty, first tries to write this node's proposal to it.
+ * The first node to write wins, and makes the Secret immutable. A node with an empty proposal writes nothing, and
+ * leaves the choice to another node.
  */
 async function agree(
   server: KubernetesClient,
@@ -157,7 +161,8 @@ async function propose(
   if (former && (isConfigured || hasOwnPool)) return former
   const nodes = await listOnce(server, nodeResourceKind)
   if (await isAgentAmong(nodes, port)) {
-    // Only nodes that have run before know the existing installation's pool.
+    // Other agents are running, so the existing address pool must be kept. Only a node that has run before knows that
+    // pool (`former`), so no other node proposes one.
     if (former || isConfigured) return former ?? {}
     throw new Error(
       'agents run, but the Secret starling-cluster was empty: if that lasts, delete the Pod of one',
@@ -257,6 +262,7 @@ function fileText(schema: SettingsSchema, shared: Shared): string {
     const value = shared[key]
     if (value) values.set(key, value.split(','))
   }
-  // A cluster key would enable multicast discovery, which is unnecessary because Kubernetes lists the Nodes.
+  // Turn multicast discovery off explicitly, because setting a cluster key would turn it on. It is unnecessary, since
+  // Kubernetes lists the Nodes.
   return formatSettingsFile(schema, shared.clusterKey ? values.set('discover', ['off']) : values)
 }

@@ -1,4 +1,4 @@
-/** Metrics about the cluster: convergence, problems, nodes, claims and the pool. */
+/** Metrics about the cluster: convergence, problems, nodes, subnet claims and the address pool. */
 
 import { formatDigestMatch } from '../../api/views.ts'
 import { poolUsage } from '../../core/claims/subnets.ts'
@@ -144,7 +144,10 @@ export const clusterMetrics: readonly Metric[] = [
   }),
 ]
 
-/** 12 hex digits are 48 bits, which a double represents exactly. */
+/**
+ * How many hex digits of the state digest are exported as a metric value. 12 digits are 48 bits, which a double
+ * represents exactly.
+ */
 const digestDigits = 12
 
 function problems(scrape: ScrapeData): MetricSample[] {

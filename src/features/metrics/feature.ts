@@ -1,4 +1,4 @@
-/** Serves metrics for Prometheus, and health and readiness. */
+/** Serves Prometheus metrics, and the liveness and readiness endpoints. */
 
 import { groupSettings, webListenerSetting } from '../../config/field.ts'
 import { defineFeature } from '../feature.ts'

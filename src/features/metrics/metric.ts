@@ -32,7 +32,7 @@ export interface ScrapeData
   readonly linesLost: number
   readonly software: string
   readonly isReady: boolean
-  /** The time since `converged` was last seen to change. */
+  /** The time since a scrape last saw `convergence.converged` change. */
   readonly convergedMs: number
 }
 
@@ -76,7 +76,10 @@ export function countByLabel<Value extends string, Thing>(
   }))
 }
 
-/** Counts notes between scrapes, and the routes that they report as added and removed. */
+/**
+ * Keeps running totals of the agent's log events by code, and of the routes that those events report as added and
+ * removed.
+ */
 export function countLogEvents(watch: AgentControl['watch']) {
   const byCode = new Map<Note['code'], number>()
   const down = { 'agent-down': 0, 'host-down': 0, displaced: 0 }

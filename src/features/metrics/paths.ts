@@ -4,7 +4,10 @@ import type { PathView } from '../../core/paths/findings.ts'
 import type { RouteView } from '../../core/view.ts'
 import { allLabelValues, countByLabel, gauge, type Metric, type ScrapeData } from './metric.ts'
 
-/** The path states in order of priority: if there are too many paths to list, silent paths come first. */
+/**
+ * The path states in order of priority. If there are too many paths to export individually, those whose probes go
+ * unanswered (`silent`) are exported first.
+ */
 const states = allLabelValues<PathView['state']>({ silent: true, works: true, untested: true })
 const kinds = allLabelValues<PathView['kind']>({
   direct: true,

@@ -1,4 +1,6 @@
-/** Finds the differences between two states of the snapshot, so that viewers get only changes. */
+/**
+ * Computes the difference between two snapshots of the agent's state, so that browsers are sent only what has changed.
+ */
 
 import { toPrintable } from '../../core/text/printable.ts'
 

@@ -6,7 +6,7 @@ import type { CellRange, PoolMapLayout } from './pool-map.ts'
 export interface SnapshotHeader extends Omit<api.StatusResponse, 'uptimeMs'> {
   readonly bootedAtMs: number
   readonly pools: readonly PoolMapLayout[]
-  /** The full length of each list, which may be longer than what is sent. */
+  /** The total number of rows in each of the snapshot's lists. Long lists are truncated before they are sent. */
   readonly totals: Readonly<Record<Exclude<keyof SnapshotLists, 'names'>, number>>
   readonly problemsTotal: number
   /** The cluster's DNS domain, or an empty string if DNS is off. */

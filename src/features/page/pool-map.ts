@@ -41,7 +41,10 @@ export function layOutPoolMap(pool: Pool, taken: readonly Prefix[]): PoolMapLayo
   }
 }
 
-/** Returns the smallest prefix that holds all taken subnets. It has at least 32 subnets, if the pool does. */
+/**
+ * Returns the smallest prefix that contains all `taken` subnets of the pool. It spans at least 32 subnets, or the whole
+ * pool if that is smaller.
+ */
 function usedPart({ prefix, subnetLength }: Pool, taken: readonly Prefix[]): Prefix {
   const inside = taken.filter((each) => contains(prefix, each))
   const { family, first } = inside[0] ?? prefix

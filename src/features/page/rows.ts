@@ -1,4 +1,4 @@
-/** Caches the rows of a list, so that a row keeps its identity until its content changes. */
+/** Caches the rows of one of the web page's tables, so that a row stays the same object until its content changes. */
 
 import { isEqual } from '../../core/step/equal.ts'
 

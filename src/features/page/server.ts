@@ -81,7 +81,7 @@ const securityHeaders: Readonly<Record<string, string>> = {
 
 function isForeign({ headers }: IncomingMessage): boolean {
   const site = headers['sec-fetch-site']
-  // Clients that are not browsers do not send this header.
+  // Allow requests without this header, because only browsers send it.
   return site !== undefined && site !== 'same-origin' && site !== 'none'
 }
 
@@ -182,7 +182,10 @@ const pageFiles = {
   '/icon.svg': ['icon.svg', 'image/svg+xml'],
 } as const
 
-/** The source file is three directories deeper than the built one. */
+/**
+ * The directory of the built page. The relative path depends on whether this code runs from its TypeScript source or
+ * from `dist`.
+ */
 const builtPage = join(
   import.meta.dirname,
   extname(import.meta.filename) === '.ts' ? '../../../dist/page' : 'page',

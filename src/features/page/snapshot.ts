@@ -1,4 +1,7 @@
-/** Builds the web page's view of the agent: bounded lists of API messages with keys. */
+/**
+ * Builds the snapshot of the agent's state that the web page shows. Each table in it is a size-limited map from a row
+ * id to an API message.
+ */
 
 import { explainPrefix } from '../../api/explain-node.ts'
 import { leaseMessages } from '../../api/lease-views.ts'
@@ -35,7 +38,10 @@ interface HostSide {
   readonly inabilities: readonly api.InabilityMessage[]
 }
 
-/** Creates snapshots for a running agent, and answers questions about prefixes and events. */
+/**
+ * Creates the web page's data source. It builds snapshots of the agent's state, formats log events, and explains
+ * prefixes.
+ */
 export async function createSnapshotSource({
   operator: { view },
   inabilities,
@@ -53,7 +59,7 @@ export async function createSnapshotSource({
     host = await read()
   }
   return {
-    /** Starts to follow the agent. The returned function gives the present snapshot. */
+    /** Returns a function that builds a snapshot of the agent's current state on each call. */
     follow: () => {
       const snapshot = createSnapshotBuilder(describe)
       return () => {
@@ -129,7 +135,8 @@ export function createSnapshotBuilder(
           { phase, links: [...links] },
           {
             key: ({ prefix, origin = '', kind, wanted, kernel }) =>
-              // A prefix may have several leftover routes with different metrics.
+              // The row key of an unwanted route includes its metric, because the kernel may have several such routes
+              // for one prefix.
               `${prefix.text} ${origin} ${wanted ? kind : kernel?.metric}`,
             row: (route) => routeMessage(route, phase, links),
           },
@@ -174,8 +181,8 @@ const differingFirst = (routes: readonly RouteView[]): readonly RouteView[] =>
     : routes.toSorted((a, b) => Number(a.state === 'installed') - Number(b.state === 'installed'))
 
 /**
- * Collects the exclusions that other nodes honour. An exclusion of a whole pool is omitted, because it affects only its
- * own host.
+ * Collects the prefixes that nodes have excluded from the pools, and which other nodes therefore avoid claiming. An
+ * exclusion of a whole pool is omitted, because it affects only the host that declares it.
  */
 function exclusionsOf(
   { nodes, own }: AgentView,
@@ -197,7 +204,7 @@ function exclusionsOf(
   return found
 }
 
-/** How long link names and the agent's limitations are cached. */
+/** How long the `HostSide` data is cached: the interface names, and what the agent is unable to do on this host. */
 const hostMs = 15_000
 const problemsMax = 100
 const namesMax = 3

@@ -1,6 +1,6 @@
 /**
- * Sends viewers the agent's snapshot and its changes, at most once per second. Each change is computed once for all
- * viewers.
+ * Sends connected browsers a snapshot of the agent's state and then diffs, at most once per second. Each diff is
+ * computed once for all browsers.
  */
 
 import type { Note } from '../../core/note.ts'
@@ -18,9 +18,12 @@ import { ConnectedViewers, type ViewerStream } from './viewers.ts'
 
 export interface PageDataSource {
   follow(): () => DiffableSnapshot
-  /** Returns undefined if the event is not shown. */
+  /** Converts a log event to the form that the page shows. Returns undefined if the page omits it. */
   event(noted: TimestampedNote): object | undefined
-  /** Returns up to `count` recent notes, oldest first. Listeners are called after a note was added here. */
+  /**
+   * Returns up to `count` recent log events, oldest first. An event is already included when the `watch` listeners are
+   * called for it.
+   */
   recent(count: number): readonly TimestampedNote[]
   watch(listener: (note: Note) => void): () => void
   readonly clock: Clock
@@ -97,7 +100,7 @@ export class PageEventStream {
   /** Schedules the next update. `costMs` is how long the last update took. */
   #arm(costMs = 0): void {
     const { clock } = this.#source
-    // Limits the CPU time in large clusters.
+    // Pause longer after a slow update, to limit CPU use in large clusters.
     const pauseMs = Math.max(paceMs, Math.min(costMs * restPerWork, pauseMsMax))
     this.#cancel = clock.schedule(clock.now() + pauseMs, () => this.#tick())
   }

@@ -1,4 +1,7 @@
-/** Sends messages to viewers. Their number is limited, and those that read too slowly are disconnected. */
+/**
+ * Sends messages to the browsers that have the page open. Limits the number of browsers, and disconnects those that
+ * read too slowly.
+ */
 
 import type { ServerResponse } from 'node:http'
 
@@ -11,7 +14,7 @@ interface Viewer {
   readonly bytesMax: number
   /** The number of messages that were not read yet. */
   waiting: number
-  /** True if the viewer has read a message since the last sweep. */
+  /** True if the viewer has read a message since the last call to `sweep`. */
   hasTaken: boolean
 }
 
@@ -35,10 +38,11 @@ export class ConnectedViewers {
     for (const message of messages) write(stream, viewer, message)
   }
 
-  /** The buffers are shared by all viewers. */
+  /** Sends the messages to every viewer, without copying the buffers. */
   send(messages: readonly Buffer[]): void {
     for (const [stream, viewer] of [...this.#viewers]) {
-      // Check the backlog before writing, because a single update may exceed the limit by itself.
+      // Check the backlog before writing rather than after. Otherwise a single update above the limit would disconnect
+      // a viewer that is keeping up.
       if (stream.writableLength > viewer.bytesMax) this.#drop(stream)
       else for (const message of messages) write(stream, viewer, message)
     }

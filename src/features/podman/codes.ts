@@ -1,4 +1,4 @@
-/** Codes about podman. */
+/** The failure codes and messages of the podman feature. */
 
 declare module '../../core/note.ts' {
   interface FeatureCodes {

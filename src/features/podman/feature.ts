@@ -1,4 +1,7 @@
-/** Connects podman's containers. The netavark plugin is the CNI plugin binary under another name. */
+/**
+ * Connects podman's containers to the cluster through a plugin for netavark, podman's network backend. That plugin is
+ * starling's CNI plugin binary under another name.
+ */
 
 import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'

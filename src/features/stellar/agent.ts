@@ -1,4 +1,7 @@
-/** Offers Stellar's service to clients, and to agents that forward their calls. */
+/**
+ * Serves the gRPC network API of the Stellar container system. Calls come from Stellar's clients, either directly or
+ * forwarded by another agent.
+ */
 
 import { forwardCall } from '../../api/forward.ts'
 import { CallRefusedError } from '../../api/grpc-handlers.ts'

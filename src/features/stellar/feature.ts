@@ -1,4 +1,4 @@
-/** Serves the API of Stellar's network service. */
+/** Serves the gRPC network API of the Stellar container system, for compatibility with its clients. */
 
 import { groupSettings, optionalSetting, pathSetting } from '../../config/field.ts'
 import { endpointParser } from '../../config/parsers.ts'

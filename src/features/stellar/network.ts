@@ -19,7 +19,10 @@ const text = {
   routeExists: 'route exists in configuration',
 } as const
 
-/** Limit on entries in `Subnets`. Each takes about 36 bytes, and clients accept 4 MiB by default. */
+/**
+ * The most subnets in a `Subnets` response. Each takes about 36 bytes, and gRPC clients accept messages of up to 4 MiB
+ * by default.
+ */
 const subnetsMax = 65_536
 const idBytesMax = 1_024
 
@@ -123,7 +126,7 @@ export class StellarNetwork {
     return { ip: this.#heldBy(attachmentOf(request.id))?.address.text ?? '' }
   }
 
-  /** An invalid address, such as Go's `<nil>`, counts as none. */
+  /** Releases a container's address. An invalid `ip`, such as Go's `<nil>`, is treated as if it had been omitted. */
   async ReleaseIP(request: Words<'id' | 'ip' | 'node'>): Promise<Empty> {
     const record = this.#find(request.node)
     if (!record) return {}
@@ -263,7 +266,7 @@ const noSuchSubnet = (): CallRefusedError =>
 const confirmed = ({ claims }: NodeRecord): readonly Claim[] =>
   claims.filter(({ state }) => state === 'confirmed')
 
-/** Prefers IPv4, because Stellar's plugin expects four bytes. */
+/** Returns a node's confirmed subnet claim. Prefers IPv4, because Stellar's plugin expects four-byte addresses. */
 function subnetOf(record: NodeRecord): Claim | undefined {
   const claims = confirmed(record)
   return claims.find(({ prefix }) => prefix.family === 4) ?? claims[0]

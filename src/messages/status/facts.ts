@@ -1,4 +1,4 @@
-/** Describes claims, leases, nodes, times and durations. */
+/** Formats subnet claims, leases, node details, times and durations for status output. */
 
 import type { ClaimMessage, LeaseMessage } from '../../wire/proto/starling.ts'
 

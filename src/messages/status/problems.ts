@@ -8,8 +8,9 @@ export interface NestedProblem extends ProblemMessage {
 }
 
 /**
- * Lists each problem after its cause, with at most three per code and `atMost` in total. One cause can break a thousand
- * routes, which must not push the other causes off the screen.
+ * Orders problems so that each follows the problem that caused it. Returns at most three per code, and `atMost` in
+ * total. Without the limit per code, one fault that breaks a thousand routes would push all other problems off the
+ * screen.
  */
 export function nestedProblems(
   problems: readonly ProblemMessage[],
@@ -27,7 +28,8 @@ export function nestedProblems(
     }
   }
   for (const [index, problem] of problems.entries()) {
-    // A problem whose cause was cut from the list is shown at the top level too.
+    // Start with the top-level problems: those without a cause, and those whose cause is missing because `problems` was
+    // truncated.
     if (problem.cause === 0 || problem.cause > problems.length) show(problem, index + 1, 0)
   }
   return shown

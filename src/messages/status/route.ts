@@ -14,7 +14,7 @@ export function formatRouteTarget({ type, nextHop, interface: link }: api.Target
 export function formatWantedRoute({ wanted, wrapped, path }: api.RouteMessage): string {
   if (!wanted) return ''
   if (wanted.type === 'encrypted' && path) return describePath(path)
-  // All tunnels share one interface, so its name would add nothing.
+  // Omit the interface name for a tunnel route, because all tunnels share one interface.
   return wrapped && wanted.type === 'tunnel'
     ? describePath({ endpoint: wanted.nextHop, wrapped })
     : formatRouteTarget(wanted)

@@ -43,7 +43,7 @@ const areOf = (count: number): string => (count === 1 ? 'is' : 'are')
 
 function lacks(state: State): string[] {
   const { convergence, claims, routes, phase } = state
-  // While the node is joining, everything else that is missing is only a consequence.
+  // While the node is joining, report only that. Anything else that it lacks is a consequence of not having joined yet.
   if (phase === 'joining') {
     const then = claims.length === 0 ? ' before it claims a subnet' : ''
     return [`waits for a first peer to answer${then}`]
@@ -62,7 +62,8 @@ function lacks(state: State): string[] {
   if (!convergence.digestsEqual) missing.push(disagreement(state))
   if (!convergence.kernelEqual) {
     const open = routes.wanted - routes.installed
-    // A route through an unresponsive tunnel is still in the kernel, so say "not working".
+    // If a path does not answer probes, say "not working" rather than "not in the kernel". A route through an
+    // unresponsive tunnel is still in the kernel.
     const where = state.paths?.silent ? 'working' : 'in the kernel'
     const parts = [
       open > 0 ? `${open} of ${routes.wanted} routes ${areOf(open)} not ${where}` : '',

@@ -2,7 +2,7 @@
 
 import { decodeLines, decodeText } from './text.ts'
 
-/** Accepts the output of `starling admin` with or without `--json`. */
+/** Extracts the credential strings from a file that holds the output of `starling admin`, with or without `--json`. */
 export function parseCredentialFileLines(bytes: Uint8Array): readonly string[] {
   const lines = decodeLines(bytes)
   if (!lines[0]?.startsWith('{')) return lines

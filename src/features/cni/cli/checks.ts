@@ -16,7 +16,7 @@ import { type CniInspection, inspectCniInstallation } from '../installation.ts'
 
 export interface CniFacts extends DoctorFacts {
   readonly cni: HostFact<CniInspection>
-  /** Empty if the agent writes no network. */
+  /** The directory in which the agent writes its CNI network file. Empty if it writes none. */
   readonly cniConfDir: string
 }
 

@@ -58,7 +58,7 @@ export async function install(options: InstallOptions): Promise<number> {
   })
 }
 
-/** Removes the plugin and starling's networks, but no other networks. Needs no running agent. */
+/** Removes starling's CNI plugin and network files, and leaves other network files alone. Needs no running agent. */
 export const uninstall = async (options: UninstallOptions): Promise<number> =>
   printRemoved(options, await removeAll(options))
 

@@ -34,7 +34,8 @@ async function find({
   if (typeof found === 'string') return { skipped: found }
   const [first] = found.files
   if (found.lack !== undefined) return { skipped: found.lack }
-  // Runtimes use the first file, so ours could take containers away from another network.
+  // Do not install if another CNI network exists. Runtimes use the file that sorts first, so adding ours could move new
+  // containers off that network.
   if (found.ours.length === 0 && first)
     return {
       skipped: `${first} is another network; to add starling's, run starling cni install`,
@@ -95,8 +96,9 @@ export const uninstallAdvice = (command: string): string =>
   `; if no other agent uses that, run starling ${command} uninstall`
 
 /**
- * True if the installed CNI files belong to this agent, which is the case if the plugins use its socket. If no plugin
- * is installed, the files are attributed to the host's main agent.
+ * True if the installed CNI files belong to this agent rather than to another agent on the host. They do if every
+ * installed plugin calls this agent's socket. If no plugin is installed, they belong to the host's main agent
+ * (`isUsual`).
  */
 export const agentOwnsInstalledPlugins = (
   { config, isUsual }: Pick<InstalledAgent, 'config' | 'isUsual'>,

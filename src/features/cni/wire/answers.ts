@@ -23,7 +23,7 @@ export function formatAddResult(leases: readonly Lease[], conf: Netconf, ours?: 
   return `${JSON.stringify({ cniVersion: version, ...shape, dns })}\n`
 }
 
-/** Returns the result of the previous plugins with the agent's resolver added. */
+/** Adds the agent's DNS settings to the result of the earlier plugins in the CNI chain, and formats it. */
 export const formatResultWithDns = (result: JsonObject, ours: CniDns | undefined): string =>
   `${JSON.stringify({ ...result, dns: merged(asObject(result.dns) ?? {}, ours) })}\n`
 
@@ -43,7 +43,7 @@ function ipOf(lease: Lease, withFamily: boolean) {
   return { ...family, address: textOf(lease), gateway: gatewayOf(lease.subnet).text }
 }
 
-/** In versions 0.1.0 and 0.2.0 each family has one address with its routes. */
+/** Formats a lease for CNI 0.1.0 and 0.2.0, whose results hold one address per IP family, together with its routes. */
 function oldIpOf(lease: Lease, routes: readonly RouteSpec[]) {
   const isV6 = lease.address.family === 6
   return {
@@ -131,7 +131,10 @@ export function checkAgainstPrevResult(
  */
 export type ValidAttachments = ReadonlySet<string> | undefined
 
-/** libcni also writes the list under an older name. */
+/**
+ * The JSON keys under which a GC call lists the attachments to keep. The second is an older name that libcni also
+ * writes.
+ */
 const keys = ['cni.dev/valid-attachments', 'cni.dev/attachments'] as const
 
 /** Parses the list of attachments in a GC call. Null counts as empty, because that is how Go encodes an empty list. */
@@ -154,7 +157,8 @@ export function parseValidAttachments(json: JsonObject): ValidAttachments | CniF
 }
 
 /**
- * Returns the leases of this network whose containers the runtime did not list. Excludes leases granted after the call.
+ * Returns the leases that a CNI GC call may release: those on `network` whose containers are not in `valid`. Excludes
+ * leases granted after the call was made.
  */
 export function unusedLeases(
   { network, valid }: { readonly network: string; readonly valid: ValidAttachments },

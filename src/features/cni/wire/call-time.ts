@@ -1,4 +1,6 @@
-/** Compares the time of a call with the time of a lease. */
+/**
+ * Compares when a CNI call was made with when a lease was granted, so that a delayed call cannot release a newer lease.
+ */
 
 import type { Lease, NamespaceIdentity } from '../../../core/addresses/lease.ts'
 
@@ -10,7 +12,7 @@ export interface UptimeTimestamp {
 
 /** The current uptime and wall-clock time. */
 export interface HostClockReadings extends UptimeTimestamp {
-  /** Wall clock, which leases use. */
+  /** The wall-clock time. Leases are timestamped with this clock. */
   readonly wallMs: number
 }
 

@@ -1,4 +1,7 @@
-/** Parses one call from the plugin: its variables, and the runtime's input. */
+/**
+ * Parses one call forwarded by the CNI plugin: its environment variables, and the network configuration that the
+ * runtime passed on stdin.
+ */
 
 import { decodeText } from '../../../wire/files/text.ts'
 
@@ -7,10 +10,13 @@ export interface CniCall {
   readonly config: string
 }
 
-/** The plugin's own limit: 1 MiB of input and 256 KiB of variables. */
+/** The largest call that the plugin sends: 1 MiB of stdin plus 256 KiB of environment variables. */
 export const cniCallBytesMax = 1_310_720
 
-/** Expects `KEY=VALUE\0` for each variable, an empty entry, and the input. Returns undefined if the format is wrong. */
+/**
+ * Parses a call: `KEY=VALUE\0` for each environment variable, one more `\0`, and then the plugin's stdin. Returns
+ * undefined if the format is wrong.
+ */
 export function parseCall(body: Uint8Array): CniCall | undefined {
   const entries = new Map<string, string>()
   const decoder = new TextDecoder()

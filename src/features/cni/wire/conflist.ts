@@ -40,7 +40,8 @@ export function formatConflist(network: CniNetwork): string {
   const bridgePlugin = {
     type: 'bridge',
     bridge,
-    // The plugin need not set up the gateway or masquerading, because the agent does both.
+    // The `bridge` plugin need not give the bridge its gateway address or set up masquerading, because the agent does
+    // both.
     isGateway: false,
     ipMasq: false,
     // Lets a container reach itself through a forwarded port of its host.
@@ -54,7 +55,7 @@ export function formatConflist(network: CniNetwork): string {
     ...(network.dns ? [{ type: ipamPluginName, addsDns: true }] : []),
     ...further.map((plugin) => configurations[plugin]),
   ]
-  // A runtime may stop a container if CHECK fails.
+  // Disable CHECK if a plugin is known to fail it, because a runtime may stop a container whose CHECK fails.
   const flags = network.failsAtCheck ? { disableCheck: true } : {}
   const conflist = { ...versionsOf(network.versions), name, ...flags, plugins }
   return `${JSON.stringify(conflist, undefined, 2)}\n`
@@ -70,7 +71,7 @@ export function whyConflistIsUnreadable(file: Uint8Array): string | undefined {
   return 'faultAt' in strict ? `it is not plain UTF-8: ${strict.faultAt}` : undefined
 }
 
-/** Returns the name if the text is one of our networks, otherwise undefined. */
+/** Returns the network's name if `text` is a conflist that uses starling's IPAM plugin, or else undefined. */
 export function starlingNetworkNameIn(text: string): string | undefined {
   const { name, plugins } = parseObjectOrEmpty(text)
   const isOurs = (plugin: unknown) =>

@@ -1,4 +1,4 @@
-/** Finds a container's description in the calls of different runtimes. */
+/** Extracts a container's name and labels from a CNI call. Each runtime passes them differently. */
 
 import {
   containerDnsNames,
@@ -50,8 +50,9 @@ export function parseContainerDescription(
 }
 
 /**
- * Extracts the Nomad job, if any. Nomad omits a job id that contains a semicolon. The allocation id is then used as the
- * project, so that the container is still isolated.
+ * Extracts the container's Nomad job, if any. The job id becomes the project, the group of containers that network
+ * policy isolates together. Nomad omits a job id that contains a semicolon. The allocation id is then used instead, so
+ * that the container is still isolated.
  */
 function jobIn(given: CniArguments): Workload | undefined {
   const job = given.get('NOMAD_JOB_ID') || given.get('NOMAD_ALLOC_ID')

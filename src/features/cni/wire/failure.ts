@@ -13,7 +13,10 @@ const codes = {
   config: 7,
   tryLater: 11,
   unavailable: 50,
-  /** Not in the specification: the attachment's leases differ from the runtime's information. */
+  /**
+   * starling's own code, not in the CNI specification: the container's leased addresses are not the ones that the
+   * runtime expects.
+   */
   leaseDiffers: 100,
 } as const
 

@@ -16,7 +16,7 @@ export interface Netconf {
   /** The network's name, or an empty string if it has none. */
   readonly network: string
   readonly dns: CniDns
-  /** Undefined for a default route per family. */
+  /** The routes to give the container. If undefined, it gets one default route per IP family. */
   readonly routes: readonly RouteSpec[] | undefined
   readonly json: JsonObject
 }
@@ -28,7 +28,7 @@ export interface CniDns {
   readonly options?: readonly string[]
 }
 
-/** Fields of a route since CNI 1.1.0. The plugin that creates the route uses them. */
+/** The numeric route fields added in CNI 1.1.0. They are passed through to the plugin that creates the route. */
 const routeNumbers = ['mtu', 'advmss', 'priority', 'table', 'scope'] as const
 
 export interface RouteSpec
@@ -146,7 +146,7 @@ function routesOf(value: unknown): readonly RouteSpec[] | undefined | CniFailure
     }
     const isRoute = typeof dst === 'string' && parsePrefix(dst)
     const isVia = gw === undefined || (typeof gw === 'string' && parseAddress(gw))
-    // A runtime rejects the whole answer if one of these is not a number.
+    // Validate the numeric fields here, because a runtime rejects the whole ADD result if one of them is not a number.
     const areNumbers = Object.values(others).every(
       (value) => Number.isInteger(value) && Number(value) >= 0 && Number(value) < 2 ** 32,
     )

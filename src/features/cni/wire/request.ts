@@ -34,8 +34,8 @@ export interface AddRequest extends ContainerDescription {
 }
 
 /**
- * A second, chained ADD that adds the resolver to the result. It is needed because `bridge` before 1.2 drops the DNS
- * settings from the IPAM result.
+ * An ADD that only adds the agent's DNS settings to the result. starling's plugin runs a second time in the CNI chain
+ * for this, because the `bridge` plugin before 1.2 drops the DNS settings from the IPAM result.
  */
 export interface DnsRequest {
   readonly type: 'dns'
@@ -85,7 +85,7 @@ export function timestampOfCall({ entries }: CniCall): UptimeTimestamp {
   }
 }
 
-/** The version of the plugin's own protocol. */
+/** The version of the protocol between the plugin and the agent. */
 const protocol = '1'
 
 function parse(command: string, call: CniCall): CniRequest | CniFailure {

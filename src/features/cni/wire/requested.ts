@@ -1,4 +1,7 @@
-/** Finds the addresses that a container requests, in all supported ways. */
+/**
+ * Extracts the specific addresses that a container requests, from each place in a CNI call where a runtime may put
+ * them.
+ */
 
 import { type Address, addressBits, parseAddress } from '../../../core/ip/address.ts'
 import { containsAddress, type Prefix, parseInterfaceAddress } from '../../../core/ip/prefix.ts'
@@ -106,8 +109,9 @@ export function parseArguments(text: string): CniArguments {
 }
 
 /**
- * Returns a name that stays the same when the container is recreated: the Pod in Kubernetes and podman, the group in
- * Nomad, or an empty string. Interfaces other than eth0 get a suffix, so that they cannot swap addresses.
+ * Returns a name that stays the same when the container is recreated, so that it can get the same address again. This
+ * is the Pod name in Kubernetes and podman, the task group in Nomad, or else an empty string. Interfaces other than
+ * eth0 get a suffix, so that a container's interfaces cannot swap addresses.
  */
 export function stableContainerName(given: CniArguments, ifname: string): string {
   const parts =

@@ -20,7 +20,7 @@ import {
 } from '../dockerd.ts'
 
 export interface DockerCheckFacts extends DoctorFacts {
-  /** The socket of a rootless dockerd, if the host runs no other. */
+  /** The socket of a rootless dockerd. Undefined if there is none, or if a regular dockerd is running. */
   readonly rootlessDocker: string | undefined
 }
 
@@ -80,8 +80,8 @@ export const checks: readonly DoctorCheck<DockerCheckFacts>[] = [
 ]
 
 /**
- * Inspects Docker's nftables chains by name. Docker jumps to them through verdict maps, which the rule evaluator cannot
- * follow.
+ * Looks for drop rules in Docker's nftables chains. The chains are found by name, because Docker jumps to them through
+ * verdict maps, which starling's firewall rule evaluator cannot follow.
  */
 function checkNftChains({ forwarding, setup: { bridge } }: DoctorFacts): CheckFindings {
   return evaluateFactIfKnown(forwarding, "Docker's tables of nftables", (bases) => {
@@ -114,7 +114,7 @@ const anewFix =
 const subnetsOf = ({ agent }: DoctorFacts): Prefix[] =>
   (agent?.status.claims ?? []).flatMap(({ prefix }) => parsePrefix(prefix) ?? [])
 
-/** Fails if `table` has a DROP rule that `concerns` selects. */
+/** Fails the check if the iptables table `table` has a DROP rule for which `concerns` returns true. */
 function checkDropRules(
   { iptables }: DoctorFacts,
   what: string,

@@ -40,8 +40,8 @@ async function onBridge(place: NetworkParameters, options: DockerOptions): Promi
 }
 
 /**
- * Returns Docker's version, or assumes 28 if dockerd is unreachable, as from the agent's container. Versions before 27
- * ignore the options that 28 needs.
+ * Returns Docker's version. Assumes 28 if dockerd is unreachable, for example from inside the agent's container. The
+ * network options for 28 also suit versions before 27, which ignore them, so only users of 27 need a warning.
  */
 async function versionOrRecent(engine: DockerEngine): Promise<string> {
   try {
@@ -94,7 +94,8 @@ async function make(
 
 /** Adds advice to the Docker error messages that we recognize. */
 function refusal(message: string): string {
-  // Docker's nftables backend does not switch forwarding on, and an agent in a container cannot.
+  // Tell the operator to enable IP forwarding. Docker's nftables backend does not enable it, and an agent that runs in
+  // a container cannot.
   const [off, family] = /IPv([46]) (?:global )?forwarding is disabled/.exec(message) ?? []
   if (off) {
     const setting = family === '4' ? 'net.ipv4.ip_forward' : 'net.ipv6.conf.all.forwarding'
@@ -108,7 +109,7 @@ function refusal(message: string): string {
 const option = (name: string): string => `com.docker.network.bridge.${name}`
 const bridgeName = option('name')
 const mtuOption = 'com.docker.network.driver.mtu'
-/** Docker's default. */
+/** Docker's default MTU. */
 const dockerMtu = 1_500
 
 /** Returns the Docker network that this host needs. `version` is dockerd's version. */
@@ -119,8 +120,8 @@ export function wantedNetwork(
   const families = ([4, 6] as const).filter((family) =>
     subnets.some((subnet) => subnet.includes(':') === (family === 6)),
   )
-  // From version 28, Docker drops packets that are routed to containers, except to published ports. Version 27 does not
-  // know this mode.
+  // The families that need the gateway mode `nat-unprotected`. Without it, Docker 28 and later drops packets routed to
+  // containers, except to published ports. Docker 27 does not know this mode.
   const modes = majorOf(version) >= 28 ? families : []
   return {
     name,
@@ -129,13 +130,13 @@ export function wantedNetwork(
     subnets,
     families,
     options: new Map([
-      // Otherwise Docker would create a second bridge with the same subnet, and half of the containers would be
-      // unreachable.
+      // Use the agent's bridge. Otherwise Docker would create a second bridge with the same subnet, and half of the
+      // containers would be unreachable.
       [bridgeName, bridge],
-      // Other hosts must see the containers' own addresses.
+      // Turn off Docker's masquerading, because other hosts must see the containers' own addresses.
       [option('enable_ip_masquerade'), 'false'],
       ...modes.map((family) => [option(`gateway_mode_ipv${family}`), 'nat-unprotected'] as const),
-      // With a larger MTU than the uplink's, TCP would stall.
+      // Set the containers' MTU. If it were larger than the uplink's, TCP connections would stall.
       ...(mtu === dockerMtu ? [] : [[mtuOption, `${mtu}`] as const]),
     ]),
   }
@@ -175,7 +176,7 @@ export function compareNetworks(
     ['subnet', listText(is.subnets), listText(wanted.subnets)],
     ['address family', familiesOf(is), familiesOf(wanted)],
     ...[...wanted.options]
-      // A smaller MTU than possible also works.
+      // Report the MTU only if it is too large. A smaller MTU than the wanted one still works.
       .filter(([key]) => key !== mtuOption || mtuIn(is) > mtuIn(wanted))
       .map(([key, value]) => [`option ${key}`, is.options.get(key), value] as const),
   ]

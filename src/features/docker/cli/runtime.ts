@@ -40,7 +40,7 @@ async function find({ dockerPlugin }: Config): Promise<RuntimeSetup | false> {
   const refusal = { skipped: `${rootlessDockerMessage.cause}; ${rootlessDockerMessage.fix}` }
   // Search for a rootless Docker's socket, because sudo drops the DOCKER_HOST that points to it.
   const ofUser = (await findRootlessDockerSocket()) !== undefined && refusal
-  // podman can answer at Docker's socket, but has no IPAM drivers.
+  // Skip a host that has only podman. It can answer on Docker's socket, but does not support IPAM drivers.
   if (isInstalled('podman') && !isInstalled('dockerd')) return ofUser
   try {
     const engine = createDockerClient(host)
@@ -68,7 +68,8 @@ function advice(status: StatusResponse): string[] {
 }
 
 /**
- * Replaces a Docker network's id in a problem with its name. Keeps the id if Docker does not respond within a second.
+ * Rewrites a problem report to refer to a Docker network by name rather than by id. Keeps the id if Docker does not
+ * respond within a second.
  */
 async function reword(problem: ProblemMessage): Promise<ProblemMessage> {
   const id = /^docker network rm (\w+)/.exec(problem.mend)?.[1]
@@ -119,7 +120,8 @@ async function ownNetworks(
     const networks = await engine.networks()
     return networks.flatMap(({ name, ipamDriver }) => (ipamDriver === driver ? name : []))
   } catch (thrown) {
-    // Fail if Docker is unreachable but had our network. Once restarted, it would recreate the bridge.
+    // An unreachable Docker is an error only if it is known to have starling's network. That network would survive, and
+    // Docker would recreate the bridge at its next start.
     if (!(thrown instanceof DockerEngineError) || existsSync(networkNameFile(stateDir)))
       throw thrown
     return []

@@ -1,4 +1,4 @@
-/** Computes the state of each cell in the map of a pool. */
+/** Computes the state of each cell in the pool map, the grid that shows an address pool's subnets. */
 
 import { addressBits } from '../../../core/ip/address.ts'
 import { prefix } from '../../../core/ip/prefix.ts'
@@ -101,7 +101,8 @@ function stateOf(
 }
 
 /**
- * Whether any claim has lost a conflict. Several claims alone prove nothing, because a cell may cover several subnets.
+ * Whether any subnet claim in a cell has lost to a conflicting claim. Counting the claims would not show a conflict,
+ * because one cell may cover several subnets.
  */
 const isContested = (claims: readonly ClaimWithCellRange[]): boolean =>
   claims.some(({ standing }) => standing !== 'winner')

@@ -36,7 +36,7 @@ export function watchUrlFragment(): void {
     if (of !== '') void ask(of)
   }
   addEventListener('hashchange', refresh)
-  // Nodes are only known once the snapshot has arrived.
+  // Wait for the first snapshot, because the selection may name a node, and nodes are looked up in the snapshot.
   const stop = shownSnapshot.subscribe(({ head }) => {
     if (!head) return
     queueMicrotask(() => stop())
@@ -53,7 +53,7 @@ async function ask(of: string): Promise<void> {
   const asking: ExplanationState = { kind: 'asking', of }
   currentExplanation.value = asking
   const answer = await answerTo(of)
-  // The viewer may have chosen something else meanwhile.
+  // Discard the answer if the user has selected something else in the meantime.
   if (currentExplanation.value === asking) currentExplanation.value = answer
 }
 

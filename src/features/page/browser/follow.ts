@@ -1,4 +1,4 @@
-/** Receives the agent's event stream and keeps the snapshot and the state of the connection. */
+/** Receives the agent's event stream, and maintains the page's copy of the agent's state and the connection status. */
 
 import { computed, signal } from '@preact/signals'
 import type { SnapshotEvent } from '../messages.ts'
@@ -12,7 +12,7 @@ import {
 } from './snapshot.ts'
 
 export const shownSnapshot = signal<ClientSnapshot>(emptySnapshot)
-/** Separate signals, so that a change only updates what depends on it. */
+/** Each part of the snapshot has its own signal, so that a change re-renders only the components that use that part. */
 export const snapshotHeader = computed(() => shownSnapshot.value.head)
 export const nodes = computed(() => shownSnapshot.value.lists.nodes)
 export const claims = computed(() => shownSnapshot.value.lists.claims)
@@ -36,7 +36,7 @@ export const streamState = signal<StreamState>({ state: 'connecting' })
 export interface ShownEvent extends SnapshotEvent {
   readonly number: number
 }
-/** The latest comes last. */
+/** The agent's log events, oldest first. */
 export const events = signal<readonly ShownEvent[]>([])
 /** How many events were dropped because too many occurred at once. */
 export const missedEventCount = signal(0)
@@ -96,7 +96,7 @@ function connect(): void {
       former: formerSubnetHolders.value,
     }
     streamState.value = { state: 'live' }
-    // The agent sends the recent events again.
+    // Clear the events to avoid duplicates, because the agent resends the recent ones after each full snapshot.
     events.value = []
   })
   on<SnapshotChange>('change', (change) => {

@@ -1,4 +1,7 @@
-/** The Hilbert curve. It keeps close numbers close together, and every prefix forms a compact block. */
+/**
+ * The Hilbert curve, which lays out subnets on a two-dimensional grid. Consecutive subnets stay adjacent, and every IP
+ * prefix forms a compact block.
+ */
 
 /** Returns the size of a drawing with 2^bits cells: a square, or two squares side by side. */
 export function gridSizeFor(bits: number): { readonly columns: number; readonly rows: number } {

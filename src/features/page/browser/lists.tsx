@@ -341,7 +341,7 @@ const leaseColumns: readonly PageColumn<LeaseMessage>[] = [
   },
 ]
 
-/** Shows the map as a table. */
+/** Shows the contents of the pool map as tables: the claimed subnets and the excluded prefixes. */
 export function ClaimsTable() {
   return (
     <details>

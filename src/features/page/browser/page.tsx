@@ -1,4 +1,7 @@
-/** The page: verdict and problems at the top, then the nodes with their paths, then the map and the other lists. */
+/**
+ * The layout of the status page. The overall status and the problems come first, then the nodes and the network paths
+ * to them, then the pool map and the other tables.
+ */
 
 import { effect } from '@preact/signals'
 import { render } from 'preact'

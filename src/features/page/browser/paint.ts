@@ -1,4 +1,6 @@
-/** Draws cells. Each state has its own colour and shape, and either is enough to recognize it. */
+/**
+ * Draws the cells of the pool map. Each cell state has its own colour and shape, and either is enough to recognize it.
+ */
 
 import type { CellState } from './cells.ts'
 
@@ -52,7 +54,7 @@ export function paintCell(
   else context.stroke(path)
 }
 
-/** `node`: the tint of the cell's node. */
+/** A palette colour, or `node` for the colour assigned to the node that claims the cell. */
 type Colour = (typeof colours)[number] | 'node'
 
 interface Style {

@@ -27,7 +27,10 @@ export function PoolMap({ index, pool }: { readonly index: number; readonly pool
     }),
   ).value
   const cursor = useSignal<number | undefined>(undefined)
-  /** Text for screen readers. It follows the keyboard, but not the pointer. */
+  /**
+   * The description of the current cell for screen readers. It is updated by keyboard navigation, but not by pointer
+   * movement.
+   */
   const caption = useSignal('')
   const { columns, rows } = gridSizeFor(pool.cellBits)
   const canvas = useCanvas(cells, pool.cellBits)
@@ -231,7 +234,7 @@ const firstTaken = (cells: readonly PoolCell[]): number =>
     cells.findIndex(({ state }) => state === 'own'),
   )
 
-/** Returns undefined if the key does not move the selection. */
+/** Returns the index of the cell to which a key press moves the cursor, or undefined if the key does not move it. */
 function moved(
   key: string,
   { at, cells, bits }: { at: number; cells: readonly PoolCell[]; bits: number },

@@ -6,7 +6,7 @@ export interface ClientSnapshot {
   /** Undefined until the first message. */
   readonly head: SnapshotHeader | undefined
   readonly lists: SnapshotLists
-  /** Names of the nodes whose claims ended while the page was open, by prefix. */
+  /** The name of each subnet's former owner, by prefix. Covers only subnets given up while the page was open. */
   readonly former: ReadonlyMap<string, string>
 }
 

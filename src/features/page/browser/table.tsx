@@ -1,4 +1,4 @@
-/** A table that shows the first rows, and all on request. */
+/** A table that shows only its first rows until the user expands it. */
 
 import { useSignal } from '@preact/signals'
 import type { ComponentChildren } from 'preact'

@@ -29,7 +29,7 @@ export interface PluginOptions extends CommonOptions {
 }
 
 export interface NetworkOptions extends PluginOptions {
-  /** The plugin searches this directory for CNI plugins before the usual ones. */
+  /** A directory in which starling's netavark plugin looks for CNI plugins before it tries the standard directories. */
   readonly binDir?: string
   readonly print?: true
 }
@@ -109,7 +109,7 @@ async function make(
 
 const compared = (is: PodmanNetwork, wanted: PodmanNetwork): NetworkPropertyComparison[] => [
   ['driver', is.driver, podmanDriver],
-  // A smaller MTU than possible also works.
+  // Report the MTU only if it is too large. A smaller MTU than the wanted one still works.
   ...(mtuIn(is) > mtuIn(wanted) ? [['MTU', `${mtuIn(is)}`, `${mtuIn(wanted)}`] as const] : []),
   ...[...wanted.options]
     .filter(([key]) => key !== 'mtu')
