@@ -1,4 +1,4 @@
-/** Reduces a failing run, of the simulator or of chaos, to a smaller one that still fails. */
+/** Reduces a failing simulation or chaos run to a smaller one that still fails. */
 
 /** One shrinking step. It returns a smaller run, or undefined if it does not apply. */
 export type ShrinkStep<Run> = (run: Run) => Run | undefined

@@ -21,9 +21,9 @@ export interface ChaosHostOptions {
   readonly docker: DockerCli
   /** The Compose project's name, which is also the prefix of the namespaces' names. */
   readonly project: string
-  /** The agent's /run/starling. */
+  /** The directory on this machine that the agent's container mounts as /run/starling. */
   readonly directory: string
-  /** The agent's /var/lib/starling. */
+  /** The directory on this machine that the agent's container mounts as /var/lib/starling. */
   readonly state: string
 }
 
@@ -32,7 +32,7 @@ export class ChaosHost extends AgentHost {
   readonly state: string
   /** The container that exchanges echoes with the containers of all other hosts. */
   readonly guest: ChaosContainer
-  /** The container that sends packets which should be answered with an ICMP error. */
+  /** The container that probes unreachable addresses, to check that they produce an ICMP error. */
   readonly prober: ChaosContainer
   /** The MAC address of the host's interface. Docker derives it from the IP address, so it survives a restart. */
   mac = ''
@@ -64,7 +64,7 @@ export class ChaosHost extends AgentHost {
 
   // Observations
 
-  /** Process id of the agent on this machine, or 0. */
+  /** Returns the agent's pid as seen from outside its container, or 0 if it is not running. */
   async agentPid(): Promise<number> {
     return Number(await this.#docker.inspect(this.agent, '{{.State.Pid}}'))
   }
@@ -73,7 +73,7 @@ export class ChaosHost extends AgentHost {
     return this.#docker.inspect(this.agent, '{{.Id}}')
   }
 
-  /** Process id of the agent's kernel monitor, or 0. */
+  /** Returns the pid of the agent's child process that monitors the kernel, or 0 if it is not running. */
   async monitorPid(): Promise<number> {
     return measureProcessOrZero(await this.agentPid(), (pid) => childrenOf(pid)[0] ?? 0)
   }

@@ -1,6 +1,6 @@
 /**
- * Controls a cluster that runs as a Compose project. The default is the repository's docker-compose.yml, which has a
- * single scaled service.
+ * Controls a cluster that runs as a Compose project. By default it uses the repository's docker-compose.yml, in which
+ * each host is a replica of the same service.
  */
 
 import type { DockerCli } from '../lab/docker.ts'
@@ -86,7 +86,7 @@ export class ComposeCluster {
   }
 }
 
-/** Rejects if there is no such host. */
+/** Returns the host at the zero-based `index`. Rejects if there is no such host. */
 export async function hostAt(cluster: ComposeCluster, index: number): Promise<ComposeHost> {
   const host = (await cluster.hosts())[index]
   if (host) return host

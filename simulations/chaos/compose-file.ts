@@ -8,7 +8,7 @@ import { join } from 'node:path'
 export interface ChaosComposeProject {
   readonly name: string
   readonly hosts: number
-  /** Image of starling. */
+  /** The Docker image that the agents run. */
   readonly image: string
   /** Overrides for individual hosts, by host number. */
   readonly changes: ReadonlyMap<number, AgentOverrides>
@@ -22,9 +22,9 @@ export interface ChaosComposeProject {
 }
 
 export interface AgentOverrides {
-  /** Image of starling. */
+  /** The Docker image that this agent runs instead of the project's default. */
   readonly image?: string
-  /** Additional variables for this agent. */
+  /** Additional environment variables for this agent. */
   readonly environment?: Readonly<Record<string, string>>
 }
 
@@ -56,7 +56,7 @@ export function buildComposeFile(project: ChaosComposeProject): string {
 const holder = ({ holderImage }: ChaosComposeProject, host: number) => ({
   image: holderImage,
   command: ['sleep', 'infinity'],
-  // Process 1 would ignore other signals.
+  // `sleep` runs as PID 1 in the container, so it would ignore other stop signals.
   stop_signal: 'SIGKILL',
   networks: { lan: { ipv4_address: hostLanAddress(host), aliases: ['host'] } },
   sysctls: { 'net.ipv4.ip_forward': 1 },

@@ -1,4 +1,4 @@
-/** A container behind a host: a network namespace with an address from a CNI runtime. */
+/** A test container on a host: a network namespace that gets its address through CNI. */
 
 import type { AgentHost } from '../lab/agent-host.ts'
 import type { CniResult, CniRuntime } from '../lab/cni-runtime.ts'

@@ -1,4 +1,4 @@
-/** Provides an earlier version of starling for upgrades and downgrades under traffic. */
+/** Builds earlier releases of starling from git, to test upgrades and downgrades while traffic is flowing. */
 
 import { mkdir, mkdtemp, rm, symlink } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -12,10 +12,13 @@ const repository = new URL('../..', import.meta.url).pathname
 /** The last release without WireGuard. Its Kubernetes manifest sets no cluster key. */
 export const commitBeforeEncryption = 'b2db93e58de5dcb46d4d46638040370c0cc3d044'
 
-/** The last release without isolation. */
+/** The last release without network isolation between containers. */
 export const commitBeforePolicy = 'aa74f7de40fa4a7cace8429ca57b606483ef141f'
 
-/** The release that isolates projects by their DNS names. It has no service addresses. */
+/**
+ * The release whose network isolation identifies Compose projects by their DNS names. It does not support service
+ * addresses.
+ */
 export const commitBeforeExactProjectNames = '2a62183060c8482eca4fb5e0bd0fdbf4d8bb6859'
 
 /** The last 0.2.0 release. Its package prevents Docker from setting the FORWARD policy. */
@@ -36,7 +39,7 @@ export async function extractEarlierVersion(place: string, commit: string): Prom
   await mkdir(place, { recursive: true })
   const archive = `${place}.tar`
   try {
-    // The clone may belong to another user.
+    // Set `safe.directory`, because git otherwise refuses to read a clone that belongs to another user.
     const git = ['-c', 'safe.directory=*', 'archive', '--output', archive, commit]
     await run(['git', ...git], { cwd: repository, variables: { LC_ALL: 'C' } })
     await run(['tar', '--extract', '--file', archive, '--directory', place])
@@ -58,7 +61,7 @@ export async function buildEarlierVersion(
   commit: string,
 ): Promise<string | undefined> {
   if (!(await extractEarlierVersion(place, commit))) return undefined
-  // Released versions need zod, which is why it is a development dependency.
+  // Reuse this checkout's node_modules. Earlier releases import zod, so it is kept as a development dependency.
   await symlink(join(repository, 'node_modules'), join(place, 'node_modules'))
   await run([process.execPath, 'build.ts'], { cwd: place })
   return join(place, 'dist/starling.js')

@@ -5,7 +5,7 @@ import { LineBasedProcess } from '../lab/line-program.ts'
 import type { ChaosLogLine, PacketLossKind } from './evaluation/record.ts'
 
 export interface EchoOptions {
-  /** Number of the host. */
+  /** The number of the host on which this container runs. */
   readonly self: number
   /** The number of the host to which this container keeps a TCP connection. */
   readonly next: number
@@ -18,7 +18,9 @@ export interface EchoOptions {
   readonly report: (line: ChaosLogLine) => void
 }
 
-/** Interval between small echoes to one container, and between full-sized ones. */
+/**
+ * The intervals between echo requests to each peer: `everyMs` for small packets, and `fullMs` for MTU-sized packets.
+ */
 const pace = { everyMs: 50, fullMs: 1_000 }
 /** The rate for probes that expect an ICMP error. It is low, because Linux sends at most one such error every 2 s. */
 const probePace = { everyMs: 4_000, fullMs: 0 }
@@ -66,7 +68,7 @@ export class EchoClient {
     this.#program.send(`drop ${peer}`)
   }
 
-  /** Requests the totals, and resolves once the program has reported totals at least once. */
+  /** Asks the echo program for its packet totals. Resolves once it has reported them at least once. */
   async sum(): Promise<void> {
     this.#program.send('sum')
     await Promise.race([this.#summed, this.#program.closed])

@@ -10,7 +10,7 @@ import { namespacesWithPrefix } from '../lab/iproute.ts'
 import { fallbackIfMissing } from '../lab/leftovers.ts'
 import { runAllowingFailure } from '../lab/programs.ts'
 
-/** Directories of settings that containers can change. */
+/** The sysctl directories to snapshot, because running containers can change their values. */
 const sysctlFolders = ['/proc/sys/net/ipv4', '/proc/sys/net/ipv6', '/proc/sys/net/bridge']
 
 export interface MachineSnapshot {

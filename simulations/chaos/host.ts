@@ -1,4 +1,7 @@
-/** A host of the Compose project: a container with an agent, observed through Docker, its commands and its kernel. */
+/**
+ * A host of the Compose project: a container that runs an agent. It is inspected through Docker, the starling CLI and
+ * its kernel routes.
+ */
 
 import type { DockerCli } from '../lab/docker.ts'
 import { type LogLine, parseLogLine } from '../lab/host.ts'
@@ -43,7 +46,7 @@ export class ComposeHost {
     return run(['nsenter', '--target', pid, '--net', 'ip', ...command.split(' ')])
   }
 
-  /** Process id of the agent on this machine, or 0. */
+  /** Returns the agent's pid as seen from outside its container, or 0 if it is not running. */
   async pid(): Promise<number> {
     return Number(await this.#docker.inspect(this.id, '{{.State.Pid}}'))
   }

@@ -37,7 +37,7 @@ export const imageSources: readonly string[] = [
   'deploy',
 ]
 
-/** `default` is the classic builder up to Docker 20.10, and BuildKit from 23. */
+/** Which Docker builder to use. `default` means the classic builder up to Docker 20.10, and BuildKit from Docker 23. */
 type Builder = 'default' | 'buildkit'
 
 /**
@@ -68,7 +68,10 @@ export async function buildImage(
   }
 }
 
-/** Creates an image that contains only these programs. `root`: a directory for its files. */
+/**
+ * Creates an image that contains only these programs and their libraries. The files are assembled in the directory
+ * `root`.
+ */
 export async function createImageFromPrograms(
   docker: DockerCli,
   tag: string,
@@ -78,7 +81,10 @@ export async function createImageFromPrograms(
   await importRoot(docker, tag, root)
 }
 
-/** Creates a substitute for the Debian base image with Node, which has the needed files at the same paths. */
+/**
+ * Creates a local substitute for the Dockerfile's base image (Debian with Node). The files that the build needs are at
+ * the same paths as in the real image.
+ */
 async function importBase(docker: DockerCli, tag: string, root: string): Promise<void> {
   await copyPrograms(root, [...programs, process.execPath])
   await copy(process.execPath, join(root, 'usr/local/bin/node'))
@@ -111,7 +117,10 @@ async function importRoot(docker: DockerCli, tag: string, root: string): Promise
   await docker.run('import', archive, tag)
 }
 
-/** Prepares what `npm ci` and `npm run build` would create, from the installed packages. */
+/**
+ * Fills the Docker build context with the sources, and with what `npm ci` and `npm run build` would create.
+ * Dependencies are copied from this repository's node_modules.
+ */
 export async function prepareBuildContext(context: string, checkout: string): Promise<void> {
   for (const file of imageSources)
     await cp(join(checkout, file), join(context, file), { recursive: true })

@@ -12,9 +12,9 @@ const heldMax = 4
 export class LeaseChecker {
   readonly #host: ChaosHost
   readonly #report: (line: ChaosLogLine) => void
-  /** The granted address by id. */
+  /** The address of each lease that the agent should hold, by lease id. */
   readonly #held = new Map<string, string>()
-  /** Ids whose release was confirmed. */
+  /** The ids of the leases whose release the agent has confirmed. */
   readonly #ended = new Set<string>()
   readonly stop: () => Promise<void>
   #turn: Promise<void> = Promise.resolve()
@@ -23,7 +23,7 @@ export class LeaseChecker {
     this.#host = host
     this.#report = report
     this.stop = repeatInBackground((turn) => {
-      // Ignore failed requests, because their outcome is unknown.
+      // Ignore a failed request. The agent may or may not have carried it out, so there is nothing to check.
       this.#turn = this.#oneTurn(`book-${turn}`).catch(() => undefined)
       return this.#turn
     }, turnMs)
@@ -66,7 +66,7 @@ export class LeaseChecker {
     if (address) this.#held.set(id, address)
     const [oldest] = this.#held.keys()
     if (oldest === undefined || this.#held.size <= heldMax) return
-    // Until the release is confirmed, the state is unknown.
+    // Expect nothing of this lease until the agent confirms the release, because it may or may not still be listed.
     this.#held.delete(oldest)
     await this.#host.ask('ReleaseLease', { id: oldest }, callMs)
     this.#ended.add(oldest)

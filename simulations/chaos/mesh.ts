@@ -6,7 +6,10 @@ import { EchoClient } from './echoes.ts'
 import { type ChaosLogLine, unclaimedSubnetPeerNumber } from './evaluation/record.ts'
 import { LeaseChecker } from './lease-book.ts'
 
-/** Subnets at the end of the default pool. The last unclaimed one is probed. */
+/**
+ * Candidate targets for the probes of unused addresses, from the end of the default pool. The highest subnet that no
+ * host has claimed is used.
+ */
 const freePrefixes = ['172.31.248.0/22', '172.31.244.0/22', '172.31.240.0/22']
 
 interface Ends {
@@ -79,7 +82,7 @@ export class TrafficMesh {
     }
   }
 
-  /** Called when a new agent takes over, which does not know the old leases. */
+  /** Stops expecting the host's earlier leases. Call it when the host's agent loses its stored state. */
   forgetLeases(host: ChaosHost): void {
     this.#ends.get(host)?.book.forget()
   }
@@ -88,7 +91,7 @@ export class TrafficMesh {
     for (const { book } of this.#ends.values()) await book.check(atMs)
   }
 
-  /** Resolves once all totals were reported. */
+  /** Makes all echo programs log their packet totals, and waits until they have. */
   async sum(): Promise<void> {
     for (const { echoes, probes } of this.#ends.values()) {
       await echoes.sum()

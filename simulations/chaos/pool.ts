@@ -1,2 +1,5 @@
-/** The default pool. Every host rejects packets to its unclaimed parts. */
+/**
+ * starling's default pool of container addresses. Every host rejects packets to the parts of it that no node has
+ * claimed.
+ */
 export const chaosPool = '172.16.0.0/12'

@@ -66,7 +66,7 @@ async function perform(request: ChaosRunRequest): Promise<number> {
   keepTemporaryFilesInMemory()
   const opening = ChaosSession.open(screen)
   registerCleanup(async () => {
-    // A session that fails to open has closed itself.
+    // If the session failed to open, it has already cleaned up after itself.
     const left = await opening.then(
       (session) => session.close(),
       () => [],

@@ -1,4 +1,4 @@
-/** Observes all hosts once a second, and measures what the observation costs. */
+/** Samples the state of all hosts once a second, along with the CPU time used by the agents and by the test itself. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { StatusResponse } from '../../src/wire/proto/starling.ts'
@@ -87,7 +87,7 @@ export class ResourceUsageSampler {
     const usedMs = measureProcessOrZero(pid, cpuMs)
     const before = this.#cpu.get(host) ?? usedMs
     this.#cpu.set(host, usedMs)
-    // A new process starts from zero.
+    // If the CPU counter went down, the agent has restarted and the counter began again at zero.
     return { digest: status?.digest, cpuMs: usedMs >= before ? usedMs - before : usedMs }
   }
 

@@ -19,7 +19,7 @@ import { ResourceUsageSampler } from './sampler.ts'
 import { ScheduleRunner } from './schedule-runner.ts'
 import { ChaosCluster } from './site.ts'
 
-/** Prefix of all names. */
+/** The name prefix for the session's images, namespaces and directory. */
 const name = 'starling-chaos'
 const images = {
   starling: `${name}:latest`,
@@ -62,7 +62,7 @@ export class ChaosSession {
 
   /**
    * Runs a schedule on new hosts, and rejects if they do not start. `image` is the starling image, by default built
-   * from this checkout. `sabotage` causes extra damage that is not logged, once the cluster is up.
+   * from this checkout. `sabotage` is called once the cluster is up, to cause damage that no logged fault explains.
    */
   async play(
     schedule: ChaosSchedule,

@@ -5,7 +5,7 @@ import type { ObservedHost } from '../lab/observed.ts'
 import { until } from '../lab/poll.ts'
 import type { ComposeHost } from './host.ts'
 
-/** Long enough for an eviction, which waits a minute for its node to answer. */
+/** The time limit for convergence. It allows for an eviction, which gives the evicted node a minute to object. */
 const settledWithinMs = 90_000
 
 export function waitUntilSettled(hosts: readonly ComposeHost[]): Promise<readonly ObservedHost[]> {

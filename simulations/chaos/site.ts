@@ -58,7 +58,7 @@ export class ChaosCluster {
   readonly daemon: Dockerd
   readonly docker: DockerCli
   readonly project: ChaosComposeProject
-  /** The daemon's network namespace, which contains the bridge. */
+  /** The Docker daemon's network namespace. It contains the bridge that acts as the hosts' switch. */
   readonly daemonNamespace: string
   readonly report: (line: ChaosLogLine) => void
   readonly earlierImage: string | undefined
@@ -68,7 +68,7 @@ export class ChaosCluster {
   changes = 0
   readonly #changes = new Map<number, AgentOverrides>()
   readonly #observers = new Map<ChaosHost, RouteObserver>()
-  /** Destinations and metrics of each host's owned routes, from notifications. */
+  /** starling's routes on each host, as "destination metric". Kernel notifications keep the sets up to date. */
   readonly #routes = new Map<ChaosHost, Set<string>>()
 
   constructor({ daemon, project, report, earlierImage }: ChaosClusterOptions) {
@@ -121,7 +121,7 @@ export class ChaosCluster {
     return writeFile(join(host.directory, clockOffsetFile), `${ahead}\n`)
   }
 
-  /** Recreates the agent's container with this change. `{}` restores the original. */
+  /** Recreates the agent's container with these overrides. `{}` restores the default image and environment. */
   async change(host: ChaosHost, change: AgentOverrides): Promise<void> {
     this.#changes.set(host.number, change)
     await this.#describe()
@@ -177,7 +177,10 @@ export class ChaosCluster {
     for (const alien of foreignRoutePrefixes) await host.ip(`route replace unreachable ${alien}`)
   }
 
-  /** Returns process ids by container name, or 0 for a stopped one. Excludes missing containers. */
+  /**
+   * Returns the agents' pids by container name. A stopped container has pid 0, and a container that does not exist is
+   * left out.
+   */
   async agentPids(): Promise<ReadonlyMap<string, number>> {
     const names = this.hosts.map(({ agent }) => agent)
     const { stdout } = await this.docker.attempt([
@@ -195,7 +198,7 @@ export class ChaosCluster {
     )
   }
 
-  /** The number of owned routes in a host's kernel. */
+  /** Returns the number of starling's routes in a host's kernel. */
   routesOf(host: ChaosHost): number {
     return this.#routes.get(host)?.size ?? 0
   }
@@ -209,7 +212,7 @@ export class ChaosCluster {
     this.#routes.delete(host)
     await this.#observers.get(host)?.stop()
     this.#observers.delete(host)
-    // wireguard-go would keep the namespace alive.
+    // Delete the WireGuard device first. Otherwise its wireguard-go process would keep the namespace alive.
     if (this.project.isEncrypted) await host.ip('link del starling-w')
     await host.detach()
   }
@@ -225,7 +228,8 @@ export class ChaosCluster {
       const wereRoutes = last.areRoutes
       last = await this.#wrong(except)
       if (last.wrong.length > 0) return undefined
-      // If only routes were wrong, the cluster recovered at the last route change.
+      // If the previous poll failed only on routes, use the time of the last route change, which is more precise than
+      // the time of this poll.
       return wereRoutes ? Math.min(askedAtMs, this.changedAtMs) : askedAtMs
     }, withinMs)
     return { rightAtMs, wrong: last.wrong }

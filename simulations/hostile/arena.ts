@@ -1,4 +1,4 @@
-/** Runs attacks in a lab with honest hosts and one attacker. Afterwards everything must be as before. */
+/** Runs attacks in a lab with honest hosts and one attacker, and checks that the honest hosts are unharmed. */
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
@@ -27,8 +27,8 @@ export interface AttackResult {
 }
 
 /**
- * An address outside the hosts' LAN that stands for a third party. It is routed to the attacker, which counts
- * connections to it.
+ * The address of a pretend third party outside the hosts' LAN. It is routed to the attacker, which counts how often
+ * agents are tricked into connecting to it.
  */
 const strangerAddress = '203.0.113.9'
 const program = new URL('attack.ts', import.meta.url).pathname
@@ -36,9 +36,9 @@ const key = '5a'.repeat(32)
 const port = 7_871
 const honestHosts = 3
 const growthMbMax = 80
-/** An attack that is blocked for this long has failed. */
+/** The time limit for an attack. An attack that is still blocked after this long counts as unsuccessful. */
 const attackMsMax = 90_000
-/** Time for agents to read everything that was sent. */
+/** How long to wait after an attack, so that the agents can read everything that the attacker sent. */
 const settleMs = 1_000
 const tenureMs = 3_000
 /** How long the nodes need to resolve a conflict over a subnet. */
@@ -201,7 +201,8 @@ class Arena implements PostAttackChecks {
   }
 
   get #keyOptions(): readonly string[] {
-    // Turn discovery off, so that it cannot rescue a host that is cut off from its seed.
+    // Turn discovery off. Otherwise a host that is cut off from its seed could still find the cluster, which would hide
+    // the attack's effect.
     return this.#case.key === 'none' ? [] : ['--cluster-key', key, '--discover', 'off']
   }
 
@@ -307,9 +308,10 @@ class Arena implements PostAttackChecks {
       () => false,
     )
     if (!(await isConfirmed)) return ['a newcomer gets no subnet']
-    // An agent may still be busy with the attack and answer late.
+    // Poll for the new host's subnet, because an agent that is still processing the attack may answer late.
     const subnet = await poll(async () => (await subnetsOf(host))[0], newcomerMsMax)
-    // The new host must learn about all others before it claims, whatever the attacker invented.
+    // The new host must not pick a subnet that is in use. It has to learn of all honest hosts before claiming, whatever
+    // the attacker has forged.
     if ([...subnets.values()].includes(subnet ?? '')) return [`the newcomer takes ${subnet}`]
     const [first] = this.#honest
     const isRouted = async () => first !== undefined && (await routesBy(first)).has(subnet ?? '')
@@ -344,7 +346,7 @@ class Arena implements PostAttackChecks {
 
   /** Finds routes between honest hosts that were removed or changed, even briefly. */
   async #flaps(monitors: readonly RouteMonitor[], { subnets }: Before): Promise<string[]> {
-    // Anybody may evict a stopped host, which has no route until it returns.
+    // Ignore the host that was stopped. Any member may evict it, which removes the routes to it until it returns.
     const present = this.#case.absent ? this.#honest.slice(0, -1) : this.#honest
     const held = new Set(present.map((host) => subnets.get(host)))
     const lines = (await Promise.all(monitors.map((monitor) => monitor.stop()))).flat()
@@ -370,7 +372,7 @@ class Arena implements PostAttackChecks {
   }
 }
 
-/** Returns confirmed subnets, or none if the agent does not answer. */
+/** Returns the subnets on which the host has a confirmed claim, or none if its agent does not answer. */
 async function subnetsOf(host: LabHost): Promise<string[]> {
   const { claims } = await host.ask('Claims').catch(() => ({ claims: [] }))
   return claims.filter(({ own, state }) => own && state === 'confirmed').map(({ prefix }) => prefix)

@@ -1,4 +1,4 @@
-/** The attacker's process. Performs one attack and keeps its connections until its input ends. */
+/** The attacker's process. It performs one attack, and then keeps its connections open until stdin closes. */
 
 import { byteLevelAttacks } from './attacks-by-bytes.ts'
 import { forgedRecordAttacks } from './attacks-by-record.ts'

@@ -30,7 +30,7 @@ export const byteLevelAttacks: Readonly<Record<string, Attack>> = {
       await quietly(() => member.publish(randomBytes(3_000_000)))
       await quietly(() => member.send(connection, randomBytes(200_000)))
       const stream = await member.stream(connection)
-      // The header of a frame of 2 GiB.
+      // Send a length prefix that announces a frame of 2 GiB.
       stream.send(Buffer.from('8080808008', 'hex'))
       for (let index = 0; index < 200; index += 1) {
         if (!stream.send(randomBytes(65_536))) await drained(stream)
@@ -103,7 +103,7 @@ export const byteLevelAttacks: Readonly<Record<string, Attack>> = {
         ),
       ])
       const open = streams.flatMap((one) => (one.status === 'fulfilled' ? [one.value] : []))
-      // The header of a frame of 60,000 bytes, which then arrive one at a time.
+      // Announce a frame of 60,000 bytes, and then trickle its content one byte at a time.
       for (const stream of open) stream.send(Buffer.from('e0d403', 'hex'))
       for (let index = 0; index < 50; index += 1) {
         await sleep(20)

@@ -1,4 +1,4 @@
-/** Attacks with valid messages from a member. */
+/** Attacks in which a cluster member sends well-formed messages with malicious content. */
 
 import { randomBytes } from 'node:crypto'
 import { createServer } from 'node:net'
@@ -13,8 +13,8 @@ import { credentialsFromJoinToken, HostileMember } from './member.ts'
 export type Attack = (facts: AttackerConfig) => Promise<void>
 
 /**
- * How many fake nodes to create. An open cluster gets more than it has room for. A cluster with certificates rejects
- * them all, so a few are enough.
+ * How many fake nodes to create. A cluster without certificates (`open`) is sent more than it has room for. A cluster
+ * with certificates rejects them all, so a few are enough.
  */
 const many = { open: 1_500, admitted: 50 } as const
 
@@ -56,8 +56,8 @@ export function createForger(facts: AttackerConfig, keys?: KeyPair): EntryForger
 }
 
 /**
- * Creates an attack that fetches the cluster's records from the first victim, forges entries from them, and sends those
- * to all victims.
+ * Creates an attack that fetches the cluster's node records from the first victim. It uses them to forge records or
+ * tombstones, which it sends to all victims.
  */
 function reported(wordsOf: (facts: AttackerConfig) => RecordAttack): Attack {
   return async (facts) => {
@@ -79,11 +79,12 @@ function reported(wordsOf: (facts: AttackerConfig) => RecordAttack): Attack {
       many: facts.token === undefined ? many.open : many.admitted,
     }
     let last: Entry | undefined
-    // Send in batches, because a member that stayed silent while signing everything would be disconnected.
+    // Sign and send in batches. Signing everything first would keep the attacker silent for so long that the victims
+    // would disconnect it.
     for (const part of parts(make(scene))) {
       last = part.at(-1)
       for (const connection of connections) {
-        // Being disconnected is a successful defence.
+        // Ignore send errors, because disconnecting the attacker is a valid defence.
         await member.sendEntries(connection, part).catch(() => undefined)
       }
     }
@@ -108,7 +109,7 @@ async function reach(facts: AttackerConfig, member: HostileMember) {
   return tries.flatMap((outcome) => (outcome.status === 'fulfilled' ? [outcome.value] : []))
 }
 
-/** Replays other nodes' entries many times. */
+/** Fetches other nodes' genuine records and tombstones, and sends them back to the victims many times. */
 async function replayed(facts: AttackerConfig): Promise<void> {
   const member = await HostileMember.start(facts)
   const connections = await reach(facts, member)
@@ -123,7 +124,7 @@ async function replayed(facts: AttackerConfig): Promise<void> {
   }
 }
 
-/** Listens on the third party's address and reports every connection. */
+/** Poses as a third party that agents could be tricked into dialling, and reports every connection that it receives. */
 function sinkPort(host: string, port: number): void {
   createServer(() => console.log(decoyContactedMessage)).listen(port, host)
 }

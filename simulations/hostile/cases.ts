@@ -2,47 +2,59 @@
 
 /** What a case can inspect after its attack. */
 export interface PostAttackChecks {
-  /** How many connections agents made to the third party's address. */
+  /** How many connections agents were tricked into making to a third party outside the cluster. */
   readonly hits: number
-  /** Returns a fault for each agent that has not banned a sender of forged signatures. */
+  /** Returns a failure message for each agent that has not banned the sender of forged signatures. */
   unbanned(): readonly string[]
   /** Returns the largest number of routes in any honest host's kernel. */
   routeCount(): Promise<number>
   /** Returns the largest number of tombstones that any agent holds. */
   tombstoneCount(): Promise<number>
-  /** Returns faults if the newest host cannot leave. */
+  /** Checks that the most recently added host can leave the cluster. Returns failure messages. */
   leaves(): Promise<readonly string[]>
-  /** Returns faults if the host that was stopped cannot leave and return. */
+  /**
+   * Checks that the host that was stopped during the attack can leave the cluster and rejoin. Returns failure messages.
+   */
   leavesAndReturns(): Promise<readonly string[]>
-  /** Returns faults if commands print control or bidirectional characters. */
+  /** Checks that CLI output contains no control or bidirectional characters. Returns failure messages. */
   unprintable(): Promise<readonly string[]>
-  /** Returns faults if a host whose only seed is the attacker claims a subnet. */
+  /** Checks that a host whose only seed is the attacker does not claim a subnet. Returns failure messages. */
   claimsAlone(): Promise<readonly string[]>
 }
 
 export interface AttackCase {
   readonly name: string
-  /** Cases with the same arena run one after the other against the same agents. */
+  /**
+   * The name of a shared test cluster. Cases with the same name here run one after the other against the same agents.
+   */
   readonly arena?: string
-  /** The condition that must hold. */
+  /** Describes the guarantee that this case tests. */
   readonly promise: string
   /** The part of the agent that defends against this attack. */
   readonly fixes: 'core' | 'transport'
   /** Whether the cluster has a key, and whether the attacker knows it. */
   readonly key: 'none' | 'stolen' | 'unknown'
-  /** Set if the cluster uses certificates. The attacker has one as a `member`, and none as a `stranger`. */
+  /**
+   * Set if the cluster requires certificates. `member` gives the attacker a valid certificate, and `stranger` gives it
+   * none.
+   */
   readonly signed?: 'member' | 'stranger'
-  /** The name of the attack, if several cases share it. */
+  /** The attack to run, by default `name`. Set it if several cases use the same attack. */
   readonly attack?: string
   /** The last victim's agent is stopped before the attack and restarted afterwards. */
   readonly absent?: true
-  /** Delays the attack until all hosts have held their subnets for `tenureMs`, which is shortened for the test. */
+  /**
+   * Delays the attack until all hosts have held their subnets for `tenureMs`, after which claims are protected against
+   * rivals. The test shortens that period.
+   */
   readonly established?: true
-  /** Another host joins after the attack. This always happens after the last attack of an arena. */
+  /**
+   * If set, checks that a new host can join after the attack. The last case on each test cluster always checks this.
+   */
   readonly joined?: true
   /** Permitted memory growth in MiB. */
   readonly growthMbMax?: number
-  /** Additional checks. Returns descriptions of faults. */
+  /** Runs additional checks after the attack, and returns failure messages. */
   readonly check?: (aftermath: PostAttackChecks) => Promise<readonly string[]>
 }
 
@@ -116,7 +128,7 @@ export const attackCases: readonly AttackCase[] = [
     arena: 'established',
     promise: 'hosts that are connected to each other are evicted by nobody',
     fixes: 'core',
-    // An eviction that is not refuted takes effect after `tenureMs`.
+    // This shortens `tenureMs`, the time after which an eviction takes effect unless the evicted node refutes it.
     established: true,
     ...member,
   },
@@ -177,7 +189,7 @@ export const attackCases: readonly AttackCase[] = [
     growthMbMax: 200,
     check: async (aftermath) => {
       const count = await aftermath.routeCount()
-      // 4096 announced prefixes and the subnets of the pool.
+      // Allow one route for each of 4,096 announced prefixes, and for each of the pool's 1,024 subnets.
       return count > 4_096 + 1_024 ? [`a kernel has ${count} routes`] : []
     },
     ...member,
@@ -353,7 +365,7 @@ export const attackCases: readonly AttackCase[] = [
   },
 ]
 
-/** Groups cases by arena, in the given order. */
+/** Groups the cases that share a test cluster (the same `arena`), keeping their order. */
 export function groupBySharedCluster(
   wanted: readonly AttackCase[],
 ): readonly (readonly [AttackCase, ...AttackCase[]])[] {

@@ -19,8 +19,8 @@ export interface Victim {
   readonly address: string
 }
 
-/** Printed when the attack is done. The attacker keeps its connections until its input ends. */
+/** The line that the attacker prints when the attack is done. It then keeps its connections open until stdin closes. */
 export const attackFinishedMessage = 'done'
 
-/** Printed for each connection to the attacker's second address. */
+/** The line that the attacker prints whenever an agent connects to its decoy address, which poses as a third party. */
 export const decoyContactedMessage = 'hit'

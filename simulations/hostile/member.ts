@@ -37,7 +37,7 @@ export class HostileMember {
   readonly node: Libp2pNode
   readonly facts: AttackerConfig
   readonly connections: Connection[] = []
-  /** The newest entry of each origin that agents have sent in sync exchanges. */
+  /** Each node's latest record or tombstone, as received from the victims in sync exchanges. */
   readonly received = new Map<NodeId, Entry>()
   /** If false, the member neither reads nor responds, so messages queue up at its peers. */
   reads = true
@@ -114,7 +114,7 @@ export class HostileMember {
     await (await out).write(frame, { signal: AbortSignal.timeout(timeoutMs) })
   }
 
-  /** Sends entries as unsolicited sync deltas. */
+  /** Sends records and tombstones as sync `delta` messages that the victim has not asked for. */
   async sendEntries(
     connection: Connection,
     entries: Iterable<Entry>,
@@ -160,7 +160,7 @@ export class HostileMember {
     await this.node.stop()
   }
 
-  /** Waits until gossip has attached to the connection. Returns if the member was disconnected. */
+  /** Waits until a peer has subscribed to the gossip topic. Gives up if all connections have closed. */
   async #subscribed(): Promise<void> {
     const { gossip } = this.node.services
     const isAwaited = () =>

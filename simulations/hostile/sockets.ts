@@ -1,4 +1,4 @@
-/** TCP connections without a handshake, silent or very slow. */
+/** Opens TCP connections that never complete the agents' handshake. They send nothing, or send very slowly. */
 
 import { connect, createServer, type Server, type Socket } from 'node:net'
 
@@ -9,7 +9,7 @@ export interface SocketTarget {
   readonly localAddress: string
 }
 
-/** Opens connections as fast as possible. `again`: replaces those that were refused or closed. */
+/** Opens `count` connections as fast as possible. With `again`, reopens each one that is refused or closed. */
 export function openSockets(
   place: SocketTarget,
   count: number,

@@ -15,7 +15,7 @@ export interface ForgerDeps {
   /** Address of the attacker's host. */
   readonly address: string
   readonly pool: Pool
-  /** The only identity that the operator admitted. */
+  /** The attacker's one certified identity, if it has one. The identities that it invents have no certificate. */
   readonly membership?: {
     readonly node: NodeId
     readonly name: string

@@ -1,4 +1,7 @@
-/** Valid messages with which a compromised member could attack, for real agents and for the simulator. */
+/**
+ * Attacks in which a compromised member publishes well-formed but malicious records and tombstones. They run against
+ * both real and simulated agents.
+ */
 
 import { earliestValidClockMs } from '../../src/core/claims/ownership.ts'
 import { address, addressBits } from '../../src/core/ip/address.ts'
@@ -20,11 +23,11 @@ import { type EntryForger, subnetFromPoolEnd } from './forge.ts'
 
 export interface AttackContext {
   readonly forge: EntryForger
-  /** The admitted identity. The attacker can invent others. */
+  /** The identity with which the attacker joined the cluster. It can invent further identities. */
   readonly self: KeyPair
   /** The victims' records. The last victim may be down. */
   readonly victims: readonly NodeRecord[]
-  /** Returns a node's latest entry, with its original signature. */
+  /** Returns a node's latest record or tombstone, with its original signature. */
   received(node: NodeId): Entry | undefined
   /** How often to repeat attacks that get worse with repetition. */
   readonly many: number

@@ -1,4 +1,7 @@
-/** Gives the demo's containers addresses: with CNI's bridge plugin or, if that is missing, through the API. */
+/**
+ * Gives the demo's containers their addresses. It uses CNI's bridge plugin if that is installed, and otherwise the
+ * agent's API.
+ */
 
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'

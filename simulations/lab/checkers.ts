@@ -1,4 +1,4 @@
-/** Checks a settled cluster of real hosts, like the simulator's checkers. */
+/** Checks the invariants of a converged cluster of real hosts, as the simulator's checkers do for simulated hosts. */
 
 import { overlaps, type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
 import type { IpRouteEntry } from './iproute.ts'
@@ -34,7 +34,7 @@ function check(hosts: readonly ObservedHost[], absent: AbsentHosts = {}): string
   ]
 }
 
-/** All nodes have the same digest. */
+/** Checks that all nodes have the same digest of the cluster state. */
 function agreement(hosts: readonly ObservedHost[]): string[] {
   const [first, ...others] = hosts
   if (!first) return []
@@ -63,7 +63,10 @@ function claiming(hosts: readonly ObservedHost[]): string[] {
     .map((host) => violation('claiming', host, 'it has no confirmed claim'))
 }
 
-/** Every kernel has exactly the owned routes that follow from all claims, and `starling routes` agrees. */
+/**
+ * Checks that starling's routes in every kernel are exactly those that the hosts' subnet claims imply, and that
+ * `starling routes` lists the same routes.
+ */
 function convergence(hosts: readonly ObservedHost[], absent: AbsentHosts = {}): string[] {
   return hosts.flatMap((host) => {
     const reported = host.reported.map(({ prefix, state }) => `${prefix} ${state}`)

@@ -22,7 +22,7 @@ const betweenTriesMs = 500
 export interface CniAttachment {
   readonly id: string
   readonly ifname: string
-  /** Path of the namespace. Empty if it is gone. */
+  /** The path of the container's network namespace. Empty if the namespace no longer exists. */
   readonly netns: string
   /** The value of CNI_ARGS. */
   readonly args?: string
@@ -48,7 +48,7 @@ interface Conflist {
   readonly plugins: readonly Plugin[]
 }
 
-/** The fields that all versions from 0.3.0 have in common. */
+/** The result of a CNI ADD, limited to the fields that all CNI versions since 0.3.0 share. */
 export interface CniResult {
   readonly cniVersion: string
   readonly interfaces: readonly { readonly name: string; readonly sandbox?: string }[]
@@ -69,7 +69,7 @@ export class CniRuntime<Host extends AgentHost = LabHost> {
     this.confDir = join(host.directory, 'cni-net.d')
   }
 
-  /** Runs `starling cni install` with additional `words`. */
+  /** Runs `starling cni install`, with `words` as additional arguments. */
   async install(...words: string[]): Promise<void> {
     const places = ['--bin-dir', this.binDir, '--conf-dir', this.confDir]
     const { exitCode, stderr } = await this.host.cliInside('cni', 'install', ...places, ...words)

@@ -19,7 +19,8 @@ export async function runMainWithCleanup(main: () => Promise<number | 'stay'>): 
   const ended = once(interruptSignal, 'abort').then(() => Number(interruptSignal.reason))
   const result = await Promise.race([main(), ended]).catch(failed)
   let exitCode = result === 'stay' ? await ended.then(() => 0) : result
-  // Ignore the failures of abandoned operations, which are expected once their hosts are removed.
+  // Operations that `main` started may still be running, and will fail as the cleanup removes their hosts. Ignore those
+  // failures.
   process.on('unhandledRejection', () => undefined)
   for (const remove of cleanups) exitCode = await remove().then(() => exitCode, failed)
   process.exit(exitCode)

@@ -11,7 +11,10 @@ const directory = new URL('../../node_modules/.cache/starling-programs', import.
 
 export const canCompile = (): boolean => lacking(['gcc', 'libc6-dev']).length === 0
 
-/** Returns the path of the program, which is named after the first source. Throws if it cannot be compiled. */
+/**
+ * Compiles the C sources if they have changed, and returns the path of the program. It is named after the first source.
+ * Throws if compilation fails.
+ */
 export function compileProgram(...urls: readonly URL[]): string {
   const sources = urls.map((url) => fileURLToPath(url))
   const program = join(directory, basename(sources[0] ?? '', '.c'))

@@ -50,8 +50,9 @@ export class ConnectivityTester {
   }
 
   /**
-   * Attempts the connections, and returns which were answered. Waits up to several seconds for the connections that
-   * should succeed. It then waits another 100 ms for the rest, which is enough on a virtual network.
+   * Attempts the connections, and returns which were answered. It waits up to several seconds for those that are
+   * expected to succeed. The others get another 100 ms, which is enough on a virtual network to show that they are
+   * blocked.
    */
   call(calls: ConnectionBatch['calls']): Promise<boolean[]> {
     this.#lastRequestId += 1

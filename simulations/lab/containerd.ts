@@ -11,7 +11,7 @@ import type { LabHost } from './host.ts'
 import { removeLeftovers } from './leftovers.ts'
 import { run, stopProcess } from './programs.ts'
 
-/** CRI needs a plugin for the loopback interface. */
+/** The CNI plugins to install. `loopback` is included because containerd's CRI service needs it. */
 const plugins = ['bridge', 'portmap', 'bandwidth', 'loopback'] as const
 
 const settings = 'version = 2\ndisabled_plugins = ["io.containerd.grpc.v1.cri"]\n'
@@ -58,12 +58,13 @@ export class LabContainerd {
     await copyPrograms(root, ['sleep'])
     await writeFile(join(directory, 'config.toml'), settings)
     const mounts = [
-      // Mounts are shared within the namespace, as with systemd.
+      // Stop mounts from propagating to the machine, then make them shared within this namespace, as systemd would.
       'mount --make-rprivate / && mount --make-rshared /',
-      // Debian's iptables is found through a link in /etc.
+      // Mount a private copy of /etc rather than an empty directory, because Debian's iptables is found through a
+      // symlink in /etc.
       `cp -a /etc '${directory}' && mkdir -p '${this.confDir}' && mount --bind '${directory}/etc' /etc`,
       `mount -t tmpfs tmpfs /opt && mkdir -p /opt/cni/bin && mount --bind '${this.binDir}' /opt/cni/bin`,
-      // For the shims' sockets and libcni's cache.
+      // Give containerd its own /run for the shims' sockets, and its own /var/lib for libcni's cache.
       'mount -t tmpfs tmpfs /run',
       'mount -t tmpfs tmpfs /var/lib',
     ]
@@ -101,13 +102,13 @@ export class LabContainerd {
     return state === 'RUNNING' ? Number(pid) : undefined
   }
 
-  /** Removes the container without calling DEL, if it was started with `--detach`. */
+  /** Removes the container. If it was started with `--detach`, the CNI plugins get no DEL call. */
   async drop(id: string): Promise<void> {
     await this.ctr('task', 'rm', '--force', id)
     await this.ctr('container', 'rm', id)
   }
 
-  /** Joins the network namespace of a container. */
+  /** Starts an echo server in the container's network namespace, so that tests can exchange traffic with it. */
   async join(id: string, address: string): Promise<Container> {
     return this.#host.joinContainer(id, address, await this.pidOf(id))
   }

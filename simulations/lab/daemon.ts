@@ -8,8 +8,8 @@ import { isRunning, stopProcess } from './programs.ts'
 const readyWithinMs = 120_000
 
 /**
- * Runs nsenter with `words`, and resolves once the daemon has logged `ready`. Otherwise rejects with the end of its
- * log.
+ * Starts a daemon by running nsenter with the arguments `words`. Resolves once the daemon has logged the text `ready`,
+ * or rejects with the end of its log if it never does.
  */
 export async function startDaemon(words: readonly string[], ready: string): Promise<ChildProcess> {
   const child = spawn('nsenter', words, {

@@ -1,6 +1,7 @@
 /**
- * Implements `npm run demo`: three hosts join, claim and route, connect containers, survive a crash, and free a subnet.
- * `npm run demo -- --ui` also serves the first host's web page until Ctrl-C.
+ * Implements `npm run demo`. Three hosts form a cluster, claim subnets and route traffic between their containers. Then
+ * an agent crashes, and a host leaves and frees its subnet. `npm run demo -- --ui` also serves the first host's web UI
+ * until Ctrl-C.
  */
 
 import { join } from 'node:path'
@@ -19,7 +20,7 @@ import { RouteMonitor } from './route-monitor.ts'
 import { LabConsole } from './screen.ts'
 import { Lab } from './topology.ts'
 
-/** Events that are worth showing. */
+/** The codes of the agents' log events that the demo prints. */
 const shownCodes = new Set([
   ...['in-sync', 'claim-tentative', 'claim-confirmed', 'claim-lost', 'node-left', 'node-joined'],
   ...['routes-written', 'bridge-configured', 'pruned', 'peer-connected'],
@@ -27,7 +28,7 @@ const shownCodes = new Set([
 
 const screen = new LabConsole()
 const { values: options } = parseArgs({ options: { ui: { type: 'boolean', default: false } } })
-/** The port of the page, in each host's namespace and on this machine. */
+/** The TCP port of the web UI, both in each host's namespace and on this machine. */
 const uiPort = 7_880
 const lab = new Lab({ name: process.env.LAB_NAME ?? 'starling-demo' })
 
@@ -38,7 +39,7 @@ async function main(): Promise<number | 'stay'> {
   requireRootAndIproute()
   requirePackages(['gcc', 'libc6-dev'])
   await lab.up()
-  // Builds the page from the present sources.
+  // Rebuild the web UI, so that it matches the current sources.
   if (options.ui) await buildPage(join(import.meta.dirname, '../..'))
   const hosts = await gather()
   screen.title(

@@ -24,7 +24,7 @@ export class DockerCli {
     return runAllowingFailure(['docker', ...words], { ...options, variables: this.variables })
   }
 
-  /** `format`: a Go template, such as `{{.State.Pid}}`. */
+  /** Runs `docker inspect`. `format` is a Go template, such as `{{.State.Pid}}`. */
   async inspect(container: string, format: string): Promise<string> {
     return (await this.run('inspect', container, '--format', format)).trim()
   }

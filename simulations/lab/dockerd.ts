@@ -14,18 +14,19 @@ import { type DockerdLocation, removeLeftovers } from './leftovers.ts'
 import { LineBasedProcess } from './line-program.ts'
 import { requirePackages, stopProcess } from './programs.ts'
 
-/** Rejects with an error that names what is missing. */
+/** Checks that Docker and the tools to run it are installed. Rejects with an error that names what is missing. */
 export async function requireDocker(): Promise<void> {
   requirePackages(['docker.io', 'docker-compose', 'util-linux'])
 }
 
 export class Dockerd {
   readonly docker: DockerCli
-  /** In the format of DOCKER_HOST. */
+  /** The daemon's socket address, in the format of DOCKER_HOST. */
   readonly endpoint: string
   readonly place: DockerdLocation
   /**
-   * A process that holds the mount namespace open, if there is one, so that containers survive a restart of dockerd.
+   * If dockerd has its own mount namespace, this process holds it open, so that containers survive a restart of
+   * dockerd.
    */
   protected keeper: LineBasedProcess | undefined
   readonly #flags: readonly string[]
@@ -76,7 +77,7 @@ export class Dockerd {
       ...['--exec-root', join(directory, 'exec')],
       ...['--pidfile', join(directory, 'dockerd.pid')],
       ...['--host', this.endpoint],
-      // Used to find the processes of a killed run.
+      // Put all containers under one cgroup, so that the cleanup can find their processes after a run was killed.
       ...['--cgroup-parent', `/${namespace}`],
       ...['--bridge=none', ...this.#flags],
       ...(containers === 'outlive it' ? ['--live-restore'] : []),
@@ -110,13 +111,14 @@ export class LabDockerd extends Dockerd {
       'mkdir -p /run/docker/plugins',
       `mount --bind '${plugins}' /run/docker/plugins`,
       'echo ready',
-      // `cat` exits when its stdin closes, even if this process is killed.
+      // `cat` holds the mount namespace open. It exits when its stdin closes, so it cannot outlive this process, even
+      // after a kill.
       'exec cat',
     ].join(' && ')
     this.keeper = await LineBasedProcess.start(['unshare', '--mount', 'sh', '-c', script])
   }
 
-  /** Starts a container that only sleeps, and joins its network namespace. */
+  /** Starts a container that only sleeps, and runs an echo server in its network namespace. */
   async run(name: string, ...words: readonly string[]): Promise<Container> {
     await this.docker.run('run', '--detach', '--name', name, ...words)
     return this.join(name)

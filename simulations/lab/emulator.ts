@@ -105,9 +105,10 @@ async function boot(
 }
 
 const emulator = ({ board, root, kernel }: Guest): string[] => [
-  // QEMU uses a whole core for minutes, and a low priority does not affect the guest's clock.
+  // Run QEMU at a low priority, because it uses a whole core for minutes. This does not affect the guest's clock.
   'nice',
-  // With `-icount`, the clock counts instructions. In real time, emulation is so slow that handshakes would time out.
+  // `board.words` includes `-icount`, which drives the guest's clock by executed instructions. Emulation is so slow
+  // that handshakes would time out on a real-time clock.
   ...[...board.words, '-accel', 'tcg', '-nodefaults', '-no-reboot', '-display', 'none', '-m', '2G'],
   '-virtfs',
   `local,path=${root},mount_tag=outside,security_model=none,readonly=on,multidevs=remap`,
@@ -144,7 +145,7 @@ function initScript(
     'ip link set lo up',
     `stty --file ${terminal} raw`,
     `{ ${command.map(quoted).join(' ')}; echo "exit code $?"; } < /dev/null > ${terminal} 2>&1`,
-    // Wait until the output has been sent. The kernel then halts, because init has exited.
+    // Wait until the serial port has sent all output, because the kernel halts as soon as this init script exits.
     `stty --file ${terminal} drain sane`,
   ].join('\n')
   return `#!/busybox sh

@@ -134,7 +134,7 @@ async function partitionAndHeal(stage: ScenarioCluster): Promise<void> {
 
 async function oneWay(stage: ScenarioCluster): Promise<void> {
   const { victim } = stage
-  // Drops everything that the host sends, including ARP, on the switch. Packets to it still arrive.
+  // Make the switch drop everything that the host sends, including ARP. Packets to the host still arrive.
   await ip(
     `netns exec ${victim.switch} nft add table bridge deaf ; add chain bridge deaf ways { type filter hook forward priority 0 ; } ; add rule bridge deaf ways iifname ${victim.port} drop`,
   )

@@ -1,4 +1,4 @@
-/** Implements `npm run failures -- --hosts 16`, which repeats failures of the simulator with real hosts. */
+/** Implements `npm run failures -- --hosts 16`, which runs failure scenarios from the simulator against real agents. */
 
 import { parseArgs } from 'node:util'
 import { parseHostCount, runMainWithCleanup } from './command.ts'

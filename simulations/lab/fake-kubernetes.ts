@@ -24,7 +24,7 @@ export class FakeKubernetes implements AsyncDisposable {
     this.#waiting = waiting
   }
 
-  /** `settings`: the contents of the installation's Secret. */
+  /** Starts the fake API server. It serves `settings` as the contents of starling's Kubernetes Secret. */
   static async start(
     host: LabHost,
     settings: Readonly<Record<string, string>>,
@@ -50,7 +50,7 @@ export class FakeKubernetes implements AsyncDisposable {
     return this.#send(['DELETED', plural, objects])
   }
 
-  /** Leaves requests for the kind unanswered, until `answer`. */
+  /** Leaves requests for this kind of resource unanswered until `answer` is called. */
   ignore(plural: ResourcePlural): Promise<void> {
     return this.#send(['IGNORE', plural, []])
   }

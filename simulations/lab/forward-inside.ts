@@ -1,4 +1,7 @@
-/** The part of `forward.ts` inside the namespace: connects each received connection to a local one. */
+/**
+ * The child process of forward.ts, which runs inside the network namespace. It receives sockets from its parent, and
+ * proxies each to a loopback port.
+ */
 
 import { connect, Socket } from 'node:net'
 

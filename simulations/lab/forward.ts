@@ -19,7 +19,7 @@ export class PortForwarder {
     this.#child = child
   }
 
-  /** `wanted`: the port on this machine, or 0 for any free one. */
+  /** Starts forwarding to `port` in the namespace. `wanted` is the port to listen on here, or 0 for any free port. */
   static async start(namespace: string, port: number, wanted = 0): Promise<PortForwarder> {
     const words = ['netns', 'exec', namespace, process.execPath, inside, `${port}`]
     const child = spawn('ip', words, { stdio: ['ignore', 'inherit', 'inherit', 'ipc'] })

@@ -68,8 +68,8 @@ export class LabHost extends AgentHost {
     if (existsSync(this.hostsFile))
       wrapper.push('sh', '-c', 'mount --bind "$0" /etc/hosts && exec "$@"', this.hostsFile)
     const words = ['netns', 'exec', this.namespace, ...wrapper, program, 'agent', ...flags]
-    // Another build must use its own compile cache, because it would overwrite the other agents' entry in the shared
-    // cache.
+    // A different build of starling must not use the shared compile cache, because it would overwrite the code cached
+    // for the other agents.
     const isOtherBuild = program !== starlingExecutable && program.endsWith('/dist/starling.js')
     const variables = isOtherBuild
       ? { ...labEnvironment, NODE_COMPILE_CACHE: undefined }
@@ -82,7 +82,7 @@ export class LabHost extends AgentHost {
     )
   }
 
-  /** Resolves with the exit code or the signal's name. */
+  /** Stops the agent. Resolves with its exit code, or with the name of the signal that killed it. */
   async stopAgent(signal: NodeJS.Signals = 'SIGTERM'): Promise<number | string> {
     await stopProcess(this.#agent, signal)
     return this.#agent?.exitCode ?? this.#agent?.signalCode ?? 0
@@ -102,7 +102,10 @@ export class LabHost extends AgentHost {
     await ip(`-n ${this.switch} link set ${this.port} master ${bridge}`)
   }
 
-  /** Resolves with the first matching log line from line `after` on. Rejects after `timeoutMs`. */
+  /**
+   * Waits for a line of the agent's log that satisfies `fits`, ignoring the first `after` lines. Rejects after
+   * `timeoutMs`.
+   */
   async seen(
     what: string,
     fits: (line: LogLine) => boolean,

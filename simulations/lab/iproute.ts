@@ -4,7 +4,7 @@ import { execFileSync } from 'node:child_process'
 import { interruptSignal } from './command.ts'
 import { requirePackages, run } from './programs.ts'
 
-/** Throws an error that names what is missing. */
+/** Checks that this process runs as root and that iproute2 is installed. Throws an error that names what is missing. */
 export function requireRootAndIproute(): void {
   if (process.getuid?.() !== 0)
     throw new Error('network namespaces need root: run this as root (sudo)')
@@ -24,7 +24,8 @@ export async function eth0AddressIn(host: { readonly ip: typeof ip }): Promise<s
 
 /** Creates a network namespace with a working loopback interface. */
 export async function addNamespace(name: string): Promise<void> {
-  // Check and create synchronously, so that no namespace can appear after the cleanup has listed them.
+  // Check for an interrupt and create the namespace without awaiting in between. Otherwise it could appear after the
+  // cleanup has listed the namespaces to remove.
   interruptSignal.throwIfAborted()
   execFileSync('ip', ['netns', 'add', name], { stdio: 'pipe' })
   await ip(`-n ${name} link set lo up`)

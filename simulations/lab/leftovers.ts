@@ -1,6 +1,6 @@
 /**
- * Cleans up the processes, mounts, namespaces and control groups that remain after a test's dockerd, or the process
- * that started it, was killed.
+ * Cleans up after a test's dockerd or its parent process was killed. Removes the remaining processes, mounts,
+ * namespaces and control groups.
  */
 
 import { readdir, readFile, rm, rmdir } from 'node:fs/promises'

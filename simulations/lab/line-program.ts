@@ -19,7 +19,7 @@ export class LineBasedProcess {
 
   static start([name = '', ...words]: readonly string[], read?: Read): Promise<LineBasedProcess> {
     const child = spawn(name, words, { stdio: ['pipe', 'pipe', 'inherit'] })
-    // The program may have been killed with its namespace.
+    // Ignore write errors, because removing a namespace also kills the programs in it.
     child.stdin.on('error', () => undefined)
     const program = new LineBasedProcess(child)
     return new Promise((resolve, reject) => {

@@ -7,11 +7,14 @@ import { join } from 'node:path'
 
 const tmpfsMagic = 0x01021994
 /**
- * The least free space required. With less, running out is more likely than a slow disk. A container's /dev/shm has
- * only 64 MB.
+ * The free space that a tmpfs needs to be used. With less, tests are more likely to fail from a full tmpfs than from a
+ * slow disk. A container's /dev/shm, for example, has only 64 MB.
  */
 const freeBytesMin = 2 ** 30
-/** Short, because the path of a Unix socket has at most 107 bytes. */
+/**
+ * The prefix of the directory's name. It is short because the directory holds Unix sockets, whose paths are limited to
+ * 107 bytes.
+ */
 const prefix = 'starling.'
 
 /**

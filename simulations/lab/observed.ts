@@ -1,4 +1,4 @@
-/** The observed state of a real host: what its commands print, and its kernel's routes. */
+/** Types for the observed state of a real host: the output of starling's commands, and the kernel's routes. */
 
 import type { IpRouteEntry } from './iproute.ts'
 
@@ -32,6 +32,6 @@ export interface ObservedHost {
 export interface AbsentHosts {
   /** Hosts that are down. The routes to them must be `unreachable`. */
   readonly gone?: readonly ObservedHost[]
-  /** Hosts whose agents are down. The routes to them must remain. */
+  /** Hosts that are up but whose agents are down. The routes to them must remain. */
   readonly silent?: readonly ObservedHost[]
 }

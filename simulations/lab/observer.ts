@@ -1,10 +1,10 @@
-/** Observes the route tables of namespaces with a separate program. */
+/** Watches for route changes in network namespaces, using the helper program observer.c. */
 
 import { compileProgram } from './compiler.ts'
 import { LineBasedProcess } from './line-program.ts'
 
 export interface ObservedRouteChange {
-  /** Index of the namespace in the observed list. */
+  /** The index of the route's namespace in the list passed to `RouteObserver.start`. */
   readonly place: number
   readonly type: 'added' | 'removed'
   readonly destination: string
@@ -31,7 +31,7 @@ export class RouteObserver {
     return observer
   }
 
-  /** Returns a function that stops the listener. */
+  /** Calls `listener` for every route change. Returns a function that unsubscribes it. */
   listen(listener: (change: ObservedRouteChange) => void): () => void {
     this.#listeners.add(listener)
     return () => this.#listeners.delete(listener)

@@ -13,7 +13,8 @@ export const cpuMsOfEndedChildren = (pid: number): number => timesAt(pid, 13)
 
 function timesAt(pid: number, index: number): number {
   const text = readFileSync(`/proc/${pid}/stat`, 'utf8')
-  // The second field is the name in brackets, which may contain anything.
+  // Split after the last `)`, because the second field is the process name in parentheses, which may contain any
+  // character.
   const fields = text.slice(text.lastIndexOf(')') + 2).split(' ')
   return ((Number(fields[index]) + Number(fields[index + 1])) * 1_000) / ticksPerSecond
 }

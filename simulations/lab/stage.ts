@@ -21,10 +21,7 @@ export interface ExcludedHosts {
   readonly silent?: readonly LabHost[]
 }
 
-/**
- * The time limit for convergence. It allows for the slowest case, an eviction, which the evicted node may refute for a
- * minute.
- */
+/** The time limit for convergence. The slowest case is an eviction, which gives the evicted node a minute to object. */
 const settledWithinMs = 120_000
 /** The interval between echo requests. */
 const intervalMs = 20

@@ -11,9 +11,9 @@ export interface Chart {
   readonly y?: Axis
   /** Names of rows, from the top, which replace the y axis. */
   readonly lanes?: readonly string[]
-  /** Ticks above the x axis, with descriptions as tooltips. */
+  /** Event markers, drawn as ticks above the x axis. `what` is the tooltip. */
   readonly marks?: readonly { readonly at: number; readonly what: string }[]
-  /** Areas behind the lines, with descriptions as tooltips. */
+  /** Shaded ranges of the x axis, drawn behind the lines. Each has a tooltip. */
   readonly bands?: readonly ChartBand[]
 }
 
@@ -77,7 +77,7 @@ export function chartSvg(chart: Chart): string {
 <svg viewBox="0 0 ${width} ${height}" role="img" aria-label="${escapeHtml(title)}">${[...vertical, ...horizontal, ...banded, ...ticked, ...drawn].join('')}<text class="tick" x="${width - edge.right}" y="${height - 6}" text-anchor="end">${escapeHtml(x.label ?? '')}</text></svg></figure>`
 }
 
-/** Shows the names in the page's colours, in order. */
+/** Renders a chart legend, in which the n-th name gets the n-th colour of the palette. */
 export const renderLegend = (names: readonly string[]): string =>
   names.map((name, colour) => `<span class="key c${colour}">${escapeHtml(name)}</span>`).join(' ')
 

@@ -23,7 +23,10 @@ export class SimulatedAllocations {
     return id
   }
 
-  /** Receives the result of every command, and checks the leases if `request` sent that command. */
+  /**
+   * Called with the result of every command. If the command came from `request`, checks that it granted no address
+   * twice.
+   */
   replied(host: SimulatedHost, id: number, result: CommandResult): Violation[] {
     const isOurs = this.#open.delete(keyOf(host, id))
     return isOurs && result.ok ? this.grants.granted(host, result.leases ?? []) : []

@@ -89,7 +89,7 @@ const writesOf = (swarm: SimulatedCluster): string =>
 const subnetsOf = (swarm: SimulatedCluster): string =>
   swarm.hosts.map((host) => swarm.subnetOf(host)).join(' ')
 
-/** Remembers the present state for a later comparison. */
+/** Snapshots the hosts' subnets and route write counts, and returns assertions that they have not changed since. */
 function remembered(swarm: SimulatedCluster) {
   const writes = writesOf(swarm)
   const subnets = subnetsOf(swarm)
@@ -160,7 +160,7 @@ function addressChanges(swarm: SimulatedCluster): void {
   swarm.settle('moved one by one')
   for (const host of others) swarm.readdress(host)
   swarm.settle('moved all at once')
-  // Give the nodes time to withdraw their reports about the moved hosts.
+  // Give the nodes time to withdraw the failure reports that they published while the hosts were moving.
   swarm.world.runFor(20_000)
   swarm.referee.stayQuiet('moved all at once')
   before.expectSubnets()
@@ -262,7 +262,8 @@ function copiedIdentity(swarm: SimulatedCluster): void {
   before.expectNoFlap()
   swarm.endCopy(copy)
   swarm.settle('the copy is gone', 60_000)
-  // Wait until the original host has forgotten its clone, because that changes its record once more.
+  // Wait until the original host considers its clone gone. It then updates its record once more, which would fail the
+  // check for inactivity below.
   swarm.world.runFor(cloneDetectionMs)
   swarm.referee.stayQuiet('the copy is gone')
   before.expectSubnets()

@@ -19,7 +19,7 @@ import type { ConnectedHostGroup, HostSnapshot, Violation } from './observed.ts'
 import { formatRouteKey } from './route-table.ts'
 import { bestRouteTarget, routeLeadsToHost } from './underlay.ts'
 
-/** Checks that connected nodes have the same digest and agree on the winning claims. */
+/** Checks that connected nodes have the same state digest, and agree on which claim wins each subnet. */
 export function checkNodesAgree({ hosts }: ConnectedHostGroup): Violation[] {
   const [first, ...others] = hosts.map((host) => ({ host, view: host.view() }))
   if (!first) return []
@@ -117,8 +117,8 @@ export const checkEncryptedDelivery = ({ hosts }: ConnectedHostGroup): Violation
   )
 
 /**
- * True for an unreachable route to a stopped node behind NAT. Such a route is allowed, because the node's relays may
- * have changed since it stopped.
+ * True for an `unreachable` route to the subnet of a stopped node behind NAT. The check allows it, because the nodes
+ * that relay its traffic may have changed since it stopped.
  */
 const isStranded = (
   { records, hosts }: ConnectedHostGroup,
@@ -192,7 +192,10 @@ export function checkConnectionLimit(hosts: readonly HostSnapshot[]): Violation[
   })
 }
 
-/** The limit covers both a full mesh in a small cluster, and a node's overlay neighbours in a large cluster. */
+/**
+ * The most connections that a node may have. This is enough for a full mesh in a small cluster, and for a node's
+ * overlay neighbours in a large cluster.
+ */
 const connectionsMax = 32
 
 /** Checks that a node loses a confirmed claim only if it leaves or another claim has precedence. */
@@ -237,7 +240,8 @@ export function checkSubnetsUnchanged(
   hosts: readonly HostSnapshot[],
   held: ReadonlyMap<NodeId, Prefix>,
 ): Violation[] {
-  // A single address in a host's subnet may belong to a container on another node, and is then routed there.
+  // Collect the addresses in each host's subnet that it has ceded to containers on other nodes. Their routes may lead
+  // to those nodes.
   const left = new Map(hosts.map((host) => [host.id, awardedBy(host)]))
   return hosts.flatMap((host) => {
     const own = held.get(host.id)
@@ -364,7 +368,10 @@ function expectedRoutes(island: ConnectedHostGroup, host: HostSnapshot): Map<str
   return expected
 }
 
-/** True if the host itself uses part of the prefix. A route at least as broad as the pool does not count. */
+/**
+ * True if another program's route on this host overlaps the prefix. Routes that cover the whole pool, such as a default
+ * route, do not count.
+ */
 function isLocal(prefix: Prefix, aliens: readonly KernelRoute[], pools: readonly Pool[]): boolean {
   const pool = pools.find((candidate) => contains(candidate.prefix, prefix))
   return aliens.some(

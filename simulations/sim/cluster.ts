@@ -39,7 +39,7 @@ export interface SimulatedClusterOptions {
   readonly parts?: readonly FeaturePartFactory[]
   /** True if nodes need certificates to join. */
   readonly isSigned?: boolean
-  /** Interval between samples for a report. Undefined for none. */
+  /** How often to sample the cluster's state for a report. Undefined disables sampling. */
   readonly sampleMs?: Millis
 }
 
@@ -47,7 +47,7 @@ export interface HostStateSizes {
   readonly known: number
   readonly tombstones: number
   readonly fences: number
-  /** Size of the stored entries. */
+  /** The total size of the records and tombstones on the host's disk. */
   readonly bytes: number
 }
 
@@ -65,8 +65,8 @@ export class SimulatedCluster {
   /** A timeline of the scenario's actions, for reports. */
   readonly marks: TimelineMark[] = []
   /**
-   * True if network conditions block some preferred paths. Agents then keep writing test routes, which the checkers
-   * ignore.
+   * True if network conditions block some preferred paths between hosts. Agents then keep adding temporary routes to
+   * retest those paths, and the checkers ignore these routes.
    */
   isRough = false
   /**
@@ -200,7 +200,7 @@ export class SimulatedCluster {
     )
   }
 
-  /** Replaces a host that has left for good. */
+  /** Creates a new host in place of one that has left the cluster for good. */
   replace(host: SimulatedHost): SimulatedHost {
     const index = this.hosts.indexOf(host)
     const fresh = this.#make(index)
@@ -231,7 +231,8 @@ export class SimulatedCluster {
   disown(host: SimulatedHost): void {
     this.mark(`${host.name} is stolen`)
     this.hosts = this.hosts.filter((other) => other !== host)
-    // New addresses derive from `hosts.length + #moves`, so compensate for the removed host.
+    // New hosts' addresses are derived from `hosts.length + #moves`. Keep that sum from shrinking, so that no address
+    // is reused.
     this.#moves += 1
     this.referee.wanted.delete(host)
     this.referee.allocations.grants.forget(host)
@@ -239,7 +240,7 @@ export class SimulatedCluster {
     this.#admissionChanged()
   }
 
-  /** Restarts a disowned host under a new identity. */
+  /** Restarts a stolen host (see `disown`) under a new identity. */
   impersonate(host: SimulatedHost): SimulatedHost {
     if (host.isRunning) host.crash()
     this.#moves += 1
@@ -250,7 +251,8 @@ export class SimulatedCluster {
   }
 
   /**
-   * Restores a backup on a stopped host. The host may then reuse version numbers, so it is exempted from that check.
+   * Restores a backup on a stopped host. The host may then reuse record versions, so it is exempted from the check that
+   * versions are unique.
    */
   restore(host: SimulatedHost, copy: StoredState): void {
     host.store.copy(copy)
@@ -268,7 +270,7 @@ export class SimulatedCluster {
     for (const [, ledger] of this.referee.ledgers.all()) ledger.rewrite(self, left)
   }
 
-  /** Returns how much a host knows and stores. */
+  /** Measures the cluster state that a host holds in memory and on disk. */
   sizeOf(host: SimulatedHost): HostStateSizes {
     const view = host.agent?.view()
     return {
@@ -307,7 +309,7 @@ export class SimulatedCluster {
     })
   }
 
-  /** Issues and installs a new certificate, which pins the subnets in `pinned` to the host. */
+  /** Issues and installs a new certificate for the host. The certificate reserves the subnets in `pinned` for it. */
   certify(host: SimulatedHost, pinned: readonly Prefix[] = []): void {
     if (!this.#operator) return
     this.mark(`certify ${host.name}`)
@@ -319,7 +321,7 @@ export class SimulatedCluster {
     for (const [, ledger] of this.referee.ledgers.all()) ledger.admissionChanged()
   }
 
-  /** Gives the host unused addresses on that LAN. */
+  /** Moves the host to unused addresses on LAN number `lan`. */
   readdress(host: SimulatedHost, lan = 0): void {
     this.mark(`${host.name} has other addresses`)
     this.#moves += 1
@@ -338,14 +340,17 @@ export class SimulatedCluster {
     this.#locate(host)
   }
 
-  /** Takes the host to another site. Without `place` it gets unused addresses there. */
+  /**
+   * Moves the host to another network location, such as behind a different NAT. `place` holds its new addresses, and
+   * defaults to unused ones.
+   */
   relocate(host: SimulatedHost, location: NetworkLocation, place?: readonly Address[]): void {
     host.location = location
     if (place) this.place(host, place)
     else this.readdress(host)
   }
 
-  /** Gives the host a second interface, or takes it away. */
+  /** Gives the host a second interface with this address, or removes that interface if `address` is undefined. */
   connectPrivately(host: SimulatedHost, address: Address | undefined): void {
     host.privateAddress = address
     if (address) this.#places.set(address.text, host)
@@ -411,7 +416,10 @@ export class SimulatedCluster {
     }
   }
 
-  /** Tells the checkers not to expect entries that no host has stored. Call it while no agent is running. */
+  /**
+   * Tells the checkers not to expect records and tombstones that no host has on disk. Call it while no agent is
+   * running.
+   */
   forgetUnstored(): void {
     this.referee.ledgers.reduce((group) =>
       this.referee
@@ -438,7 +446,7 @@ export class SimulatedCluster {
     this.world.trace.add(`${this.world.now} heal`)
   }
 
-  /** Adds a route on behalf of another program, replacing any route with the same key. */
+  /** Adds a route as if another program had, replacing any route with the same table, prefix and metric. */
   plant(host: SimulatedHost, route: Omit<KernelRoute, 'owned'>): void {
     const alien = { ...route, owned: false }
     this.referee.planted.get(host)?.set(formatRouteKey(route), alien)
@@ -450,7 +458,7 @@ export class SimulatedCluster {
     host.kernel.removeRoute(route)
   }
 
-  /** Adds a malicious member, which can publish forged entries. */
+  /** Adds a malicious member, which can publish forged records and tombstones. */
   insider(): CompromisedMember {
     const addresses = this.hosts.flatMap((host) => host.addresses.slice(0, 1))
     const insider = new CompromisedMember(this.world, this.network, {
@@ -476,7 +484,7 @@ export class SimulatedCluster {
   }
 
   #boot(host: SimulatedHost): void {
-    // Two overlapping faults may both try to restart it.
+    // The agent may already be running, because two overlapping faults can both restart it.
     if (host.isRunning) return
     this.referee.booting(host)
     const containers = leasesOf(host).map((lease) => lease.address)

@@ -6,7 +6,7 @@ import type { Millis } from '../../src/core/step/rng.ts'
 export class Connectivity {
   readonly #groups = new Map<NodeId, number>()
   readonly #dark = new Set<NodeId>()
-  /** One-way failures as `sender>receiver`. */
+  /** The directions in which packets are dropped, each as `sender>receiver`. */
   readonly #muted = new Set<string>()
   /** Additional delay of everything that a host sends and receives. */
   readonly #clogged = new Map<NodeId, Millis>()
@@ -66,8 +66,8 @@ export class Connectivity {
   }
 
   /**
-   * True if packets in this direction are dropped. The size check avoids building the key for every pair of hosts,
-   * which would take a sixth of the checkers' time.
+   * True if packets in this direction are dropped. Testing for an empty set first is an optimisation: building the key
+   * for every pair of hosts would take a sixth of the checkers' time.
    */
   #isMuted(from: NodeId, to: NodeId): boolean {
     return this.#muted.size > 0 && this.#muted.has(`${from}>${to}`)

@@ -1,6 +1,6 @@
 /**
- * Makes an agent behave like a version before 0.3.0, which does not support paged lists. Such an agent reads and
- * publishes lists only as strings inside records, and forwards other nodes' records unchanged.
+ * Makes an agent behave like a version before 0.3.0. Such an agent cannot exchange container lists in separate pages.
+ * It reads and publishes them only as strings inside node records, and forwards other nodes' records unchanged.
  */
 
 import type { Effect, StoredState } from '../../src/core/effect.ts'

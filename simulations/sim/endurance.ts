@@ -76,7 +76,7 @@ function comeAndGo(swarm: SimulatedCluster, times: number): void {
       'only survivors are known',
       host.name,
     )
-    // Each departed node frees one subnet, so at most that many freed prefixes may be remembered.
+    // An agent stores one fence (reclaim counter) per freed subnet, and each departed node frees one subnet.
     swarm.expect(fences <= transientNodes, `${fences} fences`, host.name)
   }
 }

@@ -18,7 +18,7 @@ interface Expected {
 export class ExpectedRoutes {
   readonly #routes = new Map<string, Expected>()
   readonly #own = new Map<NodeId, number>()
-  /** False if routes differ between hosts, which this check does not cover. */
+  /** False if the expected routes differ from host to host, in which case this fast path cannot be used. */
   readonly #isPlain: boolean
 
   constructor({ standings, keepers, recordOf, isGone }: ConnectedHostGroup) {
@@ -41,7 +41,8 @@ export class ExpectedRoutes {
     let owned = 0
     for (const route of routes) {
       if (!route.owned) {
-        // A local network inside the pool suppresses some routes, which only the full check handles.
+        // If another program's route overlaps the pool, the agent leaves out some of its own routes. Only the full
+        // check handles that case.
         const isElsewhere = config.pools.every(({ prefix }) => !overlaps(prefix, route.prefix))
         if (isElsewhere || held.some(({ prefix }) => prefix.text === route.prefix.text)) continue
         return false

@@ -120,7 +120,8 @@ function setUpAnew(swarm: SimulatedCluster): void {
   for (let round = 1; round <= 3; round += 1) {
     host = swarm.setUpAnew(host)
     swarm.settle(`set up anew, time ${round}`, 60_000)
-    // The eviction of the old node removes the last route to its subnet.
+    // Wait until each host has exactly one route per peer. The extra route to the old node's subnet disappears when
+    // that node is evicted.
     const isOne = () =>
       swarm.running.every((each) => ownedRoutesOf(each).length === swarm.running.length - 1)
     swarm.world.runUntil(isOne, { withinMs: 120_000, everyMs: 500 })
@@ -180,7 +181,7 @@ function leasesOutlive(swarm: SimulatedCluster): void {
   swarm.start(swarm.hosts, 500)
   swarm.settle('apart', 180_000)
   for (const host of swarm.hosts) swarm.allocate(host, random.below(40))
-  // An address that both sides grant.
+  // Both halves grant this address, so that it is in conflict after the merge.
   const doubled = addressOf('172.16.3.254')
   const holders = swarm.hosts.filter((host) => swarm.subnetOf(host) === '172.16.0.0/22')
   for (const host of holders) swarm.allocateAt(host, doubled)

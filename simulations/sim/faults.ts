@@ -14,7 +14,7 @@ export type Fault = (swarm: SimulatedCluster, hosts: readonly SimulatedHost[]) =
 
 export const noRepair = (): void => undefined
 const clogMs = 700
-/** Longer than any command waits for the disk. */
+/** The write delay of a slow disk. It is longer than any command waits for a write. */
 const slowDiskMs = 3_000
 const clockStepMs = 3_600_000
 
@@ -137,7 +137,7 @@ export const faults = {
     startStoppedHosts(swarm, hit)
     return noRepair
   },
-  // Restarts each agent and crashes it at one of its first disk writes.
+  // Restarts each agent and crashes it at one of its first three disk writes.
   'crash-at-write': (swarm, hosts) => {
     const hit = hosts.filter((host) => host.isRunning)
     for (const [index, host] of hit.entries()) {
@@ -147,7 +147,8 @@ export const faults = {
     startStoppedHosts(swarm, hit)
     return () => {
       for (const host of hit) host.crashAt = undefined
-      // Retry the restart, because a slow disk may delay a crash that was already scheduled.
+      // Try the restart several times. On a slow disk, a crash that was already triggered may happen only after this
+      // repair.
       for (const laterMs of restartsMs)
         swarm.world.after(laterMs, () => startStoppedHosts(swarm, hit))
     }
@@ -231,8 +232,8 @@ export const faults = {
 } as const satisfies Record<string, Fault>
 
 /**
- * Creates a fault that affects randomly chosen kinds of adapter calls. Half of the agents also restart, so that they
- * have no cached results to rely on.
+ * Creates a fault that makes some kinds of adapter calls fail, slow down or hang. The kinds are chosen at random. About
+ * half of the agents also restart, so that they have no cached results to rely on.
  */
 function somePorts(fault: AdapterFault): Fault {
   return (swarm, hosts) => {

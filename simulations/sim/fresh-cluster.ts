@@ -10,7 +10,7 @@ import { enableEncryption } from './make-host.ts'
 import type { Violation } from './observed.ts'
 import { startWireguardKeepalives } from './sites.ts'
 
-/** How long to wait for stale state to expire. Reports about untrusted nodes last the longest. */
+/** How long to wait for stale state to expire. The longest-lived state is the agents' reports about untrusted nodes. */
 const expiryMs = 600_000
 const startMs = 45_000
 

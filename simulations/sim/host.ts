@@ -37,10 +37,12 @@ import type { SimulatedWorld } from './world.ts'
 
 /** Hooks through which a simulated host reports its activity to the checkers. */
 export interface HostObserver {
-  /** Called just before the host stores its own entry. Other nodes may receive the entry from then on. */
+  /**
+   * Called just before the host writes its own record or tombstone to disk. Other nodes may receive it from then on.
+   */
   wrote(host: SimulatedHost, entry: Entry): void
   published(host: SimulatedHost, entry: Entry): void
-  /** Called with the effects of one event, in order. */
+  /** Called with the effects that the agent produced for one event, in order. */
   decided(host: SimulatedHost, effects: readonly Effect[]): void
   /** Called after each of the agent's calls to the kernel. */
   called(host: SimulatedHost, port: AdapterCallKind): void
@@ -65,9 +67,9 @@ export interface SimulatedHostOptions {
   readonly place: readonly Address[]
   readonly seeds: readonly string[]
   readonly keys: KeyPair
-  /** Encodes and signs entries as a newer version of the agent would. */
+  /** Encodes and signs records and tombstones as a newer version of the agent would. */
   readonly laterSeal: SignEntry
-  /** The error of the host's wall clock. */
+  /** The offset of the host's wall clock from the true time. */
   readonly clockSkewMs: Millis
 }
 
@@ -86,7 +88,7 @@ const callMs: readonly [Millis, Millis] = [0.1, 1.5]
 const routeMs = 0.005
 const slowMs = 2_000
 const alarmMsMin = 0.001
-/** The maximum relative error of clocks. */
+/** The most by which a host's clock runs fast or slow, as a fraction of the true rate. */
 const driftMax = 0.002
 /** The wall clock at the start of the simulation. */
 const epochMs = 1_800_000_000_000
@@ -107,7 +109,10 @@ export class SimulatedHost {
   readonly #random: Random
   readonly #replies = new Map<number, CommandResult>()
   #process: Process | undefined
-  /** How many agent processes have exited. Pending callbacks compare it to detect that their process is gone. */
+  /**
+   * How many agent processes have exited on this host. If this changes while a callback is pending, the process that
+   * scheduled the callback is gone.
+   */
   #ended = 0
   #commandIds = 0
   #exitCode: number | undefined
@@ -120,12 +125,12 @@ export class SimulatedHost {
   #certificate: Uint8Array | undefined
   /** If true, the next start simulates a newer version of the agent. */
   isUpgraded = false
-  /** If true, the next start simulates an older agent without paged lists. */
+  /** If true, the next start simulates an older agent, which cannot exchange container lists in pages. */
   isDowngraded = false
   /** Overrides the source address of outgoing connections. Peers do not dial this address. */
   sourceAddress: Address | undefined
   probesSent = 0
-  /** The error of the wall clock when the agent started. */
+  /** The wall clock's offset from the true time when the agent started. */
   agentSkewMs: Millis = 0
   readonly portFaults = new Map<AdapterCallKind, AdapterFault>()
   /** Crashes the agent before or after its n-th disk write, counted from its start. */
@@ -164,7 +169,10 @@ export class SimulatedHost {
     return all.flatMap((address) => (address ? toMultiaddr(address, this.config.port) : []))
   }
 
-  /** The host's site and NAT. A change affects a running agent only after `readdress`. */
+  /**
+   * The host's local network and the NAT in front of it, if any. A change affects a running agent only after
+   * `readdress`.
+   */
   get location(): NetworkLocation {
     return this.wireguard.location
   }
@@ -264,7 +272,7 @@ export class SimulatedHost {
     for (const callback of this.#held.splice(0)) callback()
   }
 
-  /** Sets the error of the wall clock. The agent sees the change only at its next start. */
+  /** Sets the wall clock's offset from the true time. The agent sees the change only at its next start. */
   setClock(skewMs: Millis): void {
     this.#trace(`! clock ${skewMs}`)
     this.#clockSkewMs = skewMs
@@ -411,8 +419,8 @@ export class SimulatedHost {
   }
 
   /**
-   * The WireGuard device's public key. Empty if the host advertises a stolen public key, because it cannot complete a
-   * handshake without the private key.
+   * The public key of the simulated WireGuard device. A host that advertises a stolen public key lacks the private key,
+   * so it gets an empty key here and its handshakes fail.
    */
   get #deviceKey(): string {
     const { offer, isProven } = this.encryption ?? {}
@@ -499,7 +507,7 @@ export class SimulatedHost {
         ),
       dialBack: (peer, addresses) => network.dialBack(station, peer, addresses),
       connect: (peers) => station.want(peers),
-      // Simulated hosts find each other only through seeds.
+      // Discovery does nothing, because simulated hosts find each other only through seeds.
       seek: () => undefined,
       disconnect: (peer) => network.disconnect(station, peer),
     }
@@ -520,7 +528,8 @@ export class SimulatedHost {
     return new VirtualPromise(
       (callback) => this.#after(delayMs, () => answer(callback)),
       () => {
-        // A program that times out may or may not have done its work.
+        // Half of the failing firewall calls still take effect, like an external program that times out after doing its
+        // work.
         if (fault === 'failing' && !(port === 'firewall' && this.#random.chance(0.5)))
           throw new Error('EIO')
         const value = act()

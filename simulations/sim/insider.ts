@@ -57,8 +57,8 @@ export class CompromisedMember {
   }
 
   /**
-   * Sends forged entries to all nodes, both as sync messages and by gossip. Entries that fail decoding or signature
-   * verification are skipped, because they would never reach an agent's core.
+   * Sends forged records and tombstones to all nodes, both as sync messages and by gossip. Those that fail decoding or
+   * signature verification are skipped, because they would never reach an agent's core.
    */
   publish(words: RecordAttack, victims: readonly Entry<NodeRecord>[]): void {
     const scene = {

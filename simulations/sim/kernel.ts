@@ -85,7 +85,7 @@ export class FakeKernel {
   #linkIndex = uplinkIndex
   #failures = 0
   #writes = 0
-  /** The number of writes to test routes. */
+  /** The number of writes to the temporary routes with which the agent tests paths to other hosts. */
   testWrites = 0
 
   constructor(options: FakeKernelOptions) {
@@ -164,7 +164,7 @@ export class FakeKernel {
     return { restored }
   }
 
-  /** The addresses for which the bridge answers neighbour requests. */
+  /** The addresses for which the container bridge acts as an ARP or NDP proxy. */
   get answers(): NeighbourProxyConfig {
     return this.#answers
   }
@@ -254,7 +254,8 @@ export class FakeKernel {
     return this.#match(destination, 0)?.target
   }
 
-  // Changes by other programs, which the agent sees as drift or alien routes
+  // Changes that other programs make to the kernel. The agent sees them as drift in its own state, or as foreign
+  // routes.
 
   /** Like `ip route replace`. */
   putRoute(route: KernelRoute): void {
@@ -387,7 +388,7 @@ export class FakeKernel {
     this.#later(() => this.#deliver?.({ type: 'kernel-overrun', reason }))
   }
 
-  /** Makes the next `count` writes fail. */
+  /** Makes the next `count` route writes fail with ENOBUFS. */
   failWrites(count: number): void {
     this.#failures = count
   }
@@ -403,8 +404,8 @@ export class FakeKernel {
       if (!found?.owned) return ['absent', 'ESRCH']
       if (leadsElsewhere(found.target, change.nextHop)) return ['absent', 'ESRCH']
       this.#routes.delete(key)
-      // The removed route may have hidden a connected route with the same key. Restore that route, because Linux would
-      // have kept it.
+      // This simulation stores one route per key, so the removed route may have displaced a connected route. Restore
+      // the connected route, because Linux would have kept both.
       for (const held of this.#addresses)
         if (held.length === key.prefix.length && containsAddress(key.prefix, held.address))
           this.#connect(held)
@@ -424,7 +425,10 @@ export class FakeKernel {
     return ['done']
   }
 
-  /** Returns the link on which an address is reached without a gateway. `ifindex` 0 allows any. */
+  /**
+   * Returns the index of the interface on which `nextHop` is directly reachable. A non-zero `ifindex` restricts the
+   * search to that interface.
+   */
   #linkOf(nextHop: Address, ifindex: number): number | undefined {
     if (isUnroutable(nextHop)) return undefined
     if (this.#addresses.some(({ address }) => address.text === nextHop.text)) return undefined
@@ -514,7 +518,7 @@ export class FakeKernel {
       if (route.target.type === 'unreachable' || route.target.ifindex !== ifindex) continue
       if (only !== undefined && route.prefix.family !== only) continue
       this.#routes.delete(route)
-      // IPv4 routes disappear silently.
+      // Like Linux, send a notification for removed IPv6 routes only.
       if (route.prefix.family === 6) this.#reportRoute('route-removed', route)
     }
   }
@@ -551,8 +555,8 @@ export class FakeKernel {
 const linkOf = ({ kind: _, ...link }: Interface): Link => link
 
 /**
- * True for a temporary route of a path test: a host route to one of a subnet's first two addresses. If `subnetSize` is
- * smaller than the real subnets, there can be false positives.
+ * True for a /32 or /128 route to one of a subnet's first two addresses. Agents add such routes temporarily to test a
+ * path. If `subnetSize` is smaller than the real subnets, there can be false positives.
  */
 export const isPathTestRoute = (
   { prefix: { first, last } }: RouteKey,

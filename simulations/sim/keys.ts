@@ -49,7 +49,8 @@ export function switchKey(host: SimulatedHost, line: KeyChange): KeyChangeClassi
   invariant(keyFiles !== undefined, 'the host has a key')
   const standing = classifyKeyChange(line, keyFiles)
   if (standing !== 'next' && standing !== 'winning-rival') return standing
-  // Use the agent's key ids only if it has loaded the current key files. The real command waits for that.
+  // Use the agent's key ids only if it has loaded the current key files. The real `starling key` command waits until it
+  // has.
   const keyIds = agent?.view().keyIds
   const isCurrent = keyIds?.[0] === clusterKeyOf(keyFiles.key).id
   const { key, changes } = applyKeyChange(keyFiles, line, isCurrent ? keyIds : undefined)

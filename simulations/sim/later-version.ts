@@ -1,6 +1,6 @@
 /**
- * Simulates a newer version of the agent, which adds unknown fields to its records. The other nodes see the records as
- * this version decodes them.
+ * Simulates a newer version of the agent, which adds unknown fields to its records. The records pass through the
+ * current decoder before other nodes see them.
  */
 
 import { sign } from 'node:crypto'

@@ -25,7 +25,7 @@ export function checkLeasesReachable({ hosts, records, isGone }: ConnectedHostGr
   return [...holders.values()].flatMap((all) => {
     const keeping = all.filter(({ host, lease }) => !reportsLost(host, lease))
     const [only, ...others] = keeping
-    // The container that is entitled to the address may be on an unreachable host.
+    // All reachable hosts may report the address as lost if its rightful owner could be on an unreachable host.
     if (!only && records.some((record) => isGone(record.origin) && mayHave(record, all))) return []
     if (!only)
       return all.map(({ host, lease }) => violation(host, `all lost ${lease.address.text}`))
@@ -84,7 +84,10 @@ export function checkContainerNames({ hosts, records, isGone }: ConnectedHostGro
   })
 }
 
-/** A DNS lookup must return at least this many of the containers that share a name. */
+/**
+ * A DNS answer with at least this many addresses may omit further containers of the same name. A shorter answer must be
+ * complete.
+ */
 const answersMin = 128
 
 /** Checks that a host never grants an address again before it has been released, even after a crash. */
@@ -130,7 +133,10 @@ export class DuplicateLeaseChecker {
   }
 }
 
-/** True if the node holds the subnet or keeps some of its addresses. */
+/**
+ * True if the node could own a leased address: it claims the surrounding subnet, or still uses addresses from that
+ * subnet after losing it.
+ */
 const mayHave = ({ claims, kept }: NodeRecord, leases: readonly { lease: Lease }[]): boolean =>
   leases.some(({ lease: { address } }) =>
     [...claims, ...kept].some(({ prefix }) => containsAddress(prefix, address)),
@@ -160,7 +166,10 @@ function findRoutingFault(
     : `${address.text} of ${to.name} is not reached: ${target?.type ?? 'no route'}`
 }
 
-/** The routes of the main table, indexed because there may be hundreds for single addresses. */
+/**
+ * Longest-prefix lookup in the main routing table. Single-address routes are held in a map, because there may be
+ * hundreds.
+ */
 class Routes {
   readonly #single = new Map<string, KernelRoute>()
   readonly #broad: KernelRoute[] = []
@@ -187,8 +196,8 @@ class Routes {
 }
 
 /**
- * Yields the host routes expected for kept addresses, which containers still use after their node lost the subnet. They
- * are derived from the nodes' records.
+ * Yields the single-address routes that `host` should have, according to the nodes' records. They lead to containers
+ * that kept their addresses after their node lost the subnet.
  */
 export function* expectedRoutesForKeptAddresses(
   { records, keepers, standings, isGone }: ConnectedHostGroup,
@@ -211,8 +220,8 @@ export function* expectedRoutesForKeptAddresses(
       [...addressesIn(each)].some(({ text }) => text === address.text),
     )
     const awardee = nodes.find((node) => node === award?.node)
-    // The subnet's holder decides who keeps a contested address. If there is no reachable holder, the node with the
-    // lowest id keeps it.
+    // The node that now owns the subnet decides who keeps a contested address. If there is no reachable owner, the
+    // contender with the lowest id keeps it.
     const isUnheld = holder === undefined || isGone(holder.origin)
     const keeper = awardee ?? (isUnheld ? nodes.sort()[0] : undefined)
     if (keeper === undefined) continue

@@ -1,4 +1,7 @@
-/** Everything that nodes have published. The checkers derive their expectations from it. */
+/**
+ * A ledger of the records and tombstones that nodes have published. The checkers derive the expected cluster state from
+ * it.
+ */
 
 import {
   type OwnedClaim,
@@ -52,7 +55,7 @@ export class PublishedEntryLog {
     }
   }
 
-  /** Returns a copy of the ledger that contains only the given entries. */
+  /** Returns a copy of the ledger with only the given records and tombstones. The history of past claims is kept. */
   reducedTo(entries: Iterable<Entry>): PublishedEntryLog {
     const reduced = new PublishedEntryLog(this.#isOut)
     for (const owned of this.#past.values()) reduced.#past.set(pastKey(owned), owned)
@@ -61,8 +64,8 @@ export class PublishedEntryLog {
   }
 
   /**
-   * Rebuilds a node's state from the entries that survive, because its latest entry may never have reached another
-   * node.
+   * Replaces what the ledger holds for a node with the `entries` that survive on other hosts. Used when the node's disk
+   * is lost, because its latest record may never have reached another node.
    */
   rewrite(origin: NodeId, entries: Iterable<Entry>): void {
     const before = this.#entries.get(origin)
@@ -90,7 +93,7 @@ export class PublishedEntryLog {
     return this.#past.values()
   }
 
-  /** Called when the operator expelled or readmitted a node. */
+  /** Invalidates the cached claim results. Call it when the operator expels or readmits a node. */
   admissionChanged(): void {
     this.#standings = undefined
   }
@@ -99,7 +102,7 @@ export class PublishedEntryLog {
   get standings(): readonly ResolvedClaim[] {
     this.#standings ??= resolveClaims(this.#counting.flatMap(claimsOf), {
       fenceOf: (prefix) => this.fenceOf(prefix),
-      // A simulated cluster has one pool.
+      // All simulated nodes use the same pool, so every claim belongs to it.
       isOurs: () => true,
       isPinned: () => false,
       isHeld: () => false,

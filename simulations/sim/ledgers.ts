@@ -1,4 +1,4 @@
-/** Keeps a separate ledger of published entries for each side of a network partition. */
+/** Keeps a separate ledger of published records and tombstones for each side of a network partition. */
 
 import type { Entry, EntryBody } from '../../src/core/records/record.ts'
 import { PublishedEntryLog } from './ledger.ts'
@@ -22,7 +22,10 @@ export class PublishedEntriesByPartition {
     return this.#byGroup
   }
 
-  /** Splits the network. Each group then receives only its own records. */
+  /**
+   * Gives each side of a new partition its own copy of the ledger. From then on, a copy receives only what that side
+   * publishes.
+   */
   part(groups: number): void {
     const before = this.#joined()
     const parts = Array.from(

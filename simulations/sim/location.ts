@@ -1,9 +1,9 @@
-/** Describes where a simulated host is: on the public internet, or at a site behind NAT. */
+/** Describes where a simulated host is: on the public internet, or in a private network (a site) behind NAT. */
 
 import type { Address } from '../../src/core/ip/address.ts'
 
 export interface NetworkLocation {
-  /** The site's name. Hosts at the same site can reach each other's local addresses. */
+  /** The name of the host's local network. Hosts with the same `site` can reach each other's local addresses. */
   readonly site: string
   /** The external address of the host's NAT. If absent, every host can reach this host. */
   readonly outside?: Address

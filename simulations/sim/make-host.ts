@@ -45,18 +45,21 @@ export const clusterName = 'simulation'
 
 const port = 7946
 
-/** Names and service addresses are on, and all other features off. */
+/** By default, simulated agents run with container DNS names and service addresses, and no other optional features. */
 const settings = { dns: true, isolate: 'off' } as never
 const on = features.filter((feature) => feature.isOn?.(settings))
 const parts = (await Promise.all(on.flatMap((feature) => feature.part?.(settings) ?? []))).map(
   ({ createPart }) => createPart,
 )
 
-/** Values copied from another host. By default the addresses follow from the index, and the key is new. */
+/**
+ * Values to take over from another host. By default, a new host gets a fresh key pair and addresses derived from its
+ * index.
+ */
 export interface HostOverrides {
   readonly place?: readonly Address[]
   readonly keys?: KeyPair
-  /** An existing host whose site, cluster keys and settings the new host shares. */
+  /** An existing host whose network location, cluster keys and settings the new host shares. */
   readonly beside?: SimulatedHost
 }
 

@@ -15,7 +15,7 @@ import { SimulatedTransport, type SimulatedTransportDeps } from './transport.ts'
 import type { SimulatedWorld } from './world.ts'
 
 export interface NetworkFaults {
-  /** Minimum and maximum delay of a message. Different delays change the order of gossip. */
+  /** The minimum and maximum delay of a message. The variation can reorder gossip messages. */
   readonly latencyMs: readonly [Millis, Millis]
   readonly lossRate: number
   readonly duplicateRate: number
@@ -42,7 +42,7 @@ export interface SimulatedTrafficCounts {
 }
 
 /**
- * Failure detection delays, in multiples of `watchMs`:
+ * Failure detection delays, in multiples of the heartbeat interval `watchMs`:
  * - `watchedShare`: until a node that monitors a silent peer notices.
  * - `alarmedShare`: until the other nodes notice.
  * - `silentShare`: until a dial to the peer times out.
@@ -53,17 +53,20 @@ const silentShare = 1.2
 /** How long an unmonitored connection stays open after it falls silent. */
 const forgottenMs: readonly [Millis, Millis] = [25_000, 26_000]
 const dialTimeoutMs = 5_000
-/** How long to wait for an agent after its host has accepted the connection. */
+/** How long a dial waits for the remote agent's handshake after the remote kernel has accepted the connection. */
 const handshakeMs = 5_000
 const { watchMs } = defaultTiming
 
 export class SimulatedNetwork {
   readonly traffic = new Map<NodeId, SimulatedTrafficCounts>()
-  /** Counts the overdue heartbeats and unanswered dials that `strain` has caused. */
+  /** Counts the overdue heartbeats and unanswered dials that simulated packet loss (`strain`) has caused. */
   readonly strained = { overdue: 0, silent: 0 }
-  /** Nodes to which dial-backs fail, although other connections succeed. */
+  /**
+   * Nodes to which dial-backs fail, although other connections succeed. A dial-back is a peer's test of whether the
+   * node accepts incoming connections.
+   */
   readonly losesDialBacks = new Set<NodeId>()
-  /** The fraction of `pages` messages that are dropped, in addition to other losses. */
+  /** The extra loss rate for `pages` messages, which carry parts of the nodes' published container lists. */
   pageLossRate = 0
   #strain: HeartbeatLoss | undefined
   readonly #world: SimulatedWorld
@@ -95,7 +98,10 @@ export class SimulatedNetwork {
     return station
   }
 
-  /** Sets whether the process connects to others. It always listens. */
+  /**
+   * Sets whether the process takes part in the cluster. Going offline closes its connections, but it keeps listening on
+   * its port.
+   */
   goOnline(station: SimulatedTransport, isOnline: boolean): void {
     station.isOnline = isOnline
     if (isOnline) return
@@ -146,7 +152,7 @@ export class SimulatedNetwork {
     this.extend(station, addresses, location)
     for (const connection of station.connections()) {
       const peer = connection.other(station)
-      // The host's own kernel resets connections of a removed address.
+      // The moved host's end closes at once, because its kernel resets the connections that used a removed address.
       connection.close(station)
       if (peer.isRunning && connection.fallsSilent(peer)) this.#silence(peer, connection)
     }
@@ -268,7 +274,8 @@ export class SimulatedNetwork {
         if (!from.isRunning) return
         const connection = from.connection(peer)
         const isUseless = what === 'refused' || what === 'silent' || what === 'displaced'
-        // Like the real transport, this keeps a connection that was made during the probe.
+        // A failed probe closes only the connection that existed before it. As in the real transport, a connection made
+        // during the probe stays open.
         if (isUseless && connection && connection === before) this.#end(from, connection)
         from.deliver({ type: 'peer-probed', peer, answer: { type: what } })
       })
@@ -277,7 +284,7 @@ export class SimulatedNetwork {
     if (address === undefined) return answer('unknown', 0)
     if (!to && (this.#vacant.has(address) || this.#isPrivate(address)))
       return answer('silent', watchMs * silentShare)
-    // No agent has ever run on that host.
+    // No agent has ever run at that address, so the host refuses the connection.
     if (!to) return answer('refused', roundTripMs)
     if (!this.#reaches(from, to)) return answer('silent', watchMs * silentShare)
     if (to !== from && to.isRunning && from.keyFor(to) === undefined)
@@ -291,7 +298,7 @@ export class SimulatedNetwork {
       return answer('silent', watchMs * silentShare)
     }
     if (peer === from.id) {
-      // Two agents have the same identity.
+      // The prober has reached another agent with its own identity. Tell that agent about the duplicate.
       const [, , place = ''] = from.addresses[0]?.split('/') ?? []
       const met = parseAddress(place)
       if (met) this.#world.after(roundTripMs, () => to.deliver({ type: 'self-met', address: met }))
@@ -313,8 +320,8 @@ export class SimulatedNetwork {
   }
 
   /**
-   * Finds the process listening at an address, as seen from the given host. A host reaches its own site and all hosts
-   * without NAT.
+   * Finds the process listening at an address, as seen from the given host. A host can reach the hosts on its own local
+   * network, and all hosts that are not behind NAT.
    */
   #at(address: string, { location: { site } }: SimulatedTransport): SimulatedTransport | undefined {
     return this.#stations.get(site + address) ?? this.#stations.get(address)
@@ -337,7 +344,10 @@ export class SimulatedNetwork {
     for (const connection of from.connections()) this.#gossip(from, connection.other(from), entry)
   }
 
-  /** Forwards an entry to the mesh peers other than its sender. Called only for entries that the core has accepted. */
+  /**
+   * Forwards a gossip message to all gossip mesh peers except its sender. Called only for messages that the agent has
+   * accepted as valid.
+   */
   forward(
     from: SimulatedTransport,
     gossip: { readonly entry: Entry; readonly from: NodeId },
@@ -411,8 +421,8 @@ export class SimulatedNetwork {
   }
 
   /**
-   * Simulates missing heartbeats: reports the peer as overdue, and later closes the connection. The peer's watchers
-   * notice first and alert the other nodes.
+   * Simulates missing heartbeats: reports the peer as overdue, and later closes the connection. The nodes that monitor
+   * the peer notice first, and then alert the others.
    */
   #silence(station: SimulatedTransport, connection: SimulatedConnection<SimulatedTransport>): void {
     const peer = connection.other(station)
@@ -494,8 +504,8 @@ export class SimulatedNetwork {
 }
 
 /**
- * Returns the lookup keys for a host's addresses. Behind NAT they include the site, because different sites may use the
- * same addresses.
+ * Returns the lookup keys for a host's addresses. Behind NAT, a key includes the name of the private network (`site`),
+ * because several such networks may use the same addresses.
  */
 const placesOf = ({ location: { site, outside }, addresses }: SimulatedTransport): string[] =>
   addresses.map((address) => (outside ? site + address : address))

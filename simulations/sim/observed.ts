@@ -16,7 +16,7 @@ export interface Violation {
   readonly what: string
 }
 
-/** A running host as seen from outside. */
+/** The state of a running host, as the checkers see it. */
 export interface HostSnapshot {
   readonly name: string
   readonly id: NodeId
@@ -26,20 +26,20 @@ export interface HostSnapshot {
   readonly routes: readonly KernelRoute[]
   /** The index of the interface through which the host reaches its peers. */
   readonly uplink: number
-  /** The tunnel interface, or 0. */
+  /** The index of the tunnel interface, or 0 if there is none. */
   readonly tunnel: number
   readonly conditionsAt?: (address: Address) => UnderlayConditions | undefined
   /** True if the route works, which makes it acceptable even if a better one exists. */
   readonly isDetour?: (route: KernelRoute) => boolean
   /** Present if the host encrypts. Returns the node at which a packet to the address arrives. */
   readonly behindWireguard?: (to: Address) => NodeId | undefined
-  /** The container bridge. */
+  /** The interface index of the container bridge, if it exists. */
   readonly bridge: number | undefined
   /** The leases on the host's disk. */
   readonly leases: readonly Lease[]
   /** Routes that the scenario added on behalf of other programs. */
   readonly planted: readonly KernelRoute[]
-  /** Returns the agent's view. It is computed on demand, because that is expensive. */
+  /** Returns the agent's view of the cluster. Building it is expensive, so it is done only on demand. */
   view(): AgentView
 }
 

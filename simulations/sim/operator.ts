@@ -15,7 +15,7 @@ export class SimulatedOperator {
   readonly #cluster: string
   readonly #signed = new Map<NodeId, string[]>()
   readonly #revoked = new Set<string>()
-  /** Nodes with a pinned subnet, and the pinned subnets. */
+  /** The subnets that certificates have reserved (pinned) for a node, and the ids of those nodes. */
   readonly #moved = new Set<string>()
   #serial = 0
 
@@ -24,7 +24,7 @@ export class SimulatedOperator {
     this.#keys = keyPairFromSeed(seed)
   }
 
-  /** Returns the configuration with which an agent accepts this operator. */
+  /** Returns the admission settings that make an agent trust the certificates that this operator signs. */
   admission(certificate: Uint8Array): AdmissionConfig {
     const read = createCredentialVerifier([this.#keys.publicKey])
     return { mode: 'signed', read, listen: [], certificate }
@@ -59,7 +59,10 @@ export class SimulatedOperator {
     return certificate !== undefined && this.#revoked.has(textOf(certificate))
   }
 
-  /** True if a pin involves this node or this subnet, so that the node may legitimately lose the subnet. */
+  /**
+   * True if the node may legitimately lose the subnet. That is the case if a certificate has reserved some subnet for
+   * this node, or this subnet for some node.
+   */
   mayMove(node: NodeId, subnet: Prefix): boolean {
     return this.#moved.has(node) || this.#moved.has(subnet.text)
   }

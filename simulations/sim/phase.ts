@@ -1,4 +1,7 @@
-/** Measures a phase of a scenario: milestones in virtual time, and costs. */
+/**
+ * Measures one phase of a scenario: the virtual time that it takes to converge, and the messages and kernel writes that
+ * it needs.
+ */
 
 import type { Note } from '../../src/core/note.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
@@ -32,7 +35,7 @@ export class PhaseRecorder {
   #lastConfirmedAt: Millis | undefined
   #lastApplyAt: Millis | undefined
 
-  /** `before`: the totals when the phase started. */
+  /** `before` holds the counters at the start of the phase. */
   constructor(before: WorkCounters, now: Millis) {
     this.#before = before
     this.#startedAt = now

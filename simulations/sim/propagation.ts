@@ -18,7 +18,7 @@ export interface PropagationOptions extends Pick<SimulatedClusterOptions, 'nodes
 }
 
 const stepMs = 20
-/** 1,024 hosts would leave no room for service addresses in the default pool. */
+/** A larger pool than the default, in which 1,024 hosts would leave no room for service addresses. */
 const pool = { prefix: prefixOf('10.64.0.0/10'), subnetLength: 22 }
 const faults = { lossRate: 0, duplicateRate: 0, latencyMs: [1, 5] } as const
 
@@ -57,7 +57,8 @@ export function measurePropagation({ samples, knows, ...options }: PropagationOp
     }
   }
   for (const isKnown of swarm.hosts.map(run)) while (!isKnown()) world.runFor(500)
-  // Wait for the seed to close its bootstrap connections. Until then it is a shortcut between all hosts.
+  // Wait for the seed to close its bootstrap connections. Until then it is connected to every host, so news would
+  // spread unrealistically fast.
   world.runFor(45_000)
 
   const waiting = new Map<() => boolean, { readonly at: Millis; readonly isSample: boolean }>()
@@ -67,7 +68,8 @@ export function measurePropagation({ samples, knows, ...options }: PropagationOp
   while (takenMs.length < samples) {
     if (world.now >= nextAt) {
       const host = swarm.host(world.random.below(options.nodes))
-      // Later containers keep the load up until the slowest sample has arrived.
+      // Only the first `samples` containers are timed. Later ones keep the load steady until every timed container is
+      // known everywhere.
       waiting.set(run(host), { at: world.now, isSample: started < samples })
       started += 1
       nextAt += 60_000 / options.nodes

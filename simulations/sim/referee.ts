@@ -54,7 +54,7 @@ const pollMs = 100
 /** How long to let pending gossip drain after the last kernel has converged. */
 const drainMs = 10_000
 const quietMs = 60_000
-/** The time within which a node must learn whether its peers have the same digest. */
+/** The time within which a node must learn whether its peers have the same state digest. */
 const agreementMs = 3_000
 /** The interval between invariant checks in `endure`. */
 const checkMs = 500
@@ -90,7 +90,9 @@ export class InvariantMonitor implements HostObserver {
   readonly #floods = new FloodDetector()
   readonly allocations = new SimulatedAllocations()
   readonly insiders: CompromisedMember[] = []
-  /** The stored entry with which each agent started, kept until the agent first publishes. */
+  /**
+   * Each agent's own record as it was on disk at startup. It is removed from this map when the agent first publishes.
+   */
   readonly #bootedWith = new Map<SimulatedHost, Entry>()
   /** The hosts whose traffic must not be interrupted. */
   readonly #flowing = new Map<SimulatedHost, TrafficEndpoint>()
@@ -106,11 +108,11 @@ export class InvariantMonitor implements HostObserver {
     this.#phase = this.#newPhase()
   }
 
-  /** Called before an agent starts. */
+  /** Prepares the checks for an agent that is about to start. */
   booting(host: SimulatedHost): void {
     this.#inSync.delete(host)
-    // Create the ledger for the host's partition now. The checks skip partitions without a ledger, so the host would
-    // wrongly count as converged.
+    // Make sure that the host's partition has a ledger of published records. The checks skip partitions without one, so
+    // the host would wrongly count as converged.
     this.#ledgerOf(host)
     const { entry } = host.store.load().own
     if (entry) this.#bootedWith.set(host, entry)
@@ -199,7 +201,7 @@ export class InvariantMonitor implements HostObserver {
 
   /**
    * Checks that every host reports that the cluster has converged. Waits briefly, because a host that has just gained a
-   * peer cannot know yet.
+   * peer has not yet compared digests with it.
    */
   #checkReportedConvergence(): Violation[] {
     let unsure = this.#swarm.running
@@ -227,7 +229,8 @@ export class InvariantMonitor implements HostObserver {
     const before = this.#durablyBefore(host, entry) ?? ledger.get(entry.body.origin)
     this.#published += 1
     this.violations.push(...this.versions.published(host, entry))
-    // Skip cloned identities, because the original and the clone confirm claims independently.
+    // Skip the check for lost subnets if the identity was cloned, because the original and the clone confirm claims
+    // independently.
     if (entry.body.origin === host.config.self && !this.versions.isExempt(host.config.self)) {
       this.violations.push(
         ...checkNoSubnetTheft(host, { before, after: entry }, ledger.past, {
@@ -348,8 +351,8 @@ export class InvariantMonitor implements HostObserver {
           },
           isGone: (origin: NodeId) =>
             this.#swarm.network.isGone(origin, group) &&
-            // Only hosts at the same site can detect that a host behind NAT is down, so do not require the cluster to
-            // notice.
+            // Only hosts on the same private network can detect that a host behind NAT is down, so do not require the
+            // cluster to notice.
             !(recordOfEntry(ledger.get(origin))?.nat && isOnlyMissed(hosts[0], origin)),
           isStrange: ({ text }: Prefix) => this.insiders.some(({ wanted }) => wanted.has(text)),
         },

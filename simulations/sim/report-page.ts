@@ -34,7 +34,7 @@ function section(outcome: SimulationResult, fold: 'open' | ''): string[] {
 
 function overTime(outcome: SimulationResult): Chart[] {
   const marks = outcome.marks.map(({ atMs, what }) => ({ at: atMs / 1_000, what }))
-  // Cut the chart shortly after the last mark, because nothing happens later.
+  // End the chart shortly after the scenario's last action, because nothing happens later.
   const to = Math.min(outcome.virtualMs / 1_000, 1.15 * Math.max(5, ...marks.map(({ at }) => at)))
   const x = { label: 'virtual time, s', to }
   const samples = outcome.samples.filter(({ atMs }) => atMs / 1_000 <= to)

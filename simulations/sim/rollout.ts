@@ -33,7 +33,7 @@ export const rolloutUnderFaultsScenario = (seed: number, only?: ReadonlySet<numb
 class Rollout implements FaultStormHooks {
   readonly #swarm: SimulatedCluster
   readonly #random: Random
-  /** The lines that `starling key rotate` has printed, oldest first. */
+  /** The key changes made so far, oldest first. Each stands for a line that `starling key rotate` prints. */
   readonly #lines: KeyChange[] = []
   /** All identities of the stolen host. */
   readonly #stolen = new Set<NodeId>()
@@ -56,7 +56,8 @@ class Rollout implements FaultStormHooks {
     const count = 1 + this.#random.below(2)
     for (const host of this.#random.sample(this.#swarm.hosts, count)) {
       this.#rotate(host, [])
-      // Advance just enough for the serial numbers to differ, but not enough for a message to arrive.
+      // Advance the clock just enough to give the two rotations different serial numbers, but too little for either
+      // host to hear from the other.
       this.#swarm.world.runFor(0.01)
     }
     for (const line of this.#lines) this.#visitAll((host) => switchKey(host, line))
@@ -160,7 +161,8 @@ class Rollout implements FaultStormHooks {
       const isStolen = view.nodes.some(({ record }) => this.#stolen.has(record.origin))
       swarm.expect(view.keyIds[0] !== newest || !isStolen, 'the thief is back', host.name)
       const isRequired = view.own.wireguard?.isRequired === true
-      // Restoring an older backup of the state also reverts the decision to require encryption.
+      // A host that was restored from a backup may stop requiring encryption, because the backup can predate that
+      // decision. Such hosts are also exempt from the version check.
       const mayForget = swarm.referee.versions.isExempt(host.config.self)
       swarm.expect(isRequired || mayForget || !this.#requiring.has(host), 'it fell back', host.name)
       if (isRequired) this.#requiring.add(host)

@@ -39,7 +39,10 @@ export class RouteTable {
     return this.#routes.values()
   }
 
-  /** Returns the longest match in the first table that has one, with the lowest metric. `ifindex` 0 allows any link. */
+  /**
+   * Looks up `destination` in each of `tables` until one has a match. The longest prefix wins, then the lowest metric.
+   * A non-zero `ifindex` restricts the lookup to that interface.
+   */
   match(
     destination: Address,
     ifindex: number,

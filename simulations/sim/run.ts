@@ -41,9 +41,9 @@ ${[...scenarios, faultStormScenario(1), rolloutUnderFaultsScenario(1)].map(({ na
 `
 
 const nodesMax = 4_096
-/** The cluster sizes used for storms. */
+/** The cluster sizes used for storms (runs of random faults). */
 const stormSizes = [3, 4, 5, 6, 8, 10, 12, 16, 24, 40]
-/** How many lines of a failed storm's trace to print. */
+/** How many of the last trace lines to print when a run of random faults fails. */
 const lastLines = 40
 
 process.exitCode = await main(process.argv.slice(2))
@@ -124,7 +124,7 @@ function smallestText(smallest: FaultStormCase): string {
 interface Parsed {
   readonly options: SimulationOptions
   readonly count: number
-  /** The number of storms to play, or 0. */
+  /** The number of storms (runs of random faults) to simulate, or 0. */
   readonly swarm: number
   readonly page: Page | undefined
 }
@@ -162,7 +162,7 @@ function parse(args: string[]): Parsed | string | undefined {
   const faults = faultsOf(values)
   if (typeof faults === 'string') return faults
   const options = { scenario, nodes, seed, faults, times }
-  // Unbuffered, because the last lines before a crash are the important ones.
+  // Write the trace synchronously, so that a crash cannot lose the last lines, which matter most.
   const onTrace = (line: string) => void writeSync(2, `${line}\n`)
   const sizes = values.sizes === undefined ? [nodes] : values.sizes.split(',').map(Number)
   if (!sizes.every((size) => isNatural(size, scenario))) {

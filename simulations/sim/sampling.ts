@@ -11,11 +11,11 @@ export interface ClusterSample {
   readonly atMs: Millis
   /** The number of running agents. */
   readonly hosts: number
-  /** The number of agents that have the most common digest. */
+  /** The size of the largest group of agents that have the same state digest. */
   readonly agreed: number
   /** The number of agents whose kernel routes are correct. */
   readonly complete: number
-  /** The number of losing claims. */
+  /** The number of subnet claims that lose to a competing claim. */
   readonly conflicts: number
   /** Messages sent since the start. `bytes` is cumulative too. */
   readonly messages: number

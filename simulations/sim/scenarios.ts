@@ -16,7 +16,10 @@ import { routerScenarios } from './routers.ts'
 import { defaultScenarioPool, firstHostAsSeed, ownedRoutesOf, type Scenario } from './scenario.ts'
 import { natSiteScenarios } from './sites.ts'
 
-/** Returns a pool with fewer subnets than hosts: the largest power of two below their number. */
+/**
+ * Returns a pool that is too small for the cluster. Its subnet count is the largest power of two below the number of
+ * hosts.
+ */
 const narrow = (nodes: number): Pool => {
   const bits = Math.ceil(Math.log2(nodes)) - 1
   return { prefix: prefixOf(`172.16.0.0/${22 - bits}`), subnetLength: 22 }
@@ -102,7 +105,7 @@ export const scenarios: readonly Scenario[] = [
     nodesMin: 3,
     seeds: firstHostAsSeed,
     pool: defaultScenarioPool,
-    // Resync often, because failed writes are retried at a resync.
+    // Resync with the kernel often, because that is when failed route writes are retried.
     timing: { resyncMs: 20_000 },
     play: kernelFaults,
   },
@@ -160,7 +163,7 @@ function partitionAndHeal(swarm: SimulatedCluster): void {
 function crashRestart(swarm: SimulatedCluster): void {
   const { random } = swarm.world
   swarm.start(swarm.hosts, 500)
-  // Crashes while nodes join and claim, at any point of a write.
+  // Crash agents at random times while they join and claim subnets, so that a crash can hit any stage of a disk write.
   for (let round = 0; round < swarm.hosts.length; round += 1) {
     swarm.world.runFor(random.between(0, 3_000 / swarm.hosts.length))
     const victim = swarm.host(random.below(swarm.hosts.length))
@@ -234,7 +237,7 @@ function aliens(swarm: SimulatedCluster): void {
     metric: 0,
     target: { type: 'via', nextHop: router, ifindex: 2 },
   })
-  // Routes broader than the pool exclude nothing.
+  // Foreign routes that cover the whole pool must not stop any subnet from being claimed.
   for (const host of swarm.hosts) swarm.plant(host, via('0.0.0.0/0'))
   swarm.plant(second, via('172.16.0.0/12'))
   // The lowest subnet overlaps a local network, so nobody may claim it.
@@ -282,7 +285,10 @@ function evict(swarm: SimulatedCluster): void {
   swarm.referee.stayQuiet('back')
 }
 
-/** Plays each attack in random order. Before some of them a host goes down, and returns afterwards. */
+/**
+ * Runs every attack of a malicious member, in random order. For some attacks, one host is stopped beforehand and
+ * restarted afterwards.
+ */
 function insider(swarm: SimulatedCluster): void {
   const { random } = swarm.world
   const [newcomer, ...hosts] = [...swarm.hosts].reverse()

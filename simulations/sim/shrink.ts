@@ -7,11 +7,11 @@ import { faultStormScenario, pickRandomFaults } from './storm.ts'
 export interface FaultStormCase {
   readonly seed: number
   readonly nodes: number
-  /** Indexes of the faults to play. */
+  /** The faults to inject, as indexes into the list that `pickRandomFaults` returns for the seed. */
   readonly only: readonly number[]
 }
 
-/** Limit on the number of simulations. */
+/** The most simulations to run while shrinking one failure. */
 const triesMax = 60
 
 export const fullFaultStormCase = (seed: number, nodes: number): FaultStormCase => ({

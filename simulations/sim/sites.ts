@@ -1,4 +1,4 @@
-/** Layouts, faults and scenarios for encrypted clusters with hosts behind NAT. */
+/** Network layouts, faults and scenarios for encrypted clusters with hosts behind NAT. */
 
 import type { Note } from '../../src/core/note.ts'
 import { addressOf } from '../literal.ts'
@@ -16,8 +16,9 @@ const siteCount = 3
 const keepaliveMs = 25_000
 
 /**
- * Makes all hosts require encryption and spreads them over sites. The first `open` hosts have no NAT and, except for
- * the seed, a global IPv6 address. The rest are behind NAT, at sites that all use the same private addresses.
+ * Makes all hosts require encryption, and spreads them over several networks. The first `open` hosts are not behind
+ * NAT, and all of those but the seed get a global IPv6 address. The other hosts go behind NAT, in private networks that
+ * all use the same addresses.
  */
 export function spreadOverNatSites(swarm: SimulatedCluster, open: number): void {
   encryptAll(swarm)

@@ -21,7 +21,10 @@ export class FakeStore {
   delayMs: Millis = 0
   #own: OwnNodeState = emptyOwn
   #known: readonly EntryWithTtl[] = []
-  /** The latest records. Each pending write stores these. */
+  /**
+   * The records most recently passed to `persistKnown`. A pending write stores these when it completes, even if it
+   * began with older ones.
+   */
   #newestKnown: readonly EntryWithTtl[] = []
   #lists: readonly StoredLists[] = []
   readonly #leases = new LeaseTable()

@@ -12,7 +12,7 @@ export function storedOwnEntryOf(host: SimulatedHost): Entry<NodeRecord> | undef
 export const storedOwnRecordOf = (host: SimulatedHost): NodeRecord | undefined =>
   storedOwnEntryOf(host)?.body
 
-/** Returns everything on a host's disk. */
+/** Returns all records and tombstones on a host's disk, including its own. */
 export function storedEntriesOf({ store }: SimulatedHost): Entry[] {
   const { known, own } = store.load()
   return [...known.map(({ entry }) => entry), ...(own.entry ? [own.entry] : [])]

@@ -21,7 +21,10 @@ import { randomUnderlayConditions } from './underlay.ts'
 
 const allFaults = { ...faults, ...natSiteFaults, ...networkFaults, ...hostMoveFaults }
 
-/** One scheduled fault. It is independent of the cluster size and of the other faults, so a storm can be shrunk. */
+/**
+ * One scheduled fault. It does not depend on the cluster size or on other faults, so a failing run can be retried with
+ * fewer hosts or faults.
+ */
 export interface RandomFault {
   readonly name: keyof typeof allFaults
   readonly atMs: Millis
@@ -35,19 +38,19 @@ const stormMs = 60_000
 const faultMsMax = 30_000
 /** The time limit for converging after the last fault is repaired. */
 const mendedMs = 60_000
-/** The time within which nodes withdraw their reports about nodes that have left or been evicted. */
+/** The time within which nodes withdraw their failure reports about nodes that have left or been evicted. */
 export const failureReportExpiryMs = 180_000
 
 /** Faults of an agent, its disk or its helper programs. None of them may interrupt traffic. */
 const harmless =
   /^(crash|freeze|slow-|hung-|full-|failing-|clock-|mass-|overrun|upgrade|restored-|containers)/
 
-/** True if this seed's storm has all hosts require encryption, with most of them behind NAT. */
+/** True if the run for this random seed puts most hosts behind NAT and makes all hosts require encryption. */
 export const stormUsesNat = (seed: number): boolean => seed % 13 >= 10
 
 /**
- * Draws a storm's faults from its seed. Network faults are drawn separately, because there are so few kinds that they
- * would otherwise rarely occur.
+ * Generates the faults for a random seed. Network faults are picked separately, because there are so few kinds that
+ * they would otherwise rarely occur.
  */
 export function pickRandomFaults(seed: number): RandomFault[] {
   const random = new Random(seed).fork()
@@ -71,7 +74,10 @@ export function pickRandomFaults(seed: number): RandomFault[] {
 
 const byTime = (a: RandomFault, b: RandomFault): number => a.atMs - b.atMs
 
-/** Hooks for what the operator does in each phase of a storm. The object is created before the hosts start. */
+/**
+ * Hooks for what the operator does in each phase of a storm (a run of random faults). The object is created before the
+ * hosts start.
+ */
 export interface FaultStormHooks {
   duringHarmlessFaults(): void
   duringAllFaults(): void
@@ -80,7 +86,7 @@ export interface FaultStormHooks {
   atEnd(): void
 }
 
-/** Creates the storm scenario for a seed. `only` restricts it to the faults with these indexes. */
+/** Creates the scenario of random faults for a seed. `only` restricts it to the faults with these indexes. */
 export const faultStormScenario = (
   seed: number,
   only?: ReadonlySet<number>,
@@ -97,7 +103,7 @@ export const faultStormScenario = (
     displacedMs: 5_000,
     tenureMs: 10_000,
     resyncMs: 20_000,
-    // Some storms use short timeouts, so that absent hosts are evicted and forgotten before they return.
+    // A third of the runs use short timeouts, so that absent hosts are evicted and forgotten before they return.
     ...(seed % 3 === 0 && { tenureMs: 3_000, reclaimMs: 6_000, tombstoneMs: 18_000 }),
   },
   play: (swarm) => {
@@ -125,8 +131,8 @@ function roughen(swarm: SimulatedCluster): void {
 }
 
 /**
- * Runs a storm on hosts spread over `lans` LANs. First it injects only the harmless faults and checks that traffic
- * continues, then it injects all faults.
+ * Runs the faults on hosts spread over `lans` LANs, in two passes. The first pass injects only the faults that must not
+ * interrupt traffic, and checks that they do not. The second injects all faults.
  */
 function play(
   swarm: SimulatedCluster,
@@ -140,7 +146,7 @@ function play(
   }
   swarm.start(swarm.hosts, 500)
   swarm.settle('before')
-  // Half of the storms start with containers, whose addresses and names must survive.
+  // Half of the runs start with containers, whose addresses and names must survive the faults.
   if (world.random.chance(0.5)) for (const host of swarm.hosts) swarm.tryAllocate(host)
   world.runFor(5_000)
   if (swarm.host(0).encryption) forbidPlaintext(swarm)
@@ -160,7 +166,7 @@ function play(
   story?.afterFaults()
   world.after(mendedMs / 2, () => evictRevived(swarm))
   swarm.settle('after the storm', mendedMs)
-  // Allow time for replaced nodes to be evicted, and for the reports about them to be withdrawn.
+  // Allow time for replaced nodes to be evicted, and for the failure reports about them to be withdrawn.
   world.runFor(failureReportExpiryMs)
   story?.atEnd()
   swarm.settle('calm', mendedMs)
@@ -169,8 +175,9 @@ function play(
 }
 
 /**
- * Evicts removed nodes that have reappeared, as an operator would. A host that was isolated for long can bring their
- * records back. Automatic eviction needs a majority of live nodes, which an attacker's fake nodes can prevent.
+ * Evicts removed nodes again if they have reappeared, as an operator would. They reappear when a long-isolated host
+ * brings their old records back. Automatic eviction may be blocked: it needs a majority of nodes to be alive, and an
+ * attacker's fake nodes can prevent that.
  */
 function evictRevived(swarm: SimulatedCluster): void {
   const seed = swarm.host(0)

@@ -1,4 +1,6 @@
-/** Summarizes an event or effect for the trace, so that two different runs have different lines. */
+/**
+ * Summarises an event or effect as one trace line, with enough detail that runs which differ produce different traces.
+ */
 
 import type { Effect } from '../../src/core/effect.ts'
 import type { Event } from '../../src/core/event.ts'

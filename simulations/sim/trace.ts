@@ -1,4 +1,4 @@
-/** Records a run as a hash. Two runs with the same hash were identical. */
+/** Hashes the trace lines of a simulation run. Two runs with the same hash were identical. */
 
 import { createHash } from 'node:crypto'
 

@@ -40,7 +40,7 @@ export function checkNoPlaintext(
   if (kernel.linkIndex('starling0') === undefined) return []
   const leaks = (subnet: Prefix) => {
     const to = address(subnet.family, subnet.last - 1n)
-    // Without a route, the packet takes the default route.
+    // If no simulated route matches, assume a default route through a gateway.
     const type = kernel.routeTo(to)?.type ?? 'via'
     const { pools = [], aliens = [] } = kernel.firewall.killSwitch ?? {}
     const [isInPool, isAlien] = [pools, aliens].map((all) =>
@@ -88,7 +88,7 @@ export function canDeliverPacket(from: Socket, to: Socket, size?: number): boole
   if (target?.type !== 'via' && target?.type !== 'tunnel') return false
   const here = from.kernel.conditions
   const there = to.kernel.conditions
-  // The kernel fragments packets that exceed the route's MTU.
+  // Cap the size at the route's MTU, because the kernel would fragment a larger packet.
   const routeMtu = target.mtu ?? (target.type === 'via' ? linkMtu : 1_450)
   if (Math.min(size ?? routeMtu, routeMtu) > pathMtu(target, [here, there])) return false
   if (target.type === 'via') return to.kernel.has(target.nextHop) && !here.checksSources

@@ -51,7 +51,7 @@ interface Target {
 /** How long gossipsub remembers message ids. */
 const seenMs = 120_000
 
-/** The fewest peers in a gossip mesh, as `Dlo` in the transport. */
+/** The minimum number of gossip mesh peers. It matches gossipsub's `Dlo` setting in the real transport. */
 const meshMin = 3
 
 export class SimulatedTransport {
@@ -66,7 +66,7 @@ export class SimulatedTransport {
   readonly #members: Pick<SimulatedTransportDeps, 'hasMember' | 'memberAt' | 'keyIds' | 'admitsKey'>
   readonly #certificate: () => Uint8Array
   readonly #refusal: (peer: NodeId, certificate: Uint8Array) => string | undefined
-  /** Seeds that refuse this node. */
+  /** The addresses of the seeds that have refused to admit this node. */
   readonly #closed = new Set<string>()
   /** The node at each dialled address. */
   readonly #found = new Map<string, NodeId>()
@@ -135,8 +135,8 @@ export class SimulatedTransport {
   }
 
   /**
-   * Replaces the list of wanted peers. In each pair, the node with the lower id dials the other's first address. Seeds
-   * always remain dial targets.
+   * Sets the peers to stay connected to. Of two peers, the one with the lower id dials, unless `mustDial` makes this
+   * node dial anyway. Only a peer's first address is dialled. Seeds always remain dial targets.
    */
   want(peers: readonly WantedPeer[]): void {
     this.#watched = new Set(peers.flatMap(({ id, watched }) => (watched ? [id] : [])))
@@ -162,11 +162,11 @@ export class SimulatedTransport {
     return admits(this, to) && admits(to, this) ? keyId : undefined
   }
 
-  /** Creates a connection to a process that answered, if their keys allow it. */
+  /** Connects to a process that has answered a dial, provided that both sides accept a common cluster key. */
   connect(to: SimulatedTransport, address: string): void {
     const keyId = this.keyFor(to)
     if (keyId === undefined) return
-    // The other side may still have an old connection without knowing that it is dead.
+    // Close any old connection that the other side still holds without knowing that it is dead.
     to.connection(this.id)?.close(to)
     const connection = new SimulatedConnection<SimulatedTransport>(this, to)
     const { site, outside } = this.location
@@ -189,7 +189,7 @@ export class SimulatedTransport {
     })
   }
 
-  /** Called once by the connection. */
+  /** Called once when this end of a connection closes. */
   closed(connection: SimulatedConnection<SimulatedTransport>): void {
     const peer = connection.other(this)
     this.#connections.delete(peer.id)
@@ -302,7 +302,8 @@ export class SimulatedTransport {
     const target = this.#targets.get(address)
     if (target?.state !== 'idle') return
     if (this.#isConnectedAt(address)) return this.dialled(address, 'connected')
-    // The seed is a known member, so its ring neighbours will dial it. Check again later.
+    // Do not dial a seed that is already a known member, because its neighbours in the overlay ring will dial it. Check
+    // again later.
     if (this.#isLooseSeed(address)) {
       if (this.#closed.delete(address)) this.#reportClosed(address, '')
       return this.#dialLater(address)

@@ -12,7 +12,10 @@ import { uplinkIndex } from './kernel.ts'
 import { locationBehindNat, type NetworkLocation } from './location.ts'
 
 const home = locationBehindNat(addressOf('203.0.113.77'))
-/** The shortest stay at another site. It is long enough for the agent to detect its new NAT situation. */
+/**
+ * The minimum time that a moved host stays on the other network. It is long enough for the agent to detect the NAT
+ * there.
+ */
 const visitMsMin = 10_000
 
 export const networkFaults = {
@@ -85,11 +88,13 @@ export const hostMoveFaults = {
           ?.location,
     ),
   'guest-network': (swarm, hosts) => {
-    // A host that stays on the guest network keeps retesting the direct path.
+    // A host that stays on the guest network keeps retesting direct paths to its peers. Tell the checkers to ignore the
+    // temporary routes of those tests.
     swarm.isRough = true
     return visit(swarm, hosts, ({ outside }) => outside && locationBehindNat(outside, 'guests'))
   },
-  // Makes dial-backs to the hosts fail. The agents are restarted to trigger dial-backs during the fault.
+  // Makes dial-backs fail, the connections with which peers test whether a host is reachable. The hosts' agents are
+  // restarted to trigger dial-backs during the fault.
   'lost-dial-backs': (swarm, hosts) => {
     const hit = hosts.filter(({ isRunning }) => isRunning)
     for (const host of hit) {
@@ -103,7 +108,10 @@ export const hostMoveFaults = {
   },
 } as const satisfies Record<string, Fault>
 
-/** Moves one host behind NAT to `destination`. The repair usually moves it back to its previous site and addresses. */
+/**
+ * Picks one host that is behind NAT, and moves it to the location that `destination` returns. The repair usually
+ * restores its previous location and addresses.
+ */
 function visit(
   swarm: SimulatedCluster,
   hosts: readonly SimulatedHost[],

@@ -14,7 +14,7 @@ export interface UnderlayConditions {
   readonly mtu?: number
   /** True if the host's firewall accepts only replies. */
   readonly dropsInput?: boolean
-  /** The fraction of probes and echoes to the host that are lost. */
+  /** The fraction of incoming path probes and probe replies that are lost. */
   readonly lossRate?: number
 }
 
@@ -59,7 +59,7 @@ export function bestRouteTarget(
     return { type: 'encrypted', ifindex: 0, source: undefined, mtu: 1_420 }
   const [here, there] = endsOf(4)
   const ends = [here, there].map((end) => (end && conditionsAt?.(end)) ?? {})
-  // Simulated LANs are /16.
+  // Simulated LANs are /16 networks, so two hosts share a LAN if the upper 16 bits of their addresses match.
   const isBeside = !here || !there || here.value >> 16n === there.value >> 16n
   const [near, far] = endsOf(ends.some(({ blocksIpv4 }) => blocksIpv4) ? 6 : 4)
   if (!near || !far || (isBeside && !ends.some(({ checksSources }) => checksSources))) {
@@ -75,7 +75,7 @@ export function bestRouteTarget(
 export const targetHostAddress = (target: RouteTarget | undefined): Address | undefined =>
   target?.type === 'via' ? target.nextHop : target?.type === 'tunnel' ? target.far : undefined
 
-/** True if the target leads to the host with these next hops. */
+/** True if the route target leads to the host whose addresses are `theirs`. */
 export const routeLeadsToHost = (
   target: RouteTarget | undefined,
   theirs: readonly Address[],

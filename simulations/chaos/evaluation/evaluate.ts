@@ -19,15 +19,15 @@ export interface ChaosResult {
   readonly echoes: {
     readonly sent: number
     readonly good: number
-    /** The number of excused losses, by the fault that caused them. */
+    /** The number of lost echoes that an injected fault explains, by kind of fault. */
     readonly excused: ReadonlyMap<FaultName, number>
     readonly unexcused: number
-    /** The most losses that the injected faults could excuse. */
+    /** An upper bound on the number of lost echoes that the injected faults could explain. */
     readonly allowed: number
   }
   /**
-   * Recovery times by kind of fault. Each runs from the last repair in a round that included the fault until all checks
-   * passed.
+   * The recovery times of all rounds, listed under each kind of fault in the round. Recovery is timed from the round's
+   * last repair until all checks pass.
    */
   readonly recoveries: ReadonlyMap<FaultName, readonly Millis[]>
   /** How often each kind of fault was injected. */
@@ -35,7 +35,7 @@ export interface ChaosResult {
   readonly skipped: ReadonlyMap<string, number>
   /** The number of messages that were echoed over TCP. */
   readonly moved: number
-  /** Codes of events that never occurred. */
+  /** The codes of the log events that no agent emitted during the run. */
   readonly unseen: readonly string[]
 }
 

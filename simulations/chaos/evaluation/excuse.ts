@@ -17,7 +17,10 @@ export interface InjectedFault {
   readonly mendingAtMs: Millis | undefined
   /** When the repair finished, or undefined if it never did. */
   readonly mendedAtMs: Millis | undefined
-  /** When everything needed for recovery was available again, including the host's agent. Undefined if never. */
+  /**
+   * When the cluster could begin to recover: the fault was repaired, and the host's agent was available again.
+   * Undefined if that never happened.
+   */
   readonly healedAtMs: Millis | undefined
 }
 
@@ -33,9 +36,9 @@ export interface EchoStream {
   readonly isFull: boolean
 }
 
-/** The margin before a fault starts, for echoes that are already in flight. */
+/** Lost echoes sent this long before a fault starts are excused too, because they may still have been in flight. */
 const underWayMs = 50
-/** The margin for in-flight echoes while another fault is delaying frames. */
+/** Replaces `underWayMs` while another fault is delaying frames, which keeps echoes in flight for longer. */
 const lateMs = 300
 /** How long frames may be lost at the start and end of a fault that only reroutes them. */
 const edgeMs = 1_000
@@ -44,7 +47,7 @@ export interface ExcusedLossPeriod extends TimeSpan {
   readonly name: FaultName
 }
 
-/** Returns the periods in which the faults excuse losses in this stream of echoes. */
+/** Returns the periods in which the injected faults are allowed to cause losses in this stream of echoes. */
 export function excusedLossPeriods(
   played: readonly InjectedFault[],
   way: EchoStream,
@@ -126,7 +129,7 @@ function without(span: TimeSpan, other: TimeSpan): TimeSpan[] {
 /** Echoes per second between two containers: 20 small echoes and one full-size echo. */
 const perSecond = 21
 
-/** Returns how many echoes these faults could excuse at most. */
+/** Returns an upper bound on the number of lost echoes that these faults could explain. */
 export function maxExcusedEchoLosses(
   played: readonly InjectedFault[],
   hosts: number,
@@ -142,7 +145,7 @@ export function maxExcusedEchoLosses(
   return Math.ceil((allowedMs / 1_000) * perSecond)
 }
 
-/** Returns the total time covered until `endMs`. */
+/** Returns the total time that `spans` cover up to `endMs`, counting overlaps once. */
 function covered(spans: readonly TimeSpan[], endMs: Millis): Millis {
   const whole = { fromMs: Math.min(endMs, ...spans.map(({ fromMs }) => fromMs)), toMs: endMs }
   const left = uncoveredSpans(whole, spans)

@@ -15,7 +15,7 @@ export function checkEchoLosses(lines: readonly ChaosLogLine[], played: readonly
   const excused = new Map<FaultName, number>()
   let unexcused = 0
   for (const line of lines) {
-    // Late answers were already reported as lost.
+    // Skip late replies, because their echoes have already been logged as lost.
     if (line.type !== 'lost' || line.isProbe || line.kind === 'late') continue
     const { rest, by } = classifyLoss(line, played)
     if (by) excused.set(by, (excused.get(by) ?? 0) + line.count - rest)
@@ -31,13 +31,13 @@ export function checkEchoLosses(lines: readonly ChaosLogLine[], played: readonly
   return { violations, excused, unexcused }
 }
 
-/** Returns the number of unexcused echoes, and the fault that excuses the others. */
+/** Returns how many of these lost echoes no fault explains (`rest`), and the fault that explains the others (`by`). */
 function classifyLoss(
   line: Lost,
   played: readonly InjectedFault[],
 ): { rest: number; by?: FaultName } {
   const whole: TimeSpan = { fromMs: line.firstMs, toMs: line.lastMs }
-  // No fault makes another container answer, or changes the source address.
+  // No fault can explain a reply from the wrong container or a changed source address, so these are always violations.
   if (line.kind === 'wrong-responder' || line.kind === 'source-changed') return { rest: line.count }
   const found = excusedLossPeriods(played, line).filter(
     (span) => span.fromMs <= whole.toMs && span.toMs >= whole.fromMs,
@@ -64,8 +64,8 @@ function lossText(line: Lost, count: number): string {
 }
 
 /**
- * Reports TCP problems that began outside any excused period. Only the start counts, because retransmission backoff can
- * make a stall last twice as long as the fault.
+ * Reports TCP problems that began when no fault was allowed to cause packet loss. Only the start of a problem is
+ * checked, because retransmission backoff can make a stall last twice as long as the fault.
  */
 export function checkTcpStreams(
   lines: readonly ChaosLogLine[],
@@ -74,7 +74,7 @@ export function checkTcpStreams(
   return lines.flatMap((line): ChaosViolation[] => {
     if (line.type !== 'stream') return []
     const { from, to, kind, fromMs, toMs, why } = line
-    // Treat TCP as full-size traffic, because the loss of frames of any size affects it.
+    // Use the rules for MTU-sized echoes, because TCP also suffers from faults that drop only large frames.
     const isExcused = excusedLossPeriods(played, { from, to, isFull: true }).some(
       (span) => span.fromMs <= fromMs && fromMs <= span.toMs,
     )

@@ -11,7 +11,7 @@ import type { ChaosViolation } from './violation.ts'
 
 type Probe = Extract<ChaosLogLine, { type: 'lost' }>
 
-/** How long until the subnet of a dead host is unreachable everywhere. */
+/** The time from a host's death until all other hosts must treat its subnet as unreachable. */
 const deadMs = 6_000
 const answerMs = 1_000
 /** How long the kernel's ICMP rate limit for one sender takes to recover. */
@@ -68,8 +68,8 @@ function isFlooded(played: readonly InjectedFault[], fromMs: Millis, toMs: Milli
 }
 
 /**
- * Returns the faults during which the probed host was dead, so that probes should have got an ICMP error. Skips a fault
- * if the sender may not have known about it.
+ * Finds the faults that kept the probed host dead while these probes went unanswered. Such probes should have got an
+ * ICMP error. A fault is skipped if the sending host may not have learnt of the death.
  */
 function ofDead({ from, to, firstMs, lastMs, count }: Probe, played: readonly InjectedFault[]) {
   if (isFlooded(played, firstMs, lastMs)) return []
@@ -79,8 +79,8 @@ function ofDead({ from, to, firstMs, lastMs, count }: Probe, played: readonly In
     const fromMs = bittenAtMs + deadMs
     const toMs = mendingAtMs - answerMs
     const isWithin = (atMs: Millis) => fromMs <= atMs && atMs <= toMs
-    // Only a series of more than two probes counts as covering the whole period. Two probes could lie on either side of
-    // it.
+    // Unanswered probes before and after the period imply one within it only if the series has more than two probes.
+    // Two probes could lie on either side of the period.
     const isThroughout = count > 2 && firstMs < fromMs && lastMs > toMs
     if (toMs < fromMs || !(isWithin(firstMs) || isWithin(lastMs) || isThroughout)) return false
     return !played.some((other) => other.fault !== fault && hinders(other, from, bittenAtMs, toMs))
@@ -94,7 +94,7 @@ function hinders(other: InjectedFault, from: number, fromMs: Millis, toMs: Milli
   return isMeanwhile && (realm === 'line' || fault.hosts.includes(from))
 }
 
-/** Finds packets to the pool that reached the gateway although no fault touched routes. */
+/** Reports packets for pool addresses that leaked to the LAN's default gateway while no fault was affecting routes. */
 function leaks(lines: readonly ChaosLogLine[], played: readonly InjectedFault[]): ChaosViolation[] {
   const samples = lines.flatMap((line) => (line.type === 'sample' ? [line] : []))
   const touching = played.filter(({ fault }) => faultDefinitionOf(fault.name).costs === 'own')

@@ -3,7 +3,10 @@
 import type { Millis } from '../../../src/core/step/rng.ts'
 import type { ChaosSchedule } from '../plan/schedule.ts'
 
-/** The host number that stands for an unclaimed subnet. It is the last of the echo program's 64 peer slots. */
+/**
+ * The pseudo host number under which probes to an unclaimed subnet are logged. It is the last of the echo program's 64
+ * peer slots.
+ */
 export const unclaimedSubnetPeerNumber = 63
 
 /** Evidence that a fault had an effect. `count` is 0 if it had none. */
@@ -52,7 +55,7 @@ export type ChaosLogLine =
       readonly rightAtMs: Millis | undefined
       readonly wrong: readonly string[]
     }
-  /** The number of route changes in a quiet period. */
+  /** The number of route changes in the period after a round's recovery, when there should be none. */
   | { readonly type: 'quiet'; readonly round: number; readonly changes: number }
   /** A series of consecutive echoes between two containers that failed in the same way. */
   | {
@@ -78,7 +81,8 @@ export type ChaosLogLine =
       readonly worstMs: Millis
     }
   /**
-   * A periodic sample: how many kernels have all routes, how many distinct digests exist, and the CPU time used in ms.
+   * A periodic sample of the cluster. `complete` counts the kernels that have all routes, and `digests` counts the
+   * agents' distinct state digests. CPU times are in ms.
    */
   | {
       readonly type: 'sample'
@@ -87,13 +91,13 @@ export type ChaosLogLine =
       readonly digests: number
       readonly agentsCpuMs: Millis
       readonly runnerCpuMs: Millis
-      /** Packets to the pool that have reached the gateway so far. */
+      /** The number of packets for pool addresses that have leaked to the LAN's default gateway so far. */
       readonly leaked: number
       /** The total number of packets that the agents have exchanged. */
       readonly reported: number
       /**
-       * Unencrypted packets with a pool address that the switch has seen so far. Source and destination count
-       * separately.
+       * The number of unencrypted packets from or to a pool address that the switch has seen so far. A packet counts
+       * twice if both its addresses are in the pool.
        */
       readonly plaintext: number
     }
@@ -111,7 +115,7 @@ export type ChaosLogLine =
       /** The number of open files and sockets. */
       readonly descriptors: number
     }
-  /** A route was added or removed, owned by the agent or made by another program. */
+  /** A route was added or removed. `isOwned` is true for the agent's routes, and false for another program's. */
   | {
       readonly type: 'route'
       readonly host: number

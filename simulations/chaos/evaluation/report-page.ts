@@ -53,7 +53,7 @@ export function renderChaosReport(
   ])
 }
 
-/** Returns the time from the first to the last line. */
+/** Returns the period that the log covers. */
 function timeOf(lines: readonly ChaosLogLine[]): TimeSpan {
   let fromMs = Number.POSITIVE_INFINITY
   let toMs = 0

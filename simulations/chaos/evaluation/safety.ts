@@ -17,11 +17,12 @@ const growthMbMax = 100
 /** The limit on file descriptors. An agent in a small cluster has about 60, and the `little-memory` fault adds 400. */
 const descriptorsMax = 600
 /**
- * The limit on one agent's events per minute. The test's leases cause 120, and `announce-storm` was measured at 300.
+ * The most events that one agent may log per minute. The test's own lease requests cause 120, and 300 were measured
+ * during the `announce-storm` fault.
  */
 const eventsMax = 1_000
 const minuteMs = 60_000
-/** The start of the prefixes that the `announce-storm` fault announces. */
+/** All prefixes that the `announce-storm` fault announces begin with this text. */
 const stormPrefix = '10.200.'
 /** How long after a fault's repair an agent may still log errors. */
 const errorMs = 30_000
@@ -32,7 +33,7 @@ export function checkInvariants(
 ): ChaosViolation[] {
   const nodes = lines.flatMap((line) => (line.type === 'node' ? [line] : []))
   const routes = lines.flatMap((line) => (line.type === 'route' ? [line] : []))
-  // An agent that has just started has no claim yet.
+  // Skip samples without claims, because an agent that has just started has not claimed its subnet yet.
   const holders = successions(nodes.filter(({ claims }) => claims.length > 0))
   const left = holders.flatMap(([before, after]) =>
     before.claims.filter((claim) => !after.claims.includes(claim)),
@@ -58,7 +59,7 @@ export function checkInvariants(
   ]
 }
 
-/** Reports unencrypted pool traffic, which is a violation during any fault. */
+/** Reports unencrypted container traffic on the switch. No fault excuses it. */
 export function checkPlaintextLeaks(lines: readonly ChaosLogLine[]): ChaosViolation[] {
   const samples = lines.flatMap((line) => (line.type === 'sample' ? [line] : []))
   return samples
@@ -103,7 +104,7 @@ function chatter(lines: readonly ChaosLogLine[]): ChaosViolation[] {
   })
 }
 
-/** Pairs each line with the previous one of the same host. */
+/** Pairs each logged agent state with the previous state of the same host. */
 function successions(nodes: readonly NodeLine[]): readonly (readonly [NodeLine, NodeLine])[] {
   const last = new Map<number, NodeLine>()
   return nodes.flatMap((after) => {
@@ -141,13 +142,16 @@ function succession(
   return violations
 }
 
-/** Returns the /32 routes to a subnet's first two addresses, which exist while a path is being tested. */
+/**
+ * Returns the /32 prefixes of a subnet's first two addresses. An agent routes them temporarily while it tests a path to
+ * that subnet.
+ */
 const testRoutesOf = (subnet: string): string[] =>
   ['.0/32', '.1/32'].map((end) => subnet.replace(/\.0\/22$/, end))
 
 /**
- * True for a host route into an abandoned subnet. That is legitimate, because containers keep their addresses when
- * their host gets another subnet.
+ * True for a /32 route into one of the subnets that hosts have given up (`left`). Such a route is legitimate, because
+ * containers keep their addresses when their host gets another subnet.
  */
 function isKept(destination: string, left: readonly string[]): boolean {
   const kept = parsePrefix(destination)
@@ -163,7 +167,7 @@ function routing(
   const { host, atMs, destination, change, isOwned } = route
   if (!isOwned) return [found('alien', atMs, host, `somebody else's route to ${destination} went`)]
   if (change === 'removed' || destination.startsWith(stormPrefix)) return []
-  // The claim may be reported later than the route.
+  // Compare with the claims of the whole run, because a route may be logged before the claim that justifies it.
   const isClaimed = (claim: string) => [claim, ...testRoutesOf(claim)].includes(destination)
   if (!nodes.some(({ claims }) => claims.some(isClaimed)) && !isKept(destination, left)) {
     return [found('stranger', atMs, host, `a route to ${destination}, which nobody ever claimed`)]

@@ -7,9 +7,10 @@ export type CheckerName =
   | ('echo' | 'stream')
   // The wrong container answered, or the sender's address changed.
   | ('responder' | 'source')
-  // An unused address, or a host that has been dead for 6 s, gave silence instead of an error.
+  // A probe got no ICMP error, although its target was an unused address or a host that had been dead for 6 s.
   | 'probe'
-  // Packets for the pool reached the LAN's gateway, or the switch saw one that should be encrypted.
+  // `leak`: packets for pool addresses reached the LAN's gateway. `plaintext`: the switch saw a packet that should have
+  // been encrypted.
   | ('leak' | 'plaintext')
   // `right` and `observed`: the cluster recovered too late or not at all. `quiet`: routes changed without a fault.
   | ('right' | 'observed' | 'quiet')
@@ -17,9 +18,10 @@ export type CheckerName =
   | 'witness'
   // A node lost its subnet, or its incarnation number decreased.
   | ('subnet' | 'incarnation')
-  // A route leads to an unclaimed subnet or the host's own, or a foreign route is gone.
+  // `stranger`: an agent added a route to an unclaimed subnet. `own-subnet`: it added a route to its own subnet.
+  // `alien`: another program's route disappeared.
   | ('stranger' | 'own-subnet' | 'alien')
-  // An address was lost, kept after its release, or granted twice.
+  // An agent forgot a leased address, still listed it after its release, or granted it twice.
   | 'lease'
   // An agent restarted, or logged an error, without a fault.
   | ('crash' | 'error')

@@ -22,7 +22,10 @@ const sessionsEach = 100
 const wavesMax = 4
 const waveMs = 1_000
 const plentyBytes = 2 * 2 ** 30
-/** Most processes keep a few descriptors in reserve. */
+/**
+ * An agent with at most this many free descriptors counts as being at its limit, because most processes keep a few in
+ * reserve.
+ */
 const spareFiles = 2
 const connectionsMax = 20
 
@@ -89,7 +92,7 @@ export const killAllAgents: InjectFault = async ({ hosts }) => {
   }
 }
 
-/** Like an operator, waits for each agent before restarting the next. */
+/** Restarts the agents one at a time. Like an operator, waits for each to converge before restarting the next. */
 export const rollingRestart: InjectFault = async ({ site, hosts }) => {
   const found: FaultEvidence[] = []
   for (const host of hosts) {
@@ -108,7 +111,7 @@ export const recreateAgent: InjectFault = async ({ site, host }) => {
   return async () => ({ what: 'another container', count: isNew ? 1 : 0 })
 }
 
-/** Replaces all agents by the earlier version and back, one at a time. */
+/** Downgrades the agents to the earlier release, one at a time. The repair upgrades them again in the same way. */
 export const switchAgentVersion: InjectFault = async ({ site, hosts }) => {
   const { earlierImage } = site
   if (earlierImage === undefined) throw new FaultNotApplicable('no earlier version is known')
@@ -136,7 +139,8 @@ export const limitAgentMemory: InjectFault = async ({ site, host }) => {
     const words = ['update', '--memory', `${bytes}`, '--memory-swap', `${bytes}`, host.agent]
     return (await site.docker.attempt(words)).exitCode === 0
   }
-  // Reads how often the limit was hit. A missing cgroup means that the process has exited.
+  // Reads how often the memory limit was hit. Returns infinity if the cgroup is gone, which means that the process has
+  // exited.
   const refused = async () =>
     Number(await readFile(`${group}/memory.failcnt`, 'utf8').catch(() => Number.POSITIVE_INFINITY))
   const before = await refused()
@@ -159,7 +163,7 @@ export const limitAgentMemory: InjectFault = async ({ site, host }) => {
     const isEnough = await limit(plentyBytes)
     const isAnother = (await host.agentPid()) !== pid
     if (isAnother || !isEnough) {
-      // Docker cannot change a container that it is about to restart.
+      // Stop the container first, because Docker cannot change the memory limit while a restart is pending.
       await site.docker.run('stop', '--time', '0', host.agent)
       if (!(await limit(plentyBytes))) throw new Error(`${host.name} has too little memory still`)
       await site.docker.run('start', host.agent)
@@ -206,7 +210,7 @@ async function isStopped(pid: number): Promise<boolean> {
   return /^State:\s+T/m.test(status)
 }
 
-/** How often the control group exceeded its CPU share. */
+/** Returns how often the process's cgroup was throttled for exceeding its CPU quota. */
 async function throttled(pid: number): Promise<number> {
   const stat = await readFile(`${await groupOf(pid, 'cpu')}/cpu.stat`, 'utf8')
   return Number(/^nr_throttled (\d+)/m.exec(stat)?.[1] ?? 0)

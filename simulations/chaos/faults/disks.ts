@@ -16,7 +16,7 @@ export const slowDownDisk: InjectFault = async (victims) => inject(victims, `del
 
 export const injectDiskErrors: InjectFault = async (victims) => inject(victims, 'error=EIO')
 
-/** Kills the process at its n-th write. */
+/** Kills the agent at one of its next four fsync calls, chosen at random. */
 export const killAgentDuringFsync: InjectFault = async ({ fault, host }) => {
   const before = await runningAgentPid(host)
   const at = 1 + Math.floor(fault.share * 4)
@@ -41,7 +41,7 @@ async function inject({ host }: Parameters<InjectFault>[0], what: string) {
 }
 
 interface Tracer {
-  /** The number of affected calls. */
+  /** The number of system calls into which strace has injected the fault. */
   readonly injected: number
   stop(): Promise<void>
 }

@@ -22,7 +22,10 @@ export type RepairFault = () => Promise<FaultEvidence>
  */
 export type InjectFault = (victims: FaultTargets) => Promise<RepairFault>
 
-/** How long an effect may take to show. Docker restarts a container after a pause that doubles each time. */
+/**
+ * The time limit for a fault's effect to become visible. It allows for Docker's delay before restarting a container,
+ * which doubles with each restart.
+ */
 export const faultEffectTimeoutMs = 60_000
 
 /** Thrown if a fault cannot be injected at the moment. The fault is skipped, and the run does not fail. */

@@ -24,7 +24,10 @@ export const flushRoutes: InjectFault = async ({ host }) => {
   return async () => ({ what: 'routes flushed', count })
 }
 
-/** Replaces our routes by foreign ones with the same keys, and later removes those. */
+/**
+ * Overwrites starling's routes with `unreachable` routes, as if another program had done so. The repair removes the
+ * `unreachable` routes.
+ */
 export const replaceRoutes: InjectFault = async ({ host }) => {
   const routes = await host.routes()
   for (const { dst } of routes) await host.ip(`route replace unreachable ${dst}`)
@@ -83,7 +86,8 @@ export const addForeignRule: InjectFault = async ({ host, fault }) => {
 export const enableStrictRpFilter: InjectFault = switching('net.ipv4.conf.all.rp_filter', 1)
 
 /**
- * Flushes the nftables ruleset. The repair restores only other programs' tables, which Docker's name resolution needs.
+ * Flushes the nftables ruleset. The repair restores all tables except starling's, because Docker's name resolution
+ * needs them.
  */
 export const flushFirewall: InjectFault = async ({ site, host }) => {
   const nft = (...words: string[]) => ip(`netns exec ${host.namespace} nft ${words.join(' ')}`)

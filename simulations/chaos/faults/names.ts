@@ -1,4 +1,4 @@
-/** Faults of name resolution: the seeds' name gets no answer or a wrong one. */
+/** DNS faults: lookups of the seed host name get no answer or a wrong one. */
 
 import { appendFile, readFile, writeFile } from 'node:fs/promises'
 import { poll } from '../../lab/poll.ts'
@@ -6,9 +6,9 @@ import { addCounters } from '../counters.ts'
 import { restartAgent } from './agents.ts'
 import { type FaultTargets, faultEffectTimeoutMs, type InjectFault } from './fault.ts'
 
-/** Docker's resolver in every container. */
+/** The address of Docker's embedded DNS resolver, which is the same in every container. */
 const resolver = '127.0.0.11'
-/** An unused address. */
+/** An unused LAN address, to which the stale DNS record points. */
 const old = '192.168.77.250'
 
 export const breakNameResolution: InjectFault = async (victims) => {
@@ -32,8 +32,8 @@ export const serveStaleDnsRecord: InjectFault = async (victims) => {
 }
 
 /**
- * Counts outgoing packets before Docker's rules redirect them. The returned function waits for at least one packet,
- * because a restarted agent may be slow on a busy machine.
+ * Counts the outgoing packets that match `rule`, before Docker's rules redirect them. The returned function reads the
+ * count. It first waits for one packet, because a restarted agent may be slow to send on a busy machine.
  */
 async function counting(
   { fault, host }: FaultTargets,

@@ -21,7 +21,7 @@ export const floodAnnouncements: InjectFault = async ({ host }) => {
   return () => stop().then(() => ({ what: 'prefixes announced and withdrawn', count }))
 }
 
-/** Tries to evict a running node from another host, which must refuse. */
+/** Asks another host's agent to evict this host's node. The agent must refuse, because the node is still running. */
 export const evictRunningNode: InjectFault = async ({ site, host }) => {
   const other = site.hosts[(host.number + 1) % site.hosts.length]
   if (!other) throw new FaultNotApplicable('there is no other host')
@@ -30,7 +30,8 @@ export const evictRunningNode: InjectFault = async ({ site, host }) => {
     .ask('Peers', {}, callMs)
     .then(({ peers }) => peers.some((peer) => peer.node === node && peer.connected))
     .catch(() => false)
-  // Skip a host that is cut off. Its eviction may legitimately succeed, to be refuted later.
+  // Skip the fault if the two hosts are disconnected. The eviction could then legitimately succeed, and the evicted
+  // node would refute it later.
   if (!isReached) throw new FaultNotApplicable('the other host does not reach it')
   const isRefused = await other
     .ask('Evict', { node }, callMs)
@@ -52,13 +53,13 @@ export const changeSettings: InjectFault = async ({ site, host }) => {
   }
 }
 
-/** Removes all our routes from the kernel until a resync. */
+/** Tells the agent to purge its routes from the kernel. They stay away until the repair requests a resync. */
 export const purgeRoutes: InjectFault = async ({ host }) => {
   const count = (await host.routes()).length
   await host.ask('Purge', {}, callMs).catch(throwAgentUnresponsive)
   const left = (await host.routes()).length
   return async () => {
-    // If the agent was restarted meanwhile, the purge has already ended.
+    // A resync ends the purge. If the agent has been restarted meanwhile, the restart has already ended it.
     await host.ask('Resync', {}, callMs)
     return { what: 'routes that were purged', count: count - left }
   }

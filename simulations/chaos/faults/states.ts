@@ -13,7 +13,10 @@ import { startLeaseChurn } from './writes.ts'
 
 /** How long a starting agent may take to exit or report a problem with its state. */
 const refusedMs = 10_000
-/** Long enough for several versions of the node's record to be stored. */
+/**
+ * How long the agent runs between a backup of its state and the restore. This is long enough to store several newer
+ * versions of its record.
+ */
 const oldMs = 4_000
 
 export const fillDisk: InjectFault = async ({ host }) => {
@@ -113,7 +116,7 @@ async function again(site: ChaosCluster, host: ChaosHost): Promise<void> {
 /** Waits for the agent to exit with an error or report a storage problem. Resolves with undefined on timeout. */
 function refuses(site: ChaosCluster, host: ChaosHost): Promise<true | undefined> {
   return poll(async () => {
-    // 0 while the container is running.
+    // Docker reports exit code 0 while the container is running, so any other value means that the agent failed.
     if ((await site.docker.inspect(host.agent, '{{.State.ExitCode}}')) !== '0') return true
     const status = await host.ask('Status').catch(() => undefined)
     return status?.problems.some(({ code }) => /store|state|disk|lease/.test(code))

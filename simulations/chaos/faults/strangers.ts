@@ -1,4 +1,4 @@
-/** Faults by other devices on the network: taken addresses, copied identities, and attacks. */
+/** Faults caused by other devices on the LAN, which take a host's IP address, copy its identity or attack it. */
 
 import { spawn } from 'node:child_process'
 import { lstatSync } from 'node:fs'
@@ -24,7 +24,7 @@ const attacks = [
   'idle-sockets',
   'socket-storm',
 ]
-/** Addresses on the hosts' network. */
+/** The LAN addresses of a cloned agent and of an attacker, derived from the fault's id. */
 const twinAddress = (id: number): string => `192.168.77.${120 + (id % 60)}`
 const attackerAddress = (id: number): string => `192.168.77.${180 + (id % 60)}`
 

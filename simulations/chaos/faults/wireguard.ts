@@ -1,4 +1,4 @@
-/** Faults of encryption: the device, its port and its key. */
+/** WireGuard faults: the device goes down, its UDP port is blocked, or its key is replaced. */
 
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -6,7 +6,10 @@ import { restartAgent } from './agents.ts'
 import { type InjectFault, throwAgentUnresponsive } from './fault.ts'
 import { dropFrames } from './network.ts'
 
-/** Sets the WireGuard device down. The kernel then drops its routes, which leaves only the default route. */
+/**
+ * Sets the WireGuard device down. The kernel then drops the routes through it, so packets for other hosts' containers
+ * match only the default route.
+ */
 export const takeWireguardDown: InjectFault = async ({ host }) => {
   const count = (await host.routes()).length
   await host.ip('link set starling-w down')

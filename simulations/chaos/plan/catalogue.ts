@@ -18,13 +18,13 @@ export interface FaultDefinition {
   readonly isAlone: boolean
   /** True if the fault destroys the test containers' network, so that they must be reattached. */
   readonly takesContainer: boolean
-  /** The affected hosts count as switched off. */
+  /** True if the affected hosts are switched off, so that probes to their containers must get an ICMP error. */
   readonly isDeath: boolean
   /** The effect on the hosts' agents. */
   readonly agents: FaultImpactOnAgents
   /** How long recovery may take after the fault was fixed. */
   readonly rightWithinMs: Millis
-  /** Additional time per affected host, because all agents start on one machine. */
+  /** Extra recovery time per affected host. Agents that restart together compete for the CPU of one machine. */
   readonly rightPerHostMs: Millis
   /**
    * Problems that agents deliberately keep reporting for a while after the fault. All other checks keep the normal time
@@ -75,7 +75,10 @@ export type AllowedPacketLoss = 'nothing' | 'own' | 'across' | 'between' | 'ring
 
 /** The recovery time that every round is allowed at least. */
 export const minimumRecoveryLimitMs = 10_000
-/** Long enough to notice that a node was displaced and to evict it. */
+/**
+ * The recovery limit after a host is replaced. The cluster must notice that a new node has the old node's address, and
+ * then evict the old node.
+ */
 const evictedMs = 20_000
 
 const common = {
@@ -399,7 +402,8 @@ export const faultCatalogue = {
     what: 'another agent starts with a copy of what a host has stored',
     lastsMs: [10_000, 20_000],
     rightWithinMs: 20_000,
-    // A clone is considered gone only after 30 s of silence, and that news then has to spread.
+    // Agents keep reporting the duplicate identity until the clone has been silent for 30 s. The extra time lets that
+    // news spread.
     lingering: { codes: ['duplicate-identity', 'node-twice'], forMs: 35_000 },
   },
   'hostile-member': {

@@ -1,4 +1,4 @@
-/** Scenarios: which faults are drawn, and how many overlap. */
+/** Defines the chaos scenarios. Each lists the faults to pick from at random, and how many may overlap. */
 
 import { type FaultName, faultCatalogue } from './catalogue.ts'
 

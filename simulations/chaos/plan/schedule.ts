@@ -48,10 +48,12 @@ export interface ScheduleOptions {
 }
 
 const roundMs: readonly [Millis, Millis] = [5_000, 30_000]
-/** The planned time for recovery and the quiet period. */
+/**
+ * The time that the schedule reserves after each round, for recovery and for checking that routes then stay unchanged.
+ */
 export const recoveryPeriodMs = 12_000
 
-/** Draws rounds until the duration is over, but at least one. */
+/** Generates random rounds of faults until they fill `durationMs`. There is always at least one round. */
 export function randomSchedule({
   seed,
   hosts,
@@ -145,7 +147,7 @@ function drawRound(
   return { number, forMs, faults }
 }
 
-/** Returns undefined if no host is available for the fault. */
+/** Picks a fault's timing and target hosts at random. Returns undefined if no host is available for it. */
 function drawFault(
   name: FaultName,
   around: {
@@ -154,7 +156,9 @@ function drawFault(
     readonly forMs: Millis
     /** The hosts that cannot take another fault in this round. */
     readonly taken: Set<number>
-    /** Hosts whose network or kernel is affected, and whose namespace must therefore stay. */
+    /**
+     * The hosts that already have a network or kernel fault in this round. No other fault may remove their namespaces.
+     */
     readonly touched: Set<number>
   },
 ): Omit<ScheduledFault, 'id'> | undefined {
@@ -199,7 +203,7 @@ function hitBy(
     case 'all':
       return free.length === hosts ? free : []
     case 'ring':
-      // In smaller clusters every host would reach all others.
+      // A ring partition needs at least four hosts. With fewer, every host is a neighbour of all the others.
       return free.length === hosts && hosts > 3 ? free : []
   }
 }
