@@ -50,7 +50,8 @@ function endBy(signal: NodeJS.Signals): never {
   flushCompileCache()
   process.removeAllListeners(signal)
   process.kill(process.pid, signal)
-  // PID 1 in a container ignores signals without a handler.
+  // Reached when running as PID 1 in a container, where the kernel ignores the signal above. Exit with the code that a
+  // shell would report.
   process.exit(128 + constants.signals[signal])
 }
 
@@ -59,7 +60,7 @@ function endBy(signal: NodeJS.Signals): never {
  * can change the code can change the cache. Nothing is cached if that directory is read-only.
  */
 function keepCompiledCode(): void {
-  // Source files change all the time during development.
+  // Do not cache when running from the TypeScript sources, which change all the time during development.
   if (import.meta.filename.endsWith('.ts')) return
   enableCompileCache(join(import.meta.dirname, 'cache'))
   const directory = getCompileCacheDir()

@@ -55,7 +55,7 @@ const featureList = '^src/features/features[.]ts$'
 /** The files that every feature may import: the `Feature` type and the interfaces that features offer each other. */
 const contracts = '^src/features/(feature|offers)[.]ts$'
 
-/** These folders may import only what is listed. */
+/** Files that match `from` may import only what matches `to`. This applies to packages as well as project files. */
 const closed: readonly Rule[] = [
   { from: '^src/core/(?!ip/)', to: ['^src/core/'] },
   { from: '^src/core/ip/', to: ['^src/core/ip/', folderOf('ip-num')] },
@@ -101,7 +101,7 @@ const closed: readonly Rule[] = [
   },
 ]
 
-/** These folders may import only the listed project files, but any package. */
+/** Files that match `from` may import any package, but only the project files that match `to`. */
 const bordered: readonly Rule[] = [
   ...layers.slice(0, -1).map((layer, at) => ({
     from: `^src/${layer}/`,

@@ -1,6 +1,6 @@
 /**
- * Implements `npm run bare -- COMMAND`: runs a shell command as an ordinary user, in a minimal Debian that has only this
- * machine's Node and npm. It sees the sources without `.git`, npm's packages in a cache, and no network.
+ * Implements `npm run bare -- COMMAND`, which runs a shell command as an ordinary user in a minimal Debian chroot. The
+ * chroot has this machine's Node and npm, the sources without `.git`, and a filled npm cache. It has no network access.
  */
 
 import { spawn } from 'node:child_process'

@@ -18,7 +18,7 @@ export interface FileResult {
   readonly skipped: readonly string[]
 }
 
-/** Time for Node's runner to report the tests that it has finished. */
+/** How long Node's test runner has after SIGTERM to report its finished tests, before it is killed. */
 const graceMs = 5_000
 const totals = /^ℹ (tests|suites|pass|fail|cancelled|skipped|todo|duration_ms) [\d.]+\n/gm
 

@@ -5,8 +5,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 
 const lanesMin = 2
 /**
- * The most files to run at once. Idle tests can all become busy together, and more than three would then starve agents
- * that have deadlines.
+ * The maximum number of test files that run at once. Idle tests can all become busy together. With more than three,
+ * their agents would then get too little CPU to meet their deadlines.
  */
 const lanesMax = 3
 /** How many cores must be idle before a third file starts. A slow or busy machine therefore stays at two. */
@@ -31,7 +31,8 @@ export async function runJobsInParallel(
 ): Promise<void> {
   const running = new Map<Job, Promise<unknown>>()
   const oneEnds = (): Promise<undefined> => Promise.race(running.values()).then(() => undefined)
-  // One measurement may span several short jobs.
+  // The measurement of idle cores that is in progress. It carries on when a job ends, so it may span several short
+  // jobs.
   let measuring: Promise<number> | undefined
   const awaitRoom = async (job: Job): Promise<void> => {
     while (running.size >= lanesMin) {

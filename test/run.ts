@@ -1,4 +1,7 @@
-/** Implements `npm test` and, with `--long`, `--system`, `--runtimes` or `--release`, the other tiers. Other options go to Node. */
+/**
+ * Implements `npm test`. It runs the quick tests, unless `--long`, `--system`, `--runtimes` or `--release` selects
+ * another tier. Other options are passed to Node.
+ */
 
 import { join } from 'node:path'
 import { lacking, textOf } from '../setup/machine.ts'
@@ -79,7 +82,7 @@ function unmetNeeds(): string[] {
 async function build(): Promise<void> {
   await import('../build.ts')
   restoreDistOwnerOnExit()
-  // Agents and commands run the built program, which starts in half the time.
+  // Make tests run the built program, which starts in half the time of the TypeScript sources.
   process.env.LAB_PROGRAM = join(projectRoot, 'dist/starling.js')
 }
 

@@ -73,12 +73,12 @@ export const systemTests: ReadonlyMap<string, readonly string[]> = new Map([
 /** The slowest files. They start first, in this order, so that a run does not end with one long file and idle cores. */
 export const slowestTests: readonly string[] = [
   'test/**/underlays.test.ts',
-  // Start this early, because the other Nomad test must wait for it to finish.
+  // Start this early. It runs Nomad, which only one test file may do at a time, so nomad.test.ts must wait for it.
   'test/**/runtimes/projects.test.ts',
   'test/**/kubernetes-*.test.ts',
   'test/**/runtimes/{kubernetes,bystanders,changes,transit}.test.ts',
   'test/**/{hostile-words,failures,tunnel,nomad}.test.ts',
-  // The emulator needs the compile cache that earlier files have filled.
+  // Do not start this first: its emulated machine relies on Node's compile cache, which the earlier tests fill.
   'test/**/stock-kernel.test.ts',
   'test/**/e2e/{docker,encryption,released,leaks}.test.ts',
   'test/**/{image,debian,git,deletion}.test.ts',
@@ -98,7 +98,8 @@ export const needsDedicatedCore = (file: string): boolean =>
 
 export function longestFirst(files: Iterable<string>): string[] {
   const all = [...files]
-  // Run the demanding files back to back, to shorten the time in which only two files can run.
+  // Run the CPU-intensive files back to back. Each limits the run to two files at a time, so overlapping them shortens
+  // that period.
   const first = [...slowestTests, ...cpuIntensiveTests].flatMap((glob) =>
     all.filter((file) => matchesGlob(file, glob)),
   )
@@ -112,7 +113,7 @@ export function tierOf(file: string): Tier {
   return systemTestGroupOf(file) === undefined ? 'quick' : 'system'
 }
 
-/** Returns the key in `systemTests`, or undefined for a file of another tier. */
+/** Returns the group of `systemTests` that lists this file, or undefined if the file belongs to another tier. */
 export const systemTestGroupOf = (file: string): string | undefined =>
   [...systemTests].find(([, globs]) => globs.some((glob) => matchesGlob(file, glob)))?.[0]
 
@@ -124,8 +125,8 @@ export function testsIn(path: string): string[] {
 }
 
 /**
- * Returns the tests under `path` that belong to `tier`. If there are none, returns all of them, since the user must
- * mean another tier.
+ * Returns the tests under `path` that belong to `tier`. If none does, returns every test under `path`, since the user
+ * must mean another tier.
  */
 export function selectTests(path: string, tier: Tier): string[] {
   const all = testsIn(path)

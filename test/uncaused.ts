@@ -4,8 +4,8 @@ import { isProblem } from '../src/messages/catalogue.ts'
 import { messages } from './product.ts'
 
 /**
- * Problem codes that are exempt, each with the test that covers it. Those tests run no lab agent or belong to a later
- * tier.
+ * Problem codes that the system tests need not trigger, each with the test that covers it instead. Those tests are not
+ * counted, because they run no lab agent or belong to a tier that runs later.
  */
 const causedElsewhere: ReadonlyMap<string, string> = new Map([
   ['bridge-netfilter-off', 'Kubernetes'],

@@ -4,7 +4,7 @@ import type { EventEmitter } from 'node:events'
 import { type Clock, sleep } from '../ports/clock.ts'
 import { CallRefusedError, toServiceError } from './grpc-handlers.ts'
 
-/** Limit on simultaneous waits and watches. Further callers are refused. */
+/** How many long-running calls, such as `status --wait` and `watch`, may be open at once. Further calls are refused. */
 const longRunningCallsMax = 64
 
 export class LongRunningCalls {

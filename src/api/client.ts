@@ -18,7 +18,7 @@ export interface ApiClient {
     request: Calls[Name][0],
     timeoutMs: number,
   ): Promise<Calls[Name][1]>
-  /** Delivers events until `signal` aborts. If the agent ends the stream, that is a failure. */
+  /** Streams the agent's events to `event` until `signal` aborts. Rejects if the agent ends the stream first. */
   watch(
     signal: AbortSignal,
     started: () => void,
@@ -40,8 +40,8 @@ export class ApiError extends CodedError<FailureCode> {
 }
 
 /**
- * Connects to the agent's socket. `protos` adds the feature calls and fields that the caller needs. Rejects with an
- * ApiError whose message suggests a fix.
+ * Connects to the agent's socket. `protos` holds the API definitions of the features whose calls and fields the caller
+ * needs. Rejects with an ApiError whose message suggests a fix.
  */
 export async function connectApi(
   socket: string,
@@ -53,7 +53,7 @@ export async function connectApi(
     throw new ApiError('unreachable', unreachableText(error, socket), isNoListenerError(error))
   const service = buildOperatorService(protos)
   const client = new grpc.Client(`unix:${socket}`, grpc.credentials.createInsecure(), {
-    // An answer about a thousand nodes takes about 0.5 MB.
+    // Leave ample room for large clusters: a response that lists a thousand nodes takes about 0.5 MB.
     'grpc.max_receive_message_length': 64 * 1_048_576,
   })
   return {

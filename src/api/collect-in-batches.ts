@@ -1,4 +1,7 @@
-/** Collects a long list in batches, yielding to the event loop so that containers and peers are still served. */
+/**
+ * Copies a long iterable into an array. It yields to the event loop between batches, so that the agent can still serve
+ * containers and peers.
+ */
 
 import { setImmediate as nextTurn } from 'node:timers/promises'
 

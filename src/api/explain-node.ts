@@ -11,7 +11,10 @@ import { CallRefusedError } from './grpc-handlers.ts'
 import { formatTimestamp } from './lease-views.ts'
 import { claimMessage, type LinkNames, peerMessage, routeMessage } from './views.ts'
 
-/** The maximum length of each list in a response, because a broad prefix overlaps everything. */
+/**
+ * The maximum length of each list in a response. A broad prefix could otherwise match every subnet and route in the
+ * cluster.
+ */
 const listedMax = 64
 const idsMax = 8
 
@@ -70,7 +73,7 @@ export function explainNode(
 }
 
 function nodeNamed(view: AgentView, named: string): NodeView {
-  // This node is not in `view.nodes` until it has published its first record.
+  // Add the local node if it is missing. `view.nodes` includes it only once it has published its first node record.
   const nodes = view.nodes.some(({ self }) => self) ? view.nodes : [selfOf(view), ...view.nodes]
   const byId = nodes.find(({ record }) => record.origin === named)
   if (byId) return byId

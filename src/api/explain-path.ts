@@ -11,17 +11,20 @@ import type { ExplainPathResponse, InspectResponse, StepMessage } from '../wire/
 import { CallRefusedError, toCallRefusedError } from './grpc-handlers.ts'
 
 /**
- * Asks a node's agent, possibly the local agent, to inspect its host's part of the path in both directions. Rejects
+ * Asks a node's agent, possibly the local one, how its host would handle a flow's packets and their replies. Rejects
  * with a `CallRefusedError`.
  */
 export type InspectFlowOnHost = (node: NodeRecord, ends: InspectedFlow) => Promise<InspectResponse>
 
-/** How many targets of a translated address are traced. Each target costs a rate-limited query to its host. */
+/**
+ * How many backends are traced when the destination is a service address. Each backend costs a rate-limited query to
+ * its host.
+ */
 const targetsMax = 4
 
 /**
- * Traces a flow in both directions. If the destination is translated to several targets, returns the first faulty path,
- * or the path to the first target if no path is faulty.
+ * Traces a flow in both directions. The destination may be a service address that DNAT maps to several backends. In
+ * that case, returns the first faulty path, or the path to the first backend if none is faulty.
  */
 export async function explainPath(
   view: AgentView,
@@ -95,8 +98,8 @@ async function answerOf(
 }
 
 /**
- * Collects each host's steps for one direction. Both hosts probe the container, and one reply is enough, since the
- * container may simply lack a route to the other host's address.
+ * Collects each host's trace steps for one direction. The hosts at both ends probe the destination container. If either
+ * gets a reply, the other's result is dropped, since the container may simply lack a route to that host's address.
  */
 function hopsOf(hosts: readonly HostAnswer[], direction: 'there' | 'back') {
   const all = hosts.flatMap((host) => host[direction])
@@ -112,8 +115,8 @@ function hopsOf(hosts: readonly HostAnswer[], direction: 'there' | 'back') {
 }
 
 /**
- * Sanitizes the steps that a peer sent: truncates the list and its strings, and maps unrecognized verdicts to
- * `unknown`.
+ * Sanitizes the packet trace that a peer sent: limits the number of steps and the length of their strings, and maps
+ * unrecognized verdicts to `unknown`.
  */
 export function sanitizeTraceSteps(steps: readonly StepMessage[]): StepMessage[] {
   return steps.slice(0, stepsMax).map((step) => ({

@@ -18,7 +18,8 @@ import { readLinkNames } from './link-names.ts'
 import { claimMessage, peerMessage, routeMessage } from './views.ts'
 
 /**
- * Queries the node that owns an address's subnet for the lease. Rejects with a message that can be shown to the user.
+ * Asks another node which container has leased one of that node's addresses. Rejects with a message that can be shown
+ * to the user.
  */
 export type FetchLeaseFromNode = (node: NodeRecord, address: Address) => Promise<ExplainResponse>
 
@@ -27,7 +28,10 @@ type Holding = Pick<ExplainResponse, 'state' | 'lease' | 'last' | 'released' | '
 export async function explainAddress(
   operator: AgentControl,
   address: Address,
-  /** Undefined if the call was forwarded by another agent. In that case, neither peers nor the kernel are queried. */
+  /**
+   * The means of querying peers and the kernel. Undefined if another agent forwarded this call, which is then answered
+   * without those queries.
+   */
   asks: { readonly askLease: FetchLeaseFromNode; readonly inspection: HostInspector } | undefined,
 ): Promise<ExplainResponse> {
   const links = await readLinkNames()
@@ -40,14 +44,16 @@ export async function explainAddress(
   const held = await findLeaseState(view, {
     address,
     winner,
-    // The node whose container kept the address when the subnet changed hands.
+    // A `kept` route means that the subnet passed to a new node while a container on the old node still uses this
+    // address. The old node then has the lease.
     keeper: route?.kind === 'kept' ? route.origin : undefined,
     askLease: asks?.askLease,
   })
   const origin = findAddressOwner(view, address)?.origin
   const owner = view.nodes.find(({ record }) => record.origin === origin)
   const translation = view.translationOf?.(address)?.text ?? ''
-  // Skip neighbour resolution for an on-link address without a lease: it would take seconds and find nothing.
+  // Look up the kernel's route. If the address is on-link but no container has leased it, skip ARP/NDP resolution,
+  // which would take seconds and find nothing.
   const kernel =
     asks && translation === ''
       ? await describeKernelLookup(

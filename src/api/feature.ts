@@ -1,4 +1,4 @@
-/** The hooks through which a feature extends the operator API. */
+/** The hooks through which a feature adds calls and status fields to the agent's gRPC API. */
 
 import type { AgentView } from '../core/view.ts'
 import type { AgentControl } from '../ports/agent-control.ts'

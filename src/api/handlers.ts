@@ -1,4 +1,4 @@
-/** Answers the calls of the API. */
+/** Implements the calls of the agent's gRPC API. */
 
 import grpc, { type ServerWritableStream, type UntypedServiceImplementation } from '@grpc/grpc-js'
 import type { Keyring } from '../core/admission/keyring.ts'
@@ -48,9 +48,9 @@ export interface HandlerDeps {
   readonly inabilities: () => Promise<readonly api.InabilityMessage[]>
   /** The agent's settings, with secrets masked. */
   readonly settings: readonly api.SettingMessage[]
-  /** Returns up to `count` of the latest notes, oldest first. */
+  /** Returns up to `count` of the agent's latest log events ("notes"), oldest first. */
   readonly recent: (count: number) => readonly TimestampedNote[]
-  /** Reads the key file again. Returns an error message on failure. */
+  /** Reloads the cluster key file. Returns an error message on failure. */
   readonly readKeyring: () => Keyring | string
   readonly describe: DescribeNote
   readonly features: readonly FeatureApi[]
@@ -72,7 +72,8 @@ export function operatorHandlers(
     }
     const view = await snapshotForStatus(operator.view())
     const [links, lacks] = await Promise.all([
-      // Interface names are only needed to describe routes that differ from the kernel's.
+      // Skip reading interface names if the kernel's routes are as desired. The status uses the names only to describe
+      // routes that differ.
       view.convergence.kernelEqual ? (new Map() as LinkNames) : readLinkNames(),
       inabilities(),
     ])
@@ -176,7 +177,10 @@ function explainHandlers({ operator, remote, inspection, clock }: HandlerDeps) {
   } satisfies Partial<CallHandlers>
 }
 
-/** The unary calls that the read-only socket allows. Any call added later is refused until it is listed here. */
+/**
+ * The unary calls that the read-only socket allows. This is an allowlist, so that a newly added call is refused by
+ * default.
+ */
 const readOnlyCalls: ReadonlySet<string> = new Set([
   ...['Status', 'ClusterHealth', 'Claims', 'Routes', 'Peers', 'Leases', 'Events', 'Settings'],
   ...['Explain', 'ExplainPrefix', 'ExplainNode', 'ExplainPath', 'Inspect'],

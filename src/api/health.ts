@@ -30,7 +30,7 @@ export function healthHandlers(
   }
   return {
     ...toGrpcHandlers({ Check: check }),
-    // The state never changes, so the stream stays open until the agent stops.
+    // Sends the health status once. It never changes, so the stream then stays open and silent until the agent stops.
     Watch: lasting.stream((call: ServerWritableStream<Request, Response>) =>
       call.write({ status: isServed(call.request.service) ? 'SERVING' : 'SERVICE_UNKNOWN' }),
     ),

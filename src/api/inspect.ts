@@ -30,7 +30,9 @@ import { routeMessage } from './views.ts'
 
 type Ends = Pick<InspectedFlow, 'from' | 'to'>
 
-/** Returns this host's checks for a flow (`there`) and for its replies (`back`). */
+/**
+ * Traces a flow through this host. Returns the steps checked for its packets (`there`) and for their replies (`back`).
+ */
 export async function inspectHost(
   live: AgentView,
   inspection: HostInspector,
@@ -52,8 +54,8 @@ export async function inspectHost(
 }
 
 /**
- * Returns the packet's source address as this host sees it. For tunnelled traffic to or from a host itself, the sender
- * has rewritten that address.
+ * Returns the packet's source address as this host sees it. The sending host rewrites the source of a tunnelled packet
+ * if either end is a host's own address rather than a container's.
  */
 function arrivingSource(view: AgentView, { from, to }: Ends): Address {
   const sender = findAddressOwner(view, from)
@@ -75,8 +77,8 @@ async function inspectDirection(
   const sender = findAddressOwner(view, from)
   const owner = findAddressOwner(view, to)
   const ends = { from: sender?.origin === view.self, to: owner?.origin === view.self }
-  // Find the input interface from the sending host's next hop. The route back to the packet's source is no guide,
-  // because it may be wrong.
+  // To find the interface on which the packet arrives, look up the route to the sending host's own address. The route
+  // to the packet's source address is no guide, because it may itself be misconfigured.
   const isWrapped = isEncapsulating(routeTo(view.routes, from)?.wanted)
   const hop =
     ends.from || isWrapped
@@ -126,8 +128,9 @@ async function inspectDirection(
 
 /**
  * Tests whether the destination container can reply to other subnets, by probing it from an address outside its subnet.
- * On the container's own host, it is also probed from the gateway. If only that probe is answered, the container lacks
- * a route.
+ *
+ * If the container is on this host, a second probe comes from its gateway, the host's bridge address. A container that
+ * answers only the second probe is up but lacks a route.
  */
 async function probeReply(
   view: AgentView,
@@ -169,7 +172,8 @@ function leaseText(view: AgentView, address: Address): string {
 }
 
 /**
- * Explains why the agent's route to `to` does not work: the route is deliberately `unreachable`, or it has a problem.
+ * Returns why the agent's route to `to` does not work, and a fix. If the agent deliberately made the route
+ * `unreachable`, this describes the cause, such as a host that is down.
  */
 async function routingOf(view: AgentView, to: Address): Promise<HostPacketFacts['routing']> {
   const route = routeTo(view.routes, to)
@@ -197,7 +201,10 @@ function blocksRouteTo(problem: Problem, node: NodeId | undefined): boolean {
   }
 }
 
-/** Describes how the kernel routes packets to an address. `asks` decides whether to resolve the neighbour too. */
+/**
+ * Describes how the kernel routes packets to an address. If `asks` returns true, also tests whether the next hop
+ * answers ARP/NDP.
+ */
 export async function describeKernelLookup(
   inspection: HostInspector,
   address: Address,

@@ -1,4 +1,4 @@
-/** Converts leases for the API. */
+/** Converts containers' address leases to API messages. */
 
 import type { Lease } from '../core/addresses/lease.ts'
 import { containsAddress } from '../core/ip/prefix.ts'
@@ -12,7 +12,10 @@ export function leaseMessages(leases: readonly Lease[], { kept }: Keeping): Leas
   return leases.map((lease) => leaseMessage(lease, lostTo.get(lease.address.text)))
 }
 
-/** Converts one lease. `lostTo` is defined only if the lease is in a subnet that this node has lost. */
+/**
+ * Converts one lease. `lostTo` is undefined unless this node has lost the lease's subnet. It then names the node whose
+ * container took over the address, or is empty if our container still has it.
+ */
 const leaseMessage = (lease: Lease, lostTo: string | undefined): LeaseMessage => ({
   address: lease.address.text,
   subnet: lease.subnet.text,

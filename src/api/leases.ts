@@ -66,7 +66,8 @@ function released(
   if (address === '') return { attachment: manual(id), address: undefined }
   const requested = parseRequestAddress(address)
   const lease = operator.view().ipam.at(requested)
-  // Releasing an unused address succeeds. It has no attachment, so use a placeholder.
+  // Releasing an unused address must succeed too. There is then no lease to identify a container (`attachment`), so use
+  // a placeholder.
   return { attachment: lease?.attachment ?? manual('nobody'), address: requested }
 }
 

@@ -1,4 +1,4 @@
-/** Reads the map from interface index to name for this network namespace from /proc. */
+/** Maps interface indexes to names, by reading /proc for the current network namespace. */
 
 import { readFile } from 'node:fs/promises'
 import type { LinkNames } from './views.ts'

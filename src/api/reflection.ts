@@ -1,4 +1,4 @@
-/** gRPC's reflection service, which describes the API to tools without its .proto files. */
+/** gRPC's reflection service, which lets clients discover the API without having its .proto files. */
 
 import grpc, { type ServerDuplexStream, type UntypedServiceImplementation } from '@grpc/grpc-js'
 import protobuf from 'protobufjs/light.js'
@@ -64,8 +64,9 @@ function fileAnswer(files: readonly ProtoFile[], name: string | undefined): obje
 const namedFields = [4, 6]
 
 /**
- * Merges the parts of a .proto file into one FileDescriptorProto. Protobuf decoders merge concatenated messages, so the
- * definitions of a message or service with the same name are simply concatenated.
+ * Merges the parts of a .proto file, such as the base API and the features' additions, into one FileDescriptorProto. If
+ * several parts define the same message or service, their encoded bytes are simply concatenated, which protobuf
+ * decoders treat as a merge.
  */
 export function mergeProtoFiles(parts: readonly ProtoFile[]): Buffer {
   if (parts.length === 1) return Buffer.from(parts[0]?.bytes ?? '', 'base64')

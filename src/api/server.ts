@@ -1,4 +1,4 @@
-/** Serves all services on the unix socket. A feature's service may also listen on TCP. */
+/** Runs the agent's gRPC server on a unix socket. A service that a feature adds may also listen on TCP. */
 
 import { createServer, type Server } from 'node:net'
 import grpc from '@grpc/grpc-js'
@@ -61,7 +61,7 @@ export async function serveApi(options: ApiOptions): Promise<AgentApiServer> {
   serveForwardedCalls(remote, services, options)
   const askLease = createLeaseFetcher(remote)
   const lasting = new LongRunningCalls()
-  // The read-only socket has its own limit, so that its waits and watches cannot lock out callers on the main socket.
+  // Count long-running calls on the read-only socket separately, so that they cannot use up the main socket's limit.
   const readersLasting = new LongRunningCalls()
   const protos = options.features.map(({ proto }) => proto)
   const operatorOffer = (calls: LongRunningCalls, access: 'all' | 'read-only'): Offer => [
@@ -142,7 +142,8 @@ function serverOf(
   const standard: readonly Offer[] = [
     [healthName, loadService(health, healthName), healthHandlers(names, lasting)],
     [current, loadService(reflection, current), reflecting],
-    // Evans, grpcui and Postman support only the v1alpha reflection service.
+    // Also serve reflection under its older v1alpha name, the only one that the clients Evans, grpcui and Postman
+    // support.
     [former, loadService(reflection, current, former), reflecting],
   ]
   const server = new grpc.Server({
@@ -162,5 +163,5 @@ const offerOf = ({ name, definition, calls }: FeatureService): Offer => [
   toGrpcHandlers(calls),
 ]
 
-/** Node closes any connection beyond this number. */
+/** The limit on simultaneous connections per listener. Node.js closes any further ones. */
 const connectionsMax = 256

@@ -17,7 +17,10 @@ export interface FeatureService {
   readonly calls: Readonly<Record<string, UnaryHandler>>
   /** The calls that other agents may forward to this agent. */
   readonly forwarded: Readonly<Record<string, UnaryHandler>>
-  /** Offers the service on TCP too. Throws a SocketError. */
+  /**
+   * If set, the service is also served on TCP, with the credentials and listen function that this returns. May throw a
+   * SocketError.
+   */
   readonly tcp?: (() => TcpServiceBinding) | undefined
 }
 
@@ -98,7 +101,7 @@ const writer =
   (value: object): Buffer =>
     Buffer.from(type().encode(type().fromObject(value)).finish())
 
-/** Missing fields get their default values. */
+/** Creates a decoder for a message type. Missing fields get their default values. */
 const reader =
   (type: () => protobuf.Type) =>
   (bytes: Uint8Array): object =>

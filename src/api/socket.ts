@@ -86,8 +86,8 @@ export async function tryConnect(path: string): Promise<Error | undefined> {
 }
 
 async function listen(server: Server, path: string, mode: number): Promise<void> {
-  // `listen` binds synchronously, so the socket has its final mode from the start, and no other code can create files
-  // with this mask.
+  // Set the mode through the umask, so that the socket never exists with wider permissions. `listen` binds
+  // synchronously, so the umask is restored before other code can create a file.
   const before = process.umask(0o777 & ~mode)
   try {
     server.listen(path)

@@ -1,4 +1,4 @@
-/** Converts an agent's view for the API. */
+/** Converts the agent's read-only state (`AgentView`) to API messages. */
 
 import { findProblemCauses } from '../core/codes/causes.ts'
 import { type CodeDescription, levelsBySeverity } from '../core/codes/code.ts'
@@ -19,13 +19,15 @@ import { formatTimestamp, lostSubnetMessages, subnetUsageMessage } from './lease
 export type LinkNames = ReadonlyMap<number, string>
 
 /**
- * Takes a snapshot of the view for a status response. Everything except the long lists is read synchronously, so that a
- * caller that waited for convergence sees the converged state.
+ * Takes a snapshot of the agent's live state for a status response. Routes and nodes are copied in batches. Everything
+ * else is read before the first `await`, so that a caller that has just waited for convergence sees the converged
+ * state.
  */
 export async function snapshotForStatus(view: AgentView): Promise<AgentView> {
   const names = Object.keys(view).filter((name) => !['claims', 'routes', 'nodes'].includes(name))
   const rest = Object.fromEntries(names.map((name) => [name, Reflect.get(view, name)]))
-  // The status uses claims only to show who took over this node's lost subnets, so skip them if there are none.
+  // Read the cluster's subnet claims only if local containers still use a subnet that this node has lost (`kept`). The
+  // status needs the claims only to show who owns that subnet now.
   const claims = view.kept.length > 0 ? view.claims : []
   const lists = view.lazily?.() ?? view
   const [routes, nodes] = await Promise.all([
@@ -248,7 +250,10 @@ export function eventMessage(
   }
 }
 
-/** Converts problems, most severe first. `cause` is the 1-based position of the underlying problem, or 0 for none. */
+/**
+ * Converts problems to API messages, most severe first. If a problem results from another, its `cause` is the other's
+ * 1-based position in the list. Otherwise `cause` is 0.
+ */
 function problemMessages(
   { problems: unordered, nodes }: Pick<AgentView, 'problems' | 'nodes'>,
   describe: DescribeNote,
@@ -353,6 +358,9 @@ function targetMessage(target: RouteTarget, links: LinkNames): api.TargetMessage
 const nextHopOf = (target: RouteTarget): Address | undefined =>
   target.type === 'via' ? target.nextHop : target.type === 'tunnel' ? target.far : undefined
 
-/** Returns an interface's name, or an empty string for index 0, which lets the kernel choose the interface. */
+/**
+ * Returns an interface's name. Returns an empty string for index 0, which in a route means that the kernel chooses the
+ * interface.
+ */
 const linkName = (ifindex: number, links: LinkNames): string =>
   ifindex === 0 ? '' : (links.get(ifindex) ?? `if${ifindex}`)

@@ -1,11 +1,14 @@
-/** Waits for convergence and makes the agent compare digests meanwhile. */
+/**
+ * Waits for the agent to converge. Meanwhile it prompts the agent to compare its digest of the cluster state with its
+ * peers' digests.
+ */
 
 import type { AgentControl } from '../ports/agent-control.ts'
 import type { Clock } from '../ports/clock.ts'
 
 /**
- * Returns a function that waits until the agent converges, the timeout expires or `signal` aborts. Concurrent waits
- * share their digest probes.
+ * Returns a function that waits until the agent converges, the timeout expires or `signal` aborts. Waiting triggers
+ * comparisons of state digests with peers, which concurrent callers share.
  */
 export function createConvergenceWaiter(operator: AgentControl, clock: Clock) {
   const probe = limitedProbe(operator, clock)
@@ -33,7 +36,8 @@ export function createConvergenceWaiter(operator: AgentControl, clock: Clock) {
         signal.removeEventListener('abort', finish)
         resolve()
       }
-      // Check only once per burst of notes, because reading the view is expensive in a large cluster.
+      // Recheck convergence shortly after the agent logs an event. The delay merges a burst of events into one check,
+      // because reading the agent's state is expensive in a large cluster.
       const unwatch = operator.watch(() => tickIn(noteDelayMs))
       signal.addEventListener('abort', finish)
       if (signal.aborted) finish()
@@ -44,7 +48,10 @@ export function createConvergenceWaiter(operator: AgentControl, clock: Clock) {
 const probeEveryMs = 250
 const noteDelayMs = 20
 
-/** Runs one probe at a time and at most one per interval, however many callers wait. */
+/**
+ * Returns a function that makes the agent compare state digests with its peers. However often it is called, comparisons
+ * never overlap, and at most one starts per `probeEveryMs`.
+ */
 function limitedProbe(operator: AgentControl, clock: Clock): () => void {
   let lastAt = Number.NEGATIVE_INFINITY
   let running = false

@@ -1,4 +1,4 @@
-/** Streams notes to callers, each with its own bounded queue. */
+/** Streams the agent's log events ("notes") to API clients. Each client has its own bounded queue. */
 
 import type { EventEmitter } from 'node:events'
 import type { DescribeNote } from '../messages/catalogue.ts'
@@ -12,13 +12,16 @@ export interface EventStream extends EventEmitter {
   end(): void
 }
 
-/** Writes the `earlier` notes and then all new ones, until the returned function is called. */
+/**
+ * Writes the past events in `earlier` to the stream, and then every new event, until the returned function is called.
+ */
 export function streamNotes(
   { operator, describe }: { readonly operator: AgentControl; readonly describe: DescribeNote },
   stream: EventStream,
   earlier: readonly TimestampedNote[] = [],
 ): () => void {
-  // When the queue is full, the oldest note is dropped. The next message reports how many notes were dropped.
+  // Events waiting to be sent. When the queue is full, the oldest is dropped, and the next message reports how many
+  // were lost.
   const queue = [...earlier]
   const lengthMax = queue.length + queueLengthMax
   let dropped = 0

@@ -1,4 +1,4 @@
-/** Commands that change something with a single call and print one sentence. */
+/** The simple commands, such as `announce` and `evict`, which make one API call and print a one-sentence result. */
 
 import { parseInterfaceAddress, parsePrefix } from '../core/ip/prefix.ts'
 import {

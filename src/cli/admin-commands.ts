@@ -1,4 +1,7 @@
-/** The `starling admin` commands, for the operator's own machine and for installing credentials on a host. */
+/**
+ * Defines the `starling admin` commands, which sign credentials on the operator's own machine and install them on a
+ * host.
+ */
 
 import { homedir } from 'node:os'
 import { join } from 'node:path'

@@ -319,7 +319,7 @@ async function signing(
   if (options.out === undefined) process.stdout.write(printed)
   else {
     try {
-      // The file may contain a secret token, and an existing file must not be overwritten.
+      // Mode 0600 because the output may contain a secret token. `wx` refuses to overwrite an existing file.
       await writeFile(options.out, printed, { flag: 'wx', mode: 0o600 })
     } catch (thrown) {
       return reportFailure(options, 'unwritable', `cannot write ${options.out}: ${String(thrown)}`)

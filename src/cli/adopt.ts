@@ -1,4 +1,4 @@
-/** Reads which addresses CNI runtimes have requested, from libcni's cache. */
+/** Reads libcni's result cache, to find the addresses that containers have been given through CNI. */
 
 import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'

@@ -61,7 +61,10 @@ async function runCommand(args: readonly string[], features: CliFeatures): Promi
 const exitCodesText =
   'Exit codes: 0 success, 1 refused or something is wrong, 2 wrong usage or configuration, 3 no agent answers.'
 
-/** Builds the command tree. The many flags for settings are left out; `addSettingsHelp` adds them when needed. */
+/**
+ * Builds the command tree, without the many flags for the agent's settings. `addSettingsHelp` adds those when they are
+ * needed.
+ */
 export async function createProgram(
   features: CliFeatures,
   outcome = { code: 0 },

@@ -100,7 +100,7 @@ export function addChangeCommands({ program, run }: CommandRunner): void {
     'resync',
     "Read the kernel's routes again, repair what differs, and refill the nftables tables.",
   ).action(run(actions, 'resyncCommand'))
-  // Hidden, because only the installed package calls this command.
+  // Hidden from the help, because it is run by starling's installed package, not by users.
   program
     .command('limit-forwarding', { hidden: true })
     .addArgument(

@@ -79,8 +79,8 @@ export async function explainCommand(
 }
 
 /**
- * Explains the path between two endpoints, each an address or a name. Names resolve to the first address family that
- * both endpoints have.
+ * Explains the path between two endpoints, each an address or a name. If a name has several addresses, uses the first
+ * pair that is of the same address family.
  */
 async function explainEnds(ends: readonly string[], shared: Options): Promise<number> {
   const wrong = ends.find((end) => !parseAddress(end) && !isName(end))
@@ -114,7 +114,10 @@ async function explainEnds(ends: readonly string[], shared: Options): Promise<nu
   })
 }
 
-/** Text with a slash or a colon must be a prefix or an address, unless it has the form NAMESPACE/POD. */
+/**
+ * Whether the text is a name rather than an address or prefix. Names contain no colon or slash, except in the form
+ * NAMESPACE/POD.
+ */
 const isName = (text: string): boolean =>
   /^[a-z0-9-]+\/.*[a-z]/.test(text) || (text !== '' && !/[/:]|^[0-9.]+$/.test(text))
 

@@ -61,7 +61,7 @@ export interface NameSearchRequest {
 }
 
 export type NameSearchResult =
-  /** `node` is absent for a container. */
+  /** A match. `node` is set only if the name belongs to a node rather than a container. */
   | { readonly addresses: readonly string[]; readonly node?: ExplainNodeResponse }
   | { readonly code: FailureCode; readonly message: string }
 

@@ -1,4 +1,4 @@
-/** Implements `starling help`, which explains a command or a code. */
+/** Implements `starling help`, which explains a command, or a message code such as `route-alien`. */
 
 import type { Command } from 'commander'
 import { closestName } from '../config/names.ts'
@@ -91,7 +91,7 @@ function eventText(name: string, message: EventDefinition): string[] {
         ]
       : []),
     ...(facts.length > 0 ? wrapText('Facts in JSON: ', facts.join(', ')) : []),
-    // Only problem codes have an anchor in codes.md.
+    // Link to codes.md only if the code denotes a problem. Other codes have no anchor on that page.
     ...(isProblem(message) ? [`Documentation: docs/reference/codes.md#${name}`] : []),
   ]
 }

@@ -49,7 +49,7 @@ export async function adoptCniLeases(options: AdoptOptions): Promise<number> {
   return callAndPrint(options, 'AdoptLeases', { leases }, formatMessage)
 }
 
-/** Fields that the cache lacks and the agent does not need. */
+/** Empty values for the lease fields that the CNI cache lacks. The agent does not need them to adopt a lease. */
 const unknownFields = {
   subnet: '',
   name: '',

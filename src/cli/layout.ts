@@ -10,7 +10,10 @@ export interface TableColumn<Row> {
   readonly title: string
   readonly text: (row: Row) => string
   readonly format?: (row: Row) => Format | undefined
-  /** The minimum width, and which end to keep. Absent if the column must not be shortened. */
+  /**
+   * How to truncate cells if the table is too wide: the minimum width, and which end of the text to keep. If absent,
+   * the column is never truncated.
+   */
   readonly shorten?: { readonly to: number; readonly keep: 'start' | 'end' }
 }
 

@@ -2,7 +2,10 @@
 
 import type * as api from '../wire/proto/starling.ts'
 
-/** Formats the holder of a lease, such as `cni pods/4f2a.../eth0`. */
+/**
+ * Formats which container interface holds a lease, as SOURCE NETWORK/ID/INTERFACE: for example, `cni
+ * pods/4f2a.../eth0`.
+ */
 export const formatLeaseHolder = ({
   door,
   network,
@@ -11,7 +14,10 @@ export const formatLeaseHolder = ({
 }: api.LeaseMessage): string =>
   `${door} ${[network, id, link].filter((part) => part !== '').join('/')}`
 
-/** Formats a subnet's usage, such as `172.16.8.0/22: 12 used, 3 resting, 1006 free`. */
+/**
+ * Formats a subnet's usage, such as `172.16.8.0/22: 12 used, 3 resting, 1006 free`. Resting addresses were released
+ * recently, and are held back from reuse.
+ */
 export const formatSubnetUsage = ({
   prefix,
   used,
@@ -26,7 +32,10 @@ export const formatSubnetUsage = ({
     `${free} free`,
   ].join(', ')
 
-/** Formats the addresses still in use in a lost subnet, such as `3 of 172.16.8.0/22, which h7 has now, 1 lost`. */
+/**
+ * Formats how many addresses local containers still use in a subnet that this node no longer owns. For example: `3 of
+ * 172.16.8.0/22, which h7 has now, 1 lost`. An address is lost if another node's container has taken it over.
+ */
 export const formatLostSubnetUsage = ({
   prefix,
   holder,

@@ -1,6 +1,6 @@
 /**
- * Implements `starling limit-forwarding`. The package runs it so that a Docker host does not forward arbitrary traffic
- * while no agent is running.
+ * Implements `starling limit-forwarding`, which keeps a Docker host from forwarding arbitrary traffic while no agent is
+ * running. The installed package runs it when Docker starts and after an upgrade.
  */
 
 import { ProgramError } from '../adapters/firewall/program.ts'

@@ -109,7 +109,7 @@ const peerColumns: readonly TableColumn<PeerMessage>[] = [
   { title: 'NODE ID', text: ({ node }) => node, shorten: { to: 10, keep: 'end' } },
 ]
 
-/** Formats the table of paths, with one row per node and address family. */
+/** Formats the table of network paths to other nodes, with one row per node and address family. */
 function pathLines(hosts: readonly Pick<PeerMessage, 'name' | 'node' | 'paths'>[]): string[] {
   const rows = new Map(
     hosts.flatMap(({ name, node, paths }) =>

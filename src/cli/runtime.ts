@@ -1,4 +1,4 @@
-/** A container runtime, as `starling up`, `down` and `status` see it. */
+/** The interface through which `starling up`, `down` and `status` handle a container runtime, such as Docker. */
 
 import { existsSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
@@ -9,9 +9,12 @@ import type { StepReporter } from './steps.ts'
 
 export interface ContainerRuntime<FeatureFields extends SettingFields = Record<never, never>> {
   readonly name: string
-  /** Detects the runtime and returns how to connect it, or false if it is not installed. */
+  /** Detects the runtime and returns how to set it up for starling. Returns false if it is not installed. */
   find(config: Config & SettingValuesOf<FeatureFields>): Promise<RuntimeSetup | false>
-  /** Returns how to update the runtime's plugin or network if it is out of date for these settings, or else false. */
+  /**
+   * Checks whether starling's plugin or network in this runtime still matches the settings. Returns how to update it,
+   * or false if no update is needed.
+   */
   refresh?(config: Config & SettingValuesOf<FeatureFields>): Promise<RuntimeSetup | false>
   /** Instructions for the steps that the operator must do by hand. */
   advice?(status: StatusResponse): string[]
@@ -24,7 +27,9 @@ export interface ContainerRuntime<FeatureFields extends SettingFields = Record<n
   findLeftovers(agent: InstalledAgent<FeatureFields>): Promise<RuntimeLeftovers>
 }
 
-/** The starling command that connects a runtime, or the reason for skipping the runtime. */
+/**
+ * The starling subcommand that sets a container runtime up to use starling, or the reason for skipping that runtime.
+ */
 export type RuntimeSetup = { readonly command: readonly string[] } | { readonly skipped: string }
 
 export interface InstalledAgent<FeatureFields extends SettingFields = Record<never, never>> {

@@ -92,7 +92,8 @@ export async function findSettingsFile(
       `set ${environmentVariableOf(subject)} ${place}`,
     )
   }
-  // Skip secrets, because the agent only reports them masked.
+  // Turn the running agent's overrides back into flags. Skip secrets, because the agent reports only masked values for
+  // them.
   const args = given
     .filter(({ key }) => schema.keys.includes(key) && !schema.fieldOf(key).secret)
     .map(({ key, values }) => `${flagNameOf(key)}=${values.join()}`)
@@ -143,7 +144,10 @@ export async function withSettingsLock<T>(socket: string, change: () => Promise<
   }
 }
 
-/** The temporary file for an atomic write. Its name is fixed, so that crashes cannot accumulate copies of a key. */
+/**
+ * Returns the temporary path for an atomic write. The name is fixed, so that repeated crashes cannot leave many copies
+ * of a secret key behind.
+ */
 export const draftFilePathOf = (path: string): string => `${path}.draft`
 
 /**

@@ -1,4 +1,7 @@
-/** Implements `starling status`: one screen with the verdict, what to do, and the facts. */
+/**
+ * Implements `starling status`, which shows on one screen whether the node is healthy, how to fix any problems, and
+ * details of its state.
+ */
 
 import { formatCountedNoun } from '../core/text/listed.ts'
 import { encryptionStatusRows } from '../messages/status/encryption.ts'
@@ -58,7 +61,7 @@ function problemText({ level, message, code, mend: fix, depth }: NestedProblem):
   const mark = level === 'error' ? 'error' : level === 'warn' ? 'warning' : 'note'
   const under = depth === 0 ? '' : `${'   '.repeat(depth - 1)}└─ `
   const colour = level === 'error' ? 'red' : 'yellow'
-  // The code is shown for `starling help CODE`, which explains how to find the cause.
+  // Append the problem's code, so that the user can run `starling help CODE` to learn how to find the cause.
   const lines = wrapText(`  ${colourize(colour, mark.padEnd(8))} ${under}`, `${message} [${code}]`)
   if (fix !== '' && depth === 0) lines.push(...wrapText(`${' '.repeat(11)}-> `, fix))
   return lines
@@ -127,7 +130,10 @@ function facts(state: StatusResponse, features: readonly FeatureCommands[]): str
   return formatLabelledRows(rows)
 }
 
-/** Formats the path counts. Empty if there are no paths, or if the agent is too old to report them. */
+/**
+ * Formats how many paths to other nodes are working, silent or untested. Empty if there are no paths, or if the agent
+ * is too old to report them.
+ */
 function pathsText({ paths }: StatusResponse): string {
   const { works = 0, silent = 0, untested = 0 } = paths ?? {}
   const counts = Object.entries({ working: works, silent, untested }).filter(
@@ -137,7 +143,7 @@ function pathsText({ paths }: StatusResponse): string {
   return text && `; paths: ${text}`
 }
 
-/** Empty if discovery is off. */
+/** Formats the state of peer discovery on the LAN. Empty if discovery is off. */
 function discoveryText({ discovery }: StatusResponse): string {
   if (!discovery) return ''
   const { link, heard } = discovery
@@ -152,7 +158,7 @@ const admissionWords: ReadonlyMap<string, string> = new Map([
   ['signed', "by the operator's certificates"],
 ])
 
-/** Empty if all nodes have the same version. */
+/** Formats how many nodes run each starling version. Empty if all run the same one. */
 const versionsText = ({ versions }: StatusResponse): string =>
   versions.length < 2
     ? ''
@@ -161,7 +167,7 @@ const versionsText = ({ versions }: StatusResponse): string =>
 export interface StatusOptions extends CommonOptions {
   readonly wait?: true
   readonly cluster?: true
-  /** In seconds. */
+  /** The time limit for `--wait`, in seconds. */
   readonly timeout: number
 }
 
@@ -177,7 +183,7 @@ export function statusCommand(options: StatusOptions): Promise<number> {
       const problems = options.json ? [] : await reworded(state.problems, options.features)
       const commands = await loadFeatureCommands(options.features)
       printResult(options, state, () => formatStatus({ ...state, problems }, commands).join('\n'))
-      // With `wait`, only convergence matters. Otherwise every problem counts.
+      // With `--wait`, the exit code depends only on convergence. Without it, any problem also makes the command fail.
       const well = state.convergence.converged && (wait || state.problems.length === 0)
       return well ? exitCode.fine : exitCode.failed
     },

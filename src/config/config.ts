@@ -42,7 +42,7 @@ export function loadConfig(input: {
   readonly host?: SettingDefaultsContext
   /** If set, this string is used as the contents of the settings file. */
   readonly fileText?: string
-  /** Reads the pools of this host's last run. */
+  /** Reads the address pools that the agent used in its last run on this host. */
   readonly storedPools?: (stateDir: string) => readonly Pool[]
 }): ConfigResult {
   const { schema, args, others = [], host = { hostname: hostname() } } = input
@@ -88,8 +88,9 @@ export function loadConfig(input: {
   const config = freeze({
     ...complete,
     ...deriveConfig(complete, { ...history, accepted }, isDefault, former),
-    // Stage a setting only if it is set in the same place as the `staged` list. A flag that overrides the settings file
-    // therefore takes effect immediately.
+    // `staged` lists the settings that wait until all hosts are ready. Keep only those that come from the same source
+    // (flags, environment or file) as the list itself. A flag that overrides the settings file therefore takes effect
+    // immediately.
     staged: complete.staged.filter(
       (key) =>
         parsed.get(key) === schema.fieldOf(key).stagedValue &&

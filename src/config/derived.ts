@@ -42,9 +42,12 @@ export function deriveConfig(
     operatorKeys: settings.operatorKey,
     nextHops: settings.nextHop,
     publicAddresses: settings.publicAddress,
-    /** Undefined selects the default: private and link-local networks, plus the seeds' networks. */
+    /**
+     * The networks in which peers may be dialled. Undefined selects the default: private and link-local networks, plus
+     * the seeds' networks.
+     */
     dialNetworks: isDefault('dialNetworks') ? undefined : settings.dialNetworks,
-    /** Undefined if any node may join. */
+    /** Undefined if the cluster has no shared key. */
     clusterKey: keys.key,
     /** The rotations that led to the key, oldest first. */
     keyChanges: keys.changes,
@@ -120,8 +123,8 @@ function defaultSubnetLength({ family, length }: Prefix): number {
 export const subnetLengthMax: Readonly<Record<Family, number>> = { 4: 30, 6: 126 }
 
 /**
- * Derives the firewall settings. `accepted` must list only the prefixes that the operator configured. The default
- * accept list is too broad to say which prefixes belong to the cluster.
+ * Derives the firewall settings. `accepted` is the `acceptPrefixes` setting if the operator set it, and otherwise
+ * empty. That setting's default is too broad to tell the firewall which prefixes belong to the cluster.
  */
 function firewallOf(
   settings: BaseSettings,

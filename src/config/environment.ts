@@ -18,7 +18,8 @@ import {
 export type Environment = Readonly<Record<string, string | undefined>>
 
 /**
- * Reads the `STARLING_*` variables. Empty variables count as unset, because they are common in Compose and unit files.
+ * Reads the `STARLING_*` variables. An empty variable counts as unset, because Compose files and systemd units often
+ * define variables without a value.
  */
 export function readEnvironment(
   { keys, fieldOf }: SettingsSchema,

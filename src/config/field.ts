@@ -55,22 +55,24 @@ interface Spec extends ParserHelp {
   readonly about: string
   /** The trade-offs of changing the value. */
   readonly trade?: string
-  /** The flag without a value means true. */
+  /** Set if the flag may be given without a value, which means true. */
   readonly isSwitch?: true
-  /** Never printed. */
+  /** Set if the value is secret and must never be printed. */
   readonly secret?: true
   /** The value is the path of a secret file, which other users should not be able to read. */
   readonly namesSecret?: true
   /**
-   * Set if invitations include this setting. `essential` means that all hosts must have the same value to work
-   * together. A setting that names a file or opens a listener must never be shared.
+   * Set if joining hosts inherit this setting through the invitation (`starling up --join`). `essential` means that all
+   * hosts must have the same value to work together. A setting that names a file or opens a listener must never be
+   * shared.
    */
   readonly shared?: 'essential' | 'optional'
-  /** `starling up` writes this value for a new host, unless the other settings forbid it. */
+  /** The value that `starling up` writes for a new host, unless it conflicts with the other settings. */
   readonly suggested?: string
   /**
-   * The value that `starling up` uses for the bare flag, such as `required` for `--encrypt`. Only security settings
-   * have one. A joining host may not override the invitation for these settings.
+   * The value that `starling up` assumes if the flag is given without one, such as `required` for `--encrypt`. Only
+   * security settings define this. A joining host must take these settings from its invitation, and may not override
+   * them.
    */
   readonly bare?: string
   /** The value that `starling set` rolls out in stages: it takes full effect only once all hosts are ready. */
@@ -78,8 +80,8 @@ interface Spec extends ParserHelp {
   /** A new Kubernetes installation gets this value on all its nodes. */
   readonly inKubernetes?: string
   /**
-   * The setting says where the agent keeps files or kernel state. `starling down` uses the running agent's value to
-   * clean up.
+   * Set if the setting says where the agent keeps files or kernel state, such as a directory or a bridge. `starling
+   * down` uses the running agent's value to clean up.
    */
   readonly isPlace?: true
   /** Set if the value is an HTTP listen address, to which the `web…` TLS and host name settings apply. */
@@ -127,7 +129,8 @@ export const listSetting = <T>(
 const otherEncoding = parseError('is not valid UTF-8', 'save it as UTF-8')
 
 export function optionalSetting<T>(parser: SettingParser<T>, spec: Spec): Ungrouped<T | undefined> {
-  // No limit is needed here, because the readers already reject a second value for a scalar setting.
+  // Parse the value as a list and take its first item. The list needs no length limit, because a second value is
+  // already rejected when the settings are read.
   const list = listSetting(parser, Number.POSITIVE_INFINITY, spec)
   return {
     ...list,

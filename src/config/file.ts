@@ -77,7 +77,7 @@ export function worldReadableWarnings(path: string): string[] {
       ? [`everyone on this host can read the key in ${path}: chmod 600 ${path}`]
       : []
   } catch {
-    // The code that needs the file reports what is wrong with it.
+    // Ignore the error here. It is reported when the file is read.
     return []
   }
 }
@@ -105,8 +105,8 @@ export function readYaml(
   text: string,
   path: string,
 ): SettingsSource {
-  // Reject an empty file, which may have been truncated: with default settings, the agent would start in the wrong
-  // cluster. /dev/null is deliberately empty.
+  // Reject an empty file, because it may have been truncated, and the defaults would put the agent in the wrong
+  // cluster. /dev/null is allowed, since naming it is deliberate.
   if (text.trim() === '' && path !== '/dev/null') {
     const fix = 'write settings into it, or do not name it'
     return empty([{ where: path, message: 'is empty', mend: fix }])

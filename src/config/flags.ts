@@ -46,7 +46,8 @@ export function readFlags(
     if (token.kind !== 'option') continue
     const flag = token.rawName
     if (others.includes(flag)) {
-      // Reject a value: the caller only looks for the bare flag, so `--dry-run=true` would make real changes.
+      // Reject a value on the command's own boolean flags. The command looks only for the exact word, so it would
+      // overlook `--dry-run=true` and make real changes.
       if (token.value !== undefined)
         problems.push({ where: flag, message: 'takes no value here', mend: `write only ${flag}` })
       continue
@@ -115,7 +116,7 @@ function tokenize(
   return tokens as readonly Token[]
 }
 
-/** Joins a switch with a following value: `--discover off`. */
+/** Merges a boolean flag and a separate value after it, such as `--discover off`, into one token. */
 function joined(tokens: readonly Token[], flags: Flags): readonly Token[] {
   const valueAfter = (index: number): string | undefined => {
     const token = tokens[index]

@@ -1,6 +1,6 @@
 /**
- * Encodes the settings that a joining host needs as a single string. Unlike a join token, an invitation contains the
- * cluster key itself.
+ * Encodes and parses invitations: single strings with the settings that a host needs to join a cluster. An invitation
+ * contains the cluster key itself, unlike a join token from `starling admin token`.
  */
 
 import { crc32 } from 'node:zlib'
@@ -16,8 +16,8 @@ export const sharedSettingKeys = ({ keysWhere }: SettingsSchema): string[] =>
   keysWhere(({ shared }) => shared)
 
 /**
- * The invitation's entry for unfinished key rotations. A new host needs them to reach the hosts that still use the old
- * key.
+ * The name of the invitation field that lists unfinished key rotations. A new host needs them to reach the hosts that
+ * still use the old key.
  */
 export const keyChangesFieldName = 'keyChanges'
 

@@ -1,8 +1,8 @@
 /**
- * Reads and writes the file that lists a host's recent changes of the cluster key.
+ * Reads and writes the history file that lists a host's recent cluster key rotations.
  *
- * The file is written before the key file, and a change counts only once the key file holds its key. So a crash between
- * the two writes leaves the host with its old key.
+ * The history is written before the key file, and a rotation counts only once the key file holds the new key. A crash
+ * between the two writes therefore leaves the host with its old key.
  */
 
 import { existsSync } from 'node:fs'

@@ -159,7 +159,10 @@ export const boundedPrefixParser =
     return parseError(fault, `IPv${family} may have /${min} to /${max} here`)
   }
 
-/** A reserved address range with its original string, since ranges have no canonical notation. */
+/**
+ * A reserved address range, plus the text that the user wrote. The text is kept for display, because ranges have no
+ * canonical notation.
+ */
 export type ReservedRangeSetting = ReservedRange & { readonly text: string }
 
 export const reservedRangeParser: SettingParser<ReservedRangeSetting> = (written) => {
@@ -224,7 +227,7 @@ export const parseError = (message: string, fix: string) => ({ message, fix })
 
 const unitsMs = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 } as const
 
-/** Uses the largest unit without a remainder: 90000 becomes `90s`. */
+/** Formats a duration in the largest unit that divides it exactly: 90000 becomes `90s`. */
 function printMs(ms: number): string {
   const unit = (['d', 'h', 'm', 's'] as const).find((name) => ms > 0 && ms % unitsMs[name] === 0)
   return unit ? `${ms / unitsMs[unit]}${unit}` : `${ms}ms`

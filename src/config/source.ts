@@ -9,13 +9,13 @@ export type SettingOrigin = 'flag' | 'environment' | 'file' | 'default'
 
 export interface RawValue {
   readonly text: string
-  /** Where this value was written. */
+  /** The flag, environment variable or `file:line` that gave this value. */
   readonly where: string
 }
 
 export interface RawSetting {
   readonly from: SettingOrigin
-  /** Where the setting was written. Empty for a default. */
+  /** The flag, environment variable or `file:line` that set the setting. Empty for a default. */
   readonly where: string
   readonly values: readonly RawValue[]
 }

@@ -50,7 +50,8 @@ export const agentCommand: Agent['agentCommand'] = async (args, stop) => {
   }, startedMs)
   const outcome = await agent.agentCommand(args, stop)
   clearTimeout(start)
-  // If the agent exited early, as it does while an image is built, save the partial cache.
+  // If the agent exited before the timer fired, cache what has been compiled so far. This happens when it is run during
+  // a container image build.
   if (!isKnown && !isStarted) await keep(kept, script.createCachedData())
   return outcome
 }
@@ -65,7 +66,7 @@ function exportsOf(script: Script, filename: string): Agent {
 
 interface Kept {
   readonly path: string
-  /** Checksum of the source. V8 itself compares only the length. */
+  /** The checksum of the script's source, to detect a stale cache. V8 itself compares only the source's length. */
   readonly checksum: number
 }
 

@@ -226,7 +226,7 @@ class Daemon {
       describe,
       offers,
     }
-    // Start the API first, because binding its socket detects another running agent.
+    // Start the API first: if another agent is already running, binding the socket fails and aborts this start-up.
     const api = await serveApi({
       ...shared,
       socket: config.socket,
@@ -305,7 +305,7 @@ class Daemon {
       this.#end(stop.reason)
     }
     const resync = () => {
-      // The result is reported as notes.
+      // The result can be ignored, because the agent logs the outcome itself.
       void this.#operator.command({ type: 'resync' })
     }
     if (stop.aborted) end()

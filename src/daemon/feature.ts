@@ -16,7 +16,8 @@ export interface DaemonFeature<FeatureFields extends SettingFields = Record<neve
     FeatureCodeGroup,
     FeatureWithNftTables {
   /**
-   * Whether the feature is enabled, so that `part` and `agent` are loaded. If absent, the feature is always enabled.
+   * Whether the feature is enabled. The `part` and `agent` hooks below are called only if it is. If absent, the feature
+   * is always enabled.
    */
   isOn?(config: Config & SettingValuesOf<FeatureFields>): boolean
   readonly checkWhileOff?: DisabledFeatureCheck

@@ -48,10 +48,10 @@ export interface AgentHooks<FeatureFields extends SettingFields = Record<never, 
 export interface FeatureMetric {
   readonly name: string
   readonly type: 'gauge' | 'counter'
-  /** All values of each label, or a description if there are too many. */
+  /** For each label, its possible values, or a description if there are too many to list. */
   readonly labels: Readonly<Record<string, readonly string[] | string>>
   readonly help: string
-  /** Never rejects. */
+  /** Reads the metric's current samples. Never rejects. */
   read(offers: SharedFeatureServices): Promise<readonly MetricSample[]>
 }
 
@@ -89,7 +89,7 @@ export interface DaemonContext<FeatureFields extends SettingFields = Record<neve
   reportProblem(report: ProblemReport): void
   /** The wall-clock time, as used for lease timestamps. */
   wallMs(): number
-  /** The age of the pending kernel request. Undefined once the agent has stopped. */
+  /** How long the current request to the kernel has been waiting for a reply. Undefined once the agent has stopped. */
   kernelWaitMs(): number | undefined
   recent(count: number): readonly TimestampedNote[]
   inabilities(): Promise<readonly api.InabilityMessage[]>

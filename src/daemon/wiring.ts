@@ -84,7 +84,7 @@ export const transportOptions = (
 
 export function coreConfig(deps: CoreDeps): AgentConfig {
   const { keys, wireguardKey, snapshot, bootId, admission, features } = deps
-  // The core never sees a secret.
+  // Strip the secrets from the configuration, so that the core never sees them.
   const { clusterKey, clusterKeyAccept, clusterKeysAccepted, keyChanges, joinToken, ...open } =
     deps.config
   const { keyring } = deps.clusterKeys

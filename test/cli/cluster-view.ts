@@ -1,4 +1,7 @@
-/** Builds fake cluster views of any size for tests of the web page, with an example of everything that it must show. */
+/**
+ * Builds fake cluster states of any size for tests of the web page. They can include every condition that the page must
+ * display.
+ */
 
 import { version } from '../../src/config/version.ts'
 import { type Pool, subnetAt } from '../../src/core/ip/pool.ts'

@@ -26,10 +26,10 @@ export interface ExternalKernelEditor {
   removeAddress(link: string, text: string): Promise<void>
   /** Adds or removes a policy rule that consults `table` before the main table. */
   setRule(table: number, state: 'present' | 'absent'): Promise<void>
-  /** Adds an alien route that uses a new nexthop object. */
+  /** Adds a route that does not belong to starling and that uses a new nexthop object. */
   addNexthopRoute(prefix: string, id: number): Promise<void>
   removeNexthopObject(id: number): Promise<void>
-  /** Sets the carrier of the only link. */
+  /** Switches the carrier of the test host's only non-loopback interface on or off. */
   setCarrier(state: 'on' | 'off'): Promise<void>
   switchForwardingOff(): Promise<void>
 }
@@ -40,7 +40,7 @@ export interface ExternalRoute {
   readonly metric?: number
   /** `ours` uses starling's route protocol, like a route left by an earlier run. */
   readonly protocol: 'ours' | 'alien'
-  /** Default: the agent's table. */
+  /** The routing table. Defaults to the one that the agent manages. */
   readonly table?: number
 }
 
@@ -48,9 +48,12 @@ export interface ConformanceHost {
   /** The adapter under test, not yet started. It manages table 254 and watches 172.16.0.0/12. */
   readonly kernel: Kernel
   readonly hand: ExternalKernelEditor
-  /** The only link apart from loopback. It is up and has 10.0.1.70/24. The watched prefix initially has no routes. */
+  /**
+   * The name of the only interface apart from loopback. It is up and has 10.0.1.70/24. Initially there are no routes
+   * within 172.16.0.0/12.
+   */
   readonly link: string
-  /** Stops the kernel and removes the host. */
+  /** Stops the kernel adapter and removes the test host. */
   stop(): Promise<void>
 }
 

@@ -168,7 +168,8 @@ const plain = ({ entry, remainMs }: EntryWithTtl): EntryWithTtl => ({
   remainMs,
 })
 
-// Copies an entry for deep comparison. The copy lacks the property that the codec attaches to the bytes it has decoded.
+// Copies a signed entry for `deepEqual`. The codec attaches an extra property to bytes that it has decoded, and copying
+// the bytes drops it.
 const plainEntry = (entry: Entry): Entry => ({ ...entry, envelope: new Uint8Array(entry.envelope) })
 
 const hashes = (known: readonly EntryWithTtl[]): string[] => known.map(({ entry }) => entry.hash)

@@ -1,4 +1,4 @@
-/** Generates values of the core for property tests. */
+/** fast-check generators for the core's types, such as addresses, prefixes and node records. */
 
 import { type Address, address, addressBits, type Family } from '../../src/core/ip/address.ts'
 import { type Prefix, prefix } from '../../src/core/ip/prefix.ts'
@@ -20,7 +20,7 @@ export const anyAddressOfFamily = (of: Family): fc.Arbitrary<Address> =>
   fc
     .oneof(
       fc.bigInt(0n, (1n << BigInt(addressBits(of))) - 1n),
-      // Runs of zeros are the difficult part of printing addresses.
+      // Also generate addresses with many zero groups, because runs of zeros are the hardest case for formatting.
       fc
         .array(fc.constantFrom<bigint[]>(0n, 0n, 0n, 1n, 0x80n, 0xffn, 0xffffn), {
           minLength: of === 4 ? 2 : 8,
@@ -32,7 +32,7 @@ export const anyAddressOfFamily = (of: Family): fc.Arbitrary<Address> =>
 
 export const anyAddress = anyFamily.chain(anyAddressOfFamily)
 
-/** Generates prefixes that often nest and collide: few values, all lengths. */
+/** Generates prefixes that often contain or equal each other. Only the first byte and the prefix length vary. */
 export const anyOverlappingPrefix: fc.Arbitrary<Prefix> = anyFamily.chain((of) =>
   fc
     .tuple(fc.integer({ min: 0, max: 255 }), fc.integer({ min: 0, max: addressBits(of) }))
@@ -67,7 +67,10 @@ const version = plainObjectArbitrary({
   seqno: fc.integer({ min: 1, max: 3 }),
 })
 
-/** Generates records of eight nodes. The name distinguishes records with equal versions. */
+/**
+ * Generates signed records from a set of eight nodes. The name varies, so that two records can have the same version
+ * but different contents.
+ */
 export const anyRecordEntry: fc.Arbitrary<Entry<NodeRecord>> = plainObjectArbitrary({
   node: origin,
   version,

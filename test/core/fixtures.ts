@@ -1,4 +1,4 @@
-/** Test fixtures: nodes, claims, records and entries with simple defaults. */
+/** Test fixtures with simple defaults: nodes, subnet claims, and node records with or without a signature. */
 
 import assert from 'node:assert/strict'
 import { type CoreConfig, defaultLimits, defaultTiming } from '../../src/core/config.ts'
@@ -127,14 +127,17 @@ export const recordOf = (node: NodeFixture, more: Partial<NodeRecord> = {}): Nod
   ...more,
 })
 
-/** Returns a tombstone for `record`: an eviction if `author` is given, otherwise a leave. */
+/**
+ * Returns a tombstone for `record`. It says that `author` evicted the node or, without `author`, that the node left by
+ * itself.
+ */
 export const tombstoneOf = (record: NodeRecord, author?: NodeId): Tombstone =>
   endOf(findNodeFixture(record.origin).seal(record), {
     reason: author ? 'evicted' : 'left',
     author: author ?? record.origin,
   })
 
-/** Finds a node that was created before. */
+/** Looks up a fixture that `testNode` has already created, by node id. */
 export function findNodeFixture(id: NodeId): NodeFixture {
   const found = [...fixtures.values()].find((known) => known.id === id)
   if (!found) throw new Error(`no specimen ${id}`)

@@ -104,7 +104,8 @@ export class BareDebian {
   async #copyFiles(packages: readonly string[]): Promise<void> {
     const names = await readdir(information)
     const ofPackage = Map.groupBy(names, (name) => name.replace(/(:[a-z0-9]+)?\.[a-z0-9]+$/, ''))
-    // Copy dpkg's `format` file too, which declares that these file names include the architecture.
+    // Copy each package's metadata from /var/lib/dpkg/info. Include the `format` file, which tells dpkg that the file
+    // names in that directory contain the architecture.
     const own = ['format', ...packages.flatMap((name) => ofPackage.get(name) ?? [])]
     const lists = own.filter((name) => name.endsWith('.list'))
     const texts = await Promise.all(lists.map((name) => readFile(join(information, name), 'utf8')))

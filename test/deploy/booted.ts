@@ -31,7 +31,7 @@ export class BootedSystem {
     for (const name of wants)
       await rm(join(debian.root, units, `${name}.target.wants`), { recursive: true, force: true })
     const release = await present(join(debian.root, 'usr/lib/os-release'))
-    // The systemd of later releases refuses cgroup v1.
+    // Offer cgroup v1 hierarchies only to Debian 12 (bookworm). In later releases, systemd refuses them.
     const groups = await controlGroups(release.includes('bookworm') ? /^cgroup2?$/ : /^cgroup2$/)
     const script = scriptOf(host.namespace, debian.root, groups)
     const words = [`--net=/run/netns/${host.namespace}`, 'sh', '-c', script]
@@ -76,7 +76,7 @@ export class BootedSystem {
   /** Kills all processes of the system at once. Its files and network namespace remain. */
   async powerOff(): Promise<void> {
     this.#process.kill('SIGKILL')
-    // PID 1 is the last process of its namespace to exit.
+    // Waiting for systemd is enough: as PID 1, it is the last process in its namespace to exit.
     await until('systemd has ended', async () =>
       /^$|\) Z /.test(await present(`/proc/${this.#pid}/stat`)),
     )
@@ -103,7 +103,10 @@ async function controlGroups(types: RegExp): Promise<string[]> {
     .filter((path) => !path.endsWith('/cpuset'))
 }
 
-/** A shell script that enters new cgroups, and then makes the directory its root. */
+/**
+ * Returns a shell script that enters new cgroups and namespaces, and then boots systemd with `root` as the root
+ * directory.
+ */
 function scriptOf(name: string, root: string, groups: readonly string[]): string {
   return [
     'set -e',
@@ -144,7 +147,7 @@ function inside(name: string, root: string, groups: readonly string[]): string {
         ]),
     'pivot_root . mnt',
     'umount --lazy mnt',
-    // systemd does the same on a real machine.
+    // Make mount propagation shared, as systemd does when it boots a real machine.
     'mount --make-rshared /',
     // This variable tells systemd that it runs in a container.
     'exec env -i container=starling PATH=/usr/sbin:/usr/bin /usr/lib/systemd/systemd --system --unit=multi-user.target --log-target=null',

@@ -65,6 +65,6 @@ export const jsonOutputShapes = {
 
 export type JsonCommandName = keyof typeof jsonOutputShapes
 
-/** The JSON of a failed command, and of a wrong configuration. */
+/** The structure of the JSON that is printed when a command fails, and when the configuration is invalid. */
 export const failureShape = printedJsonShape('src/cli/session.ts', 'reportFailure')
 export const invalidConfigShape = printedJsonShape('src/cli/config.ts', 'loadConfigOrReport')

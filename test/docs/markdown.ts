@@ -1,6 +1,9 @@
 /** Finds commands, scripts and links in Markdown. */
 
-/** Finds starling's command lines: `typed` in code blocks, alone or in a pipe, and `quoted` in sentences. */
+/**
+ * Finds the starling commands in a Markdown text. `typed` holds those in code blocks, including within pipelines.
+ * `quoted` holds those in inline code.
+ */
 export function commandsIn(text: string): {
   readonly typed: readonly string[]
   readonly quoted: readonly string[]
@@ -13,7 +16,7 @@ export function commandsIn(text: string): {
     .map((part) => part.trim().replace(/^(?:\w*[$#] )?(?:sudo )?/, ''))
   // Unescape pipes, which Markdown tables write with a backslash.
   const quoted = codeSpansIn(prose).map((span) => span.replace(/\s+/g, ' ').replaceAll('\\|', '|'))
-  // `starling COMMAND` stands for any command.
+  // Skip lines with an upper-case placeholder for the subcommand, such as `starling COMMAND`.
   const isCommand = (line: string): boolean => /^starling (?![A-Z]+\b)\S/.test(line)
   return { typed: typed.filter(isCommand), quoted: quoted.filter(isCommand) }
 }

@@ -58,7 +58,10 @@ function declares(statement: ts.Statement, name: string): boolean {
   return statement.declarationList.declarations.some((each) => each.name.getText() === name)
 }
 
-/** Finds arguments of `printJson` and `JSON.stringify`, and values with the name `json`. */
+/**
+ * Finds the expressions that are printed as JSON: arguments of `printJson` and `JSON.stringify`, and variables or
+ * properties named `json`.
+ */
 function* printedIn(node: ts.Node): Generator<ts.Expression> {
   if (
     ts.isCallExpression(node) &&
@@ -134,7 +137,10 @@ function meaningOf(symbol: ts.Symbol, values: readonly ts.Type[]): string {
   return isNamed ? text : `${text} One of ${listed(words, 'or')}.`
 }
 
-/** The most allowed values to list inline. Longer lists, such as the names of settings, have their own page. */
+/**
+ * A field's allowed values are listed in its description only up to this number. Longer lists, such as the names of
+ * settings, have their own page in the docs.
+ */
 const wordsMax = 10
 
 const listed = (words: readonly string[], last: string): string =>

@@ -11,8 +11,8 @@ import {
 import { requireRootAndIproute } from '../../simulations/lab/iproute.ts'
 
 /**
- * Registers a test for each attack on one part of the agent, which `fixes` names. Attacks that share a test cluster
- * with those attacks run too.
+ * Registers a test for each attack on the part of the agent that `fixes` names. Attacks that share a test cluster are
+ * selected as a group, by the group's first attack.
  */
 export function registerAttackTests(fixes: AttackCase['fixes']): void {
   suite(`an attacker, and the ${fixes}`, () => {

@@ -1,4 +1,4 @@
-/** A filesystem of a few megabytes in a file, which can be made to fail. */
+/** A loop-mounted filesystem of a few megabytes, which tests can fill up, freeze or make read-only. */
 
 import { execFile } from 'node:child_process'
 import { mkdir, mkdtemp, rm, truncate } from 'node:fs/promises'

@@ -23,7 +23,7 @@ export interface InsiderSettings {
 
 /** One command on stdin. The program prints a line when it has carried it out. */
 export interface InsiderCommand {
-  /** What to publish. `farewell` makes all fake nodes leave. */
+  /** What to publish. `farewell` makes all the fake nodes that this program has created leave the cluster. */
   readonly publish: keyof typeof publications | 'forgeries' | 'farewell'
   readonly to: string
   /** The name of the victim node. */
@@ -114,8 +114,8 @@ async function obey({ publish, to, of }: InsiderCommand): Promise<void> {
 }
 
 /**
- * Returns the entries that make all fake nodes leave: a final record and a tombstone for each. The records have no
- * claims, so that the tombstones affect no real host's subnet.
+ * Returns the messages that make all fake nodes leave: a final record and a tombstone for each. The final records claim
+ * no subnets, so that the tombstones affect no real host's subnet.
  */
 function farewells(): Entry[] {
   const version = { incarnation: 9, seqno: 1 }

@@ -1,4 +1,7 @@
-/** Builds a lab topology that models the internet: servers with public addresses, and sites behind NAT routers. */
+/**
+ * Builds a lab topology that models the internet: servers with public addresses, and private LANs ("sites") behind NAT
+ * routers.
+ */
 
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { addNamespace, ip } from '../../simulations/lab/iproute.ts'

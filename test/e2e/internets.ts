@@ -1,4 +1,4 @@
-/** Network topologies in which public servers and sites behind NAT connect across a simulated internet. */
+/** Network topologies in which public servers and LANs behind NAT connect across a simulated internet. */
 
 import assert from 'node:assert/strict'
 import { mkdir, rm, writeFile } from 'node:fs/promises'
@@ -27,7 +27,10 @@ async function serverAndHome(lab: Lab): Promise<void> {
   await addNatSite(lab, 2, 1)
 }
 
-/** Builds a server and a site whose last host is on a guest network, which the router isolates. */
+/**
+ * Builds a public server, and two hosts behind one NAT router. The second host is on a guest network, which the router
+ * isolates from the first.
+ */
 async function guestNetwork(lab: Lab): Promise<void> {
   await addServer(lab, 1)
   const [, guest] = (await addNatSite(lab, 2, 2)) as [LabHost, LabHost]
@@ -42,7 +45,7 @@ async function guestNetwork(lab: Lab): Promise<void> {
   )
 }
 
-/** Builds a dual-stack server, an IPv6-only server and an IPv4-only home. */
+/** Builds a dual-stack server, an IPv6-only server, and an IPv4-only host behind NAT. */
 async function twoFamilies(lab: Lab): Promise<void> {
   for (const number of [1, 2]) {
     const server = await addServer(lab, number)
@@ -90,7 +93,9 @@ async function privateNetwork(lab: Lab): Promise<void> {
   )
 }
 
-/** Builds two sites behind NAT. The first site's router forwards starling's ports to its host. */
+/**
+ * Builds two hosts, each behind its own NAT router. The first router forwards starling's TCP and UDP ports to its host.
+ */
 async function serverAtHome(lab: Lab): Promise<void> {
   await addNatSite(lab, 1, 1, '192.168.7')
   for (const port of ['tcp --dport 7871', 'udp --dport 7873'])

@@ -1,4 +1,7 @@
-/** Helpers for end-to-end tests: a lab that is always cleaned up, and functions that query and wait for its agents. */
+/**
+ * Helpers for end-to-end tests. They set up and clean up a lab (hosts simulated by network namespaces), and query and
+ * wait for its agents.
+ */
 
 import { execFile } from 'node:child_process'
 import { cp, symlink } from 'node:fs/promises'
@@ -125,7 +128,7 @@ export async function shell(host: Pick<LabHost, 'namespace'>, command: string): 
   return stdout
 }
 
-/** The destinations of the owned routes in a host's kernel, in ascending order. */
+/** Returns the destinations of starling's routes in a host's kernel, sorted. */
 export async function routeDestinations(host: LabHost): Promise<string[]> {
   return (await host.routes()).map(({ dst }) => dst).sort()
 }

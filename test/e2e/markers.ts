@@ -15,7 +15,10 @@ export interface MarkerCapture extends AsyncDisposable {
   readonly sightings: number
 }
 
-/** Captures on all ports of the lab's switch, which is also its router. */
+/**
+ * Starts tcpdump on all interfaces of the lab's switch, and counts how often the plaintext marker appears. The switch
+ * is also the lab's router.
+ */
 export async function startMarkerCapture({ hosts }: Lab): Promise<MarkerCapture> {
   const words = [
     'netns',

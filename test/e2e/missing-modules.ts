@@ -1,6 +1,6 @@
 /**
- * Hides kernel modules and restores them step by step, to test how starling reports them missing. stock-kernel.test.ts
- * runs this file in an emulated machine.
+ * Tests how starling reports missing kernel modules, by hiding the modules and then restoring them step by step.
+ * stock-kernel.test.ts runs this file in an emulated machine.
  */
 
 import assert from 'node:assert/strict'
@@ -94,7 +94,7 @@ test('status and doctor name each module that the kernel lacks', async (t) => {
   )
   const faults = (lines as ReportLine[]).filter(({ code }) => code === 'kernel')
   const named = new Set(faults.flatMap(({ message }) => parseMissingModules(message)?.modules))
-  // nf_tables depends on nfnetlink, and comes in the same package.
+  // The report need not name nfnetlink separately: it is a dependency of nf_tables, and comes in the same package.
   assert.deepEqual(named.add('nfnetlink'), new Set(all))
   for (const { mend } of faults)
     assert.equal(mend, `run apt-get install --reinstall linux-image-${release()}`)

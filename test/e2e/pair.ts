@@ -13,7 +13,10 @@ import { ownSubnets, statusOf, until, waitUntilReady } from './lab.ts'
 export interface HostWithContainer {
   readonly host: LabHost
   readonly container: Container
-  /** Returns address number `last` of the host's subnet. 1 is the gateway and 9 the container. */
+  /**
+   * Returns the address at offset `last` in the host's container subnet. Offset 1 is the host's bridge, and 9 is the
+   * container.
+   */
   at(family: 4 | 6, last: number): string
 }
 
@@ -111,7 +114,10 @@ export const send = (
     socket.bind(${fromPort}, '${from}', () => socket.send(Buffer.from(${JSON.stringify(text)}, 'latin1'), ${port}, '${to}', () => socket.close()))`,
   )
 
-/** Sends 10 MB over TCP to `address`, where `to` listens, and as many back. Rejects unless all arrive. */
+/**
+ * Sends 10 MB over TCP in each direction, between a client in `from` and a server that it starts in `to`. `address` is
+ * the server's address. Rejects unless all data arrives.
+ */
 export async function transferBulkData(from: Place, to: Place, address: string): Promise<void> {
   const take = `let left = 1e7; const data = Buffer.alloc(left)
     const take = (socket, done) => socket.on('data', ({ length }) => (left -= length) === 0 && done())`

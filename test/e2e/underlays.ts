@@ -7,7 +7,10 @@ import type { Lab } from '../../simulations/lab/topology.ts'
 import type { HostWithContainer } from './pair.ts'
 
 export interface UnderlayScripts {
-  /** A script for the switch, which is also the router. Its ports are p-h1 and p-h2, and its LANs br1 and br2. */
+  /**
+   * A script to run on the switch, which is also the router. Its interfaces p-h1 and p-h2 lead to the hosts, and its
+   * bridges br1 and br2 are the two LANs.
+   */
   readonly network?: string
   /**
    * A script for both hosts. $N is the host's number, 1 or 2, and $O the other host's. Host N on LAN L has the address
@@ -19,8 +22,8 @@ export interface UnderlayScripts {
 export interface UnderlayScenario extends UnderlayScripts {
   readonly name: string
   /**
-   * The number of the second host's LAN; the first host is always on LAN 1. For other topologies, a function that adds
-   * all hosts. The last two hosts are then tested.
+   * The number of the second host's LAN. The first host is always on LAN 1. For other topologies, give a function that
+   * adds all hosts. Traffic is then tested between the last two that it adds.
    */
   readonly lan: 1 | 2 | ((lab: Lab) => Promise<unknown>)
   readonly seed?: string
@@ -28,8 +31,8 @@ export interface UnderlayScenario extends UnderlayScripts {
   /** Extra options for the first host, used in place of its `--seed`. */
   readonly firstOptions?: readonly string[]
   /**
-   * A disruption to apply once traffic flows. If it replaces the far host's container, it resolves with that host and
-   * its new container.
+   * A disruption to apply once traffic flows between the two tested hosts, `near` and `far`. If it replaces the
+   * container on `far`, it resolves with that host and its new container.
    */
   readonly event?: (scene: UnderlayTestContext) => Promise<HostWithContainer> | Promise<void>
   /**
@@ -37,17 +40,17 @@ export interface UnderlayScenario extends UnderlayScripts {
    * If omitted, the status must be OK.
    */
   readonly advice?: RegExp
-  /** The indexes of the hosts that must give the advice. Default: all. */
+  /** The indexes of the hosts whose status must match `advice`. Default: all. */
   readonly advisers?: readonly number[]
   /** Scripts that fix the network as the advice recommends. */
   readonly mend?: UnderlayScripts
-  /** A pattern that the near host's IPv4 routes must finally match. */
+  /** A pattern that the IPv4 routes of the first tested host (`near`) must match at the end of the test. */
   readonly route: RegExp
   /** The name of the host that must finally relay between the two tested hosts. */
   readonly relay?: string
   /**
-   * Also tests a connection to the far host's own address, or to a service address that is forwarded to the far
-   * container.
+   * An extra connection to test. `host` connects to the second tested host's own address. `service` connects to a
+   * service address that is forwarded to that host's container.
    */
   readonly calls?: 'host' | 'service'
 }
@@ -56,7 +59,7 @@ export interface UnderlayTestContext {
   readonly lab: Lab
   readonly near: HostWithContainer
   readonly far: HostWithContainer
-  /** Starts the host's agent as before. */
+  /** Starts the host's agent again, with the same options as the first time. */
   start(host: LabHost): Promise<void>
 }
 

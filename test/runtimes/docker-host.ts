@@ -16,8 +16,8 @@ import { Shell } from './machine.ts'
 const packages = ['systemd', 'docker.io', 'apt', 'nftables', 'iptables', 'iproute2', 'hostname']
 
 /**
- * Builds a root filesystem archive that substitutes for the public images. Its containers identify themselves over
- * HTTP, and can resolve names with both glibc and musl.
+ * Builds a root filesystem archive that tests use in place of images from public registries. Containers made from it
+ * report their name over HTTP, and can resolve names with both glibc and musl.
  */
 export async function saveStandInImage(directory: string): Promise<string> {
   const root = join(directory, 'stand-in')
@@ -92,7 +92,7 @@ export class DockerHost extends Shell {
     return this.#booted.run('bash', '-eo', 'pipefail', '-c', `exec < /dev/null; cd\n${script}`)
   }
 
-  /** Returns the real path of a file in the host's root directory. */
+  /** Converts a path inside the test host's root filesystem to its path on the real machine. */
   pathOf(file: string): string {
     return join(this.#debian.root, file)
   }

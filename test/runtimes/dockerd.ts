@@ -1,4 +1,4 @@
-/** Runs Docker on a machine as its package would. */
+/** Runs dockerd on a test machine, configured as it would be after installing the Docker package. */
 
 import { runtimesDirectory } from '../../setup/runtimes.ts'
 import { until } from '../e2e/lab.ts'

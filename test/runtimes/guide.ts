@@ -1,4 +1,4 @@
-/** Takes commands from the manual, so that tests run what users read. */
+/** Extracts commands from the documentation, so that tests run exactly what users are told to run. */
 
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'

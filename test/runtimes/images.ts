@@ -34,7 +34,7 @@ export async function saveImages(
       [pauseImage]: 'sleep inf',
     }
     for (const [tag, command] of Object.entries(commands)) {
-      // Process 1 ignores SIGTERM unless it has a handler.
+      // Trap SIGTERM so that the container can be stopped. PID 1 ignores the signal unless it has a handler.
       const changes = [`CMD trap exit TERM; ${command} & wait`, 'ENV PATH=/bin']
       await docker.run('import', ...changes.flatMap((each) => ['--change', each]), files, tag)
     }

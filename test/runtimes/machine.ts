@@ -19,7 +19,7 @@ import {
 } from '../../simulations/lab/programs.ts'
 import { projectRoot } from '../tiers.ts'
 
-/** These directories survive a power cut. /run does not. */
+/** The directories whose contents survive a simulated reboot, unlike /run. */
 const kept = ['etc', 'opt', 'usr/local', 'usr/lib/cni', 'var/lib', 'var/log', 'srv']
 const path = `/usr/local/bin:/usr/bin:/usr/sbin:${runtimesDirectory}/bin`
 
@@ -151,7 +151,7 @@ export class IsolatedMachine extends Shell {
     await writeFile(this.fileOf(file), text, { mode })
   }
 
-  /** Returns the real path of a file in one of the machine's persistent directories. */
+  /** Converts a path in one of the test machine's persistent directories to its path on the real machine. */
   fileOf(file: string): string {
     return join(this.host.directory, 'disk', file)
   }

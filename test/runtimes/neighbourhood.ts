@@ -1,12 +1,12 @@
-/** Surrounds a host with machines that try to route through it. */
+/** Adds machines on both sides of a test host, to check which traffic the host forwards between them. */
 
 import type { LabHost } from '../../simulations/lab/host.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import { shell } from '../e2e/lab.ts'
 
 /**
- * The addresses of one machine behind the host's second interface. Only `plant` is in a network that the tests
- * announce.
+ * Three addresses of the machine that is attached to the host's second interface. Only `plant` is in a network that the
+ * tests announce to the cluster.
  */
 export const addressesBehindHost = {
   office: '192.168.7.9',
@@ -15,7 +15,10 @@ export const addressesBehindHost = {
 } as const
 export const networkBehindHost = '192.168.8.0/24'
 
-/** Adds a neighbour on the host's LAN, and the machine behind the host. Both use the host as their router. */
+/**
+ * Adds two machines that use the host as their router: `neighbour` on the host's LAN, and `office` on its second
+ * interface.
+ */
 export async function addNeighbours(
   lab: Lab,
   host: LabHost,

@@ -1,4 +1,4 @@
-/** Provides two machines, and the steps that the guides of all runtimes share. */
+/** Provides two test machines, and the set-up steps that are common to the user guides for all container runtimes. */
 
 import assert from 'node:assert/strict'
 import { withLab } from '../e2e/lab.ts'
@@ -40,14 +40,17 @@ export const runOnBothMachines = <T>(
 export const prepareHost = (machine: IsolatedMachine): Promise<string> =>
   machine.sh(guideCodeBlock('docs/guides/containers.md', 'Prepare the host'))
 
-/** Checks that a container on each machine reaches the other with its own address. */
+/** Asserts that the containers on the two machines reach each other without source NAT. */
 export async function assertConnected(pair: MachinePair, exec: string): Promise<void> {
   const [first, second] = await runOnBothMachines(pair, (each) => containerIpv4Address(each, exec))
   assert.equal(await observedSourceAddress(pair[0], { exec, target: second }), first)
   assert.equal(await observedSourceAddress(pair[1], { exec, target: first }), second)
 }
 
-/** Returns the source address that the web image at `target` sees. `exec` runs a program in the calling container. */
+/**
+ * Returns the source address that the web server at `target` sees. `exec` is the command prefix that runs a program in
+ * the client container.
+ */
 export async function observedSourceAddress(
   machine: IsolatedMachine,
   { exec = '', target }: { readonly exec?: string; readonly target: string },

@@ -1,4 +1,4 @@
-/** Checks that a container's pings are all answered while something happens. */
+/** Checks that a container loses no pings while a test performs some action. */
 
 import assert from 'node:assert/strict'
 

@@ -1,4 +1,4 @@
-/** Sets podman up on a machine, which has no systemd. */
+/** Configures podman to run on a test machine, where there is no systemd. */
 
 import { runtimesDirectory } from '../../setup/runtimes.ts'
 import type { IsolatedMachine } from './machine.ts'

@@ -1,6 +1,6 @@
 /**
- * Tests the configurations in docs/guides/proxies.md with the real programs, against the example store's `api` service
- * on two hosts.
+ * Tests the proxy configurations in docs/guides/proxies.md with the real proxies. The backend is the `api` service of
+ * the example project `store`, on two hosts.
  */
 
 import { cp } from 'node:fs/promises'

@@ -1,4 +1,4 @@
-/** Follows docs/guides/services.md on two booted hosts, under steady requests from the LAN. */
+/** Runs the commands in docs/guides/services.md on two test hosts, while a client on the LAN keeps sending requests. */
 
 import assert from 'node:assert/strict'
 import type { TestContext } from 'node:test'
@@ -135,7 +135,8 @@ export async function testServicesGuide(
         requests.answers.some(({ atMs }) => atMs > cutAt + 6_000),
       )
       await requests[Symbol.asyncDispose]()
-      // A request that took about a second lost its first SYN, because that is when TCP retransmits.
+      // Find the requests that failed or lost their first SYN. TCP retransmits a SYN after one second, so a loss shows
+      // as a delay of about that length.
       const delayed = requests.answers.filter(
         ({ atMs, endedAtMs, text }) => endedAtMs > atMs + 900 || !text.startsWith('200 '),
       )

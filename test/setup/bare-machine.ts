@@ -20,7 +20,7 @@ const shell = ['sh', 'chmod', 'sleep']
 const folders = [
   ...['/usr/include', '/usr/aarch64-linux-gnu/include', '/usr/lib/cni'],
   ...['grpc', 'google/protobuf'].map((name) => `/usr/lib/python3/dist-packages/${name}`),
-  // These come last, because they contain `mount`.
+  // Hide these last, because they contain the `mount` program that hides the others.
   ...['/usr/sbin', '/usr/bin'],
 ]
 
@@ -36,7 +36,7 @@ export class BareMachine {
     writeFileSync(this.#file('/usr/bin/apt-log'), '')
   }
 
-  /** Installs a script that uses only the shell's own commands. */
+  /** Installs a fake program as a shell script, which should use only shell built-ins. */
   install(name: string, script = ''): void {
     writeFileSync(this.#file(name), `#!/bin/sh\n${script}\n`, { mode: 0o755 })
   }

@@ -14,7 +14,8 @@ import { gatewayOf } from '../../src/core/ip/pool.ts'
 interface Layout {
   readonly nodes: number
   /**
-   * The number of hosts without NAT; the rest are spread over three sites. If omitted, all hosts are behind one router.
+   * The number of hosts without NAT. The rest are spread over three LANs behind NAT. If omitted, all hosts are behind
+   * one router.
    */
   readonly open?: number
 }

@@ -9,8 +9,9 @@ import {
 } from './grammar.ts'
 
 /**
- * The script splits the command line itself, because bash also splits at colons, which IPv6 addresses contain.
- * Candidates from the agent are matched as plain strings, because `compgen -W` would expand them as shell code.
+ * Returns the script, which avoids two of bash's usual mechanisms. It splits the command line into words itself,
+ * because bash would split IPv6 addresses at their colons. It also matches the agent's suggestions as plain strings,
+ * because `compgen -W` would expand them as shell code.
  */
 export const bashScript = (program: CommandGrammar): string => `# bash completion of starling
 # Written by: starling completion bash
@@ -113,7 +114,10 @@ const optionCases = ({ path, flags }: CommandGrammar): string[] =>
 const takesValue = (flag: FlagGrammar): flag is FlagGrammar & { value: CompletionValue } =>
   flag.value !== undefined
 
-/** Encodes a value type for the bash script. `any` means no completions, and does not clash with a command name. */
+/**
+ * Returns the keyword that tells the bash script how to complete a value. `any` means that nothing is suggested; no
+ * command has that name.
+ */
 const kindOf = createCompletionFormatter({
   anything: 'any',
   file: 'file',

@@ -26,7 +26,7 @@ export interface CommandGrammar {
   readonly steps: readonly CommandGrammar[]
   readonly flags: readonly FlagGrammar[]
   readonly values: readonly CompletionValue[]
-  /** The last value may be repeated. */
+  /** True if the last positional argument may be repeated. */
   readonly isVariadic: boolean
 }
 

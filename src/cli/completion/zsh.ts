@@ -73,7 +73,7 @@ const nameOf = (path: readonly string[]): string => ['_starling_at', ...path].jo
 function flagSpec({ names, about, value, isRepeatable }: FlagGrammar): string {
   const text = `[${firstSentence(about).replace(/[\][:\\]/g, '\\$&')}]${value ? `: :${action(value)}` : ''}`
   const others = isRepeatable ? '*' : names.length > 1 ? `(${names.join(' ')})` : ''
-  // With `=`, the value may be in the same word or in the next one.
+  // In a zsh option spec, a trailing `=` accepts both `--flag=value` and `--flag value`.
   const spelt = names.map((name) => (value && name.startsWith('--') ? `${name}=` : name))
   if (spelt.length === 1) return quoted(`${others}${spelt[0]}${text}`)
   return `${quoted(others)}{${spelt.join(',')}}${quoted(text)}`

@@ -82,7 +82,10 @@ class Labels {
     return `02:00:00:${hex.slice(0, 2)}:${hex.slice(2, 4)}:${hex.slice(4)}`
   }
 
-  /** Replaces a whole word, or the parts of it that are names. */
+  /**
+   * Replaces a known name with its anonymous label. Also replaces names inside a longer word, where `.`, `_` or `-`
+   * delimit them.
+   */
   replaced(found: string): string {
     const whole = this.#labels.get(found)
     if (whole !== undefined) return whole
@@ -149,7 +152,7 @@ function prefixPreserving(key: Uint8Array): (text: string, length: string | unde
     const parsed = parseAddress(found.split('/')[0] ?? '')
     if (!parsed || unchangedBlocks.some((kept) => containsAddress(kept, parsed))) return found
     const most = addressBits(parsed.family) - keptBits
-    // The host bits of a network stay zero.
+    // For a network prefix, anonymize only the network bits, so that the host bits stay zero.
     const isNetwork = lengthText !== undefined && parsePrefix(found) !== undefined
     const bits = isNetwork ? Math.min(most, Number(lengthText)) : most
     const { text } = replaced(parsed, bits)

@@ -1,4 +1,7 @@
-/** Writes a support bundle: a compressed tar without secrets and, if requested, without names and addresses. */
+/**
+ * Writes a support bundle as a compressed tar archive. Secrets are always masked. Names and addresses are anonymized on
+ * request.
+ */
 
 import { randomBytes } from 'node:crypto'
 import { existsSync } from 'node:fs'
@@ -94,7 +97,7 @@ export async function writeBundle(options: BundleOptions): Promise<string | unde
   const entries = entriesOf(contents, (text) => replace(scrubbed(text, options.secrets)))
   try {
     const attrs = { mode: '600', uid: 0, gid: 0 }
-    // A tar archive must end with two zero blocks, but the library writes fewer for some archive sizes.
+    // Append the two zero blocks that must end a tar archive. For some archive sizes, the library writes too few.
     const archive = Buffer.concat([createTar(entries, { attrs }), Buffer.alloc(1_024)])
     await createFile(path, gzipSync(archive), 0o600)
     return undefined

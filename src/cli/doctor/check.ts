@@ -1,4 +1,4 @@
-/** Types for the doctor's checks and the facts that they use. */
+/** Types for the checks of `starling doctor`, and for the facts about the host that they evaluate. */
 
 import type { HostFact } from '../../adapters/doctor/fact.ts'
 import type { ForwardingChain } from '../../adapters/doctor/forwarding.ts'
@@ -72,7 +72,7 @@ export interface DoctorFacts {
   readonly featureNeeds: readonly ModuleRequirement[]
   readonly state: HostFact<StateDirectorySpace>
   readonly write: FsyncResult
-  /** Links in this network namespace. */
+  /** The MTU of each interface in this network namespace, by name. */
   readonly links: ReadonlyMap<string, number>
   readonly sysctls: Sysctls
   readonly canWriteSysctls: boolean
@@ -87,7 +87,9 @@ export interface DoctorFacts {
   /** The address families for which starling has enabled forwarding and no firewall restricts it. */
   readonly unlimited: readonly (4 | 6)[]
   readonly seeds: readonly SeedFacts[]
-  /** Undefined if nothing was probed. `unprobed` explains why. */
+  /**
+   * The results of probing other nodes' subnets. Undefined if nothing was probed, in which case `unprobed` says why.
+   */
   readonly reachability: Reachability | undefined
   readonly unprobed: string | undefined
 }
@@ -113,7 +115,7 @@ export interface AgentFacts {
 
 export interface SeedFacts {
   readonly seed: string
-  /** Empty if the name cannot be resolved. */
+  /** The IP addresses of the seed host. Empty if its name cannot be resolved. */
   readonly addresses: readonly string[]
   /** The best probe result among the seed's addresses. Undefined if no address was probed. */
   readonly answer: TcpProbeResult | undefined

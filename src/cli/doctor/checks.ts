@@ -42,7 +42,7 @@ export const runChecks = (
     [evaluate(facts)].flat().map((finding) => ({ group, code, ...finding })),
   )
 
-/** Returns the most severe verdict. `unknown` is worse than `ok`, but not a fault. */
+/** Returns the most severe verdict. `unknown` (the check could not run) ranks between `ok` and `warn`. */
 export const worstVerdict = (lines: readonly ReportLine[]): CheckVerdict =>
   (['fail', 'warn', 'unknown'] as const).find((verdict) =>
     lines.some((line) => line.verdict === verdict),

@@ -160,7 +160,8 @@ function checkSeeds({ agent, seeds, setup }: DoctorFacts): CheckFindings {
 }
 
 /**
- * True if the agent has joined its cluster but no node has the seed's address, for example because that host has left.
+ * True if a configured seed is obsolete: the agent has joined its cluster, but no member has the seed's address. That
+ * host may have left, for example.
  */
 function isFormerSeed({ addresses }: SeedFacts, { status, peers }: AgentFacts): boolean {
   const isAlone = status.problems.some(({ code }) => code === 'joined-alone')

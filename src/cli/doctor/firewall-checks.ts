@@ -22,8 +22,8 @@ import {
 } from './check.ts'
 
 /**
- * Puts checks in the firewall group. They are skipped without a managed bridge, because container traffic cannot be
- * identified then.
+ * Assigns checks to the report's firewall section, and skips them if the agent manages no bridge. Without the bridge,
+ * they cannot identify container traffic.
  */
 export const asFirewallChecks = (checks: readonly DoctorCheck[]): DoctorCheck[] =>
   checks.map((check) => ({
@@ -90,8 +90,8 @@ export const firewallChecks: readonly DoctorCheck[] = [
     wrong:
       'starling has switched forwarding on, and no firewall limits it: the host routes for anybody.',
     fix: 'Start the agent with --open-forward, and set the policy of FORWARD to DROP.',
-    // This check never reports success, only a warning. Inside a container, it cannot tell who enabled forwarding, so
-    // silence proves nothing.
+    // Report a warning or nothing, but never `ok`. When run in a container, the doctor cannot tell whether starling
+    // enabled forwarding, so an empty `unlimited` list does not prove that the host is safe.
     evaluate: ({ unlimited }) =>
       unlimited.length > 0
         ? warningFinding(unlimitedForwardingWarning(unlimited), unlimitedForwardingFix)
@@ -125,7 +125,8 @@ function chainFix({ family, table, name, hook }: ForwardingChain, facts: DoctorF
     conditions.map((each) => `nft insert rule ${family} ${table} ${name} ${each} accept`).join('; ')
   if (hook === 'forward')
     return openFix(facts, inserted([`iifname ${bridge}`, `oifname ${bridge}`]))
-  // Only the forward hook knows both the input and the output interface, so match on addresses here.
+  // In other hooks, match container traffic by address instead of by bridge. Only the forward hook knows both the input
+  // and the output interface.
   return inserted(
     pools.flatMap((pool) =>
       ['saddr', 'daddr'].map((word) => `${pool.family === 4 ? 'ip' : 'ip6'} ${word} ${pool.text}`),

@@ -54,8 +54,8 @@ export async function gatherFacts(
   const agent = await askAgent(socket, features)
   const answering = typeof agent === 'string' ? undefined : agent
   const setup = answering ? parseDoctorSettings(answering.settings) : given
-  // Do not probe if the agent is in another network namespace: its addresses and names may refer to different hosts
-  // here.
+  // Skip network probes if the agent runs in another network namespace. From ours, the same addresses and host names
+  // may lead to different hosts.
   const isElsewhere = answering?.isHere === false
   const [seeds, routes, links] = await Promise.all([
     isElsewhere ? [] : probeSeeds(setup),

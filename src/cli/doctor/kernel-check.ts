@@ -45,8 +45,8 @@ function needsOf({
   const needs: (ModuleRequirement | false)[] = [
     bridge !== '' && { modules: ['bridge', 'veth'], loss: missingModuleImpacts.bridge },
     masquerades && { modules: [...natModules, 'nft_masq'], loss: missingModuleImpacts.masquerade },
-    // Optional, because legacy iptables does not need nft_compat, and a host with an open firewall needs neither
-    // module.
+    // These modules are not always needed. Legacy iptables works without nft_compat, and a host whose firewall already
+    // passes container traffic needs neither.
     opens && {
       modules: ['nft_compat', 'xt_comment'],
       loss: missingModuleImpacts.opening,

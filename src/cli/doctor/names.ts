@@ -53,7 +53,10 @@ const isUsual = (link: string): boolean =>
     link,
   )
 
-/** Event fields that always contain names. `subject` and `id` contain names only for the codes below. */
+/**
+ * Event fields that always contain names to anonymize. The fields `subject` and `id` do so only in events that match
+ * `seedCodes` and `leaseCodes` respectively.
+ */
 const nameFields = [
   'name',
   'rivalName',

@@ -33,7 +33,8 @@ export const networkChecks: readonly DoctorCheck[] = [
       const settings = families(facts).flatMap((family) =>
         links.map((link) => `ipv${family}/conf/${link}/forwarding`),
       )
-      // If forwarding is off globally, the previous check already reports it.
+      // Report per-interface forwarding only if forwarding is on globally. Otherwise the `forwarding` check already
+      // reports the fault.
       const isWhole = families(facts).every(
         (each) => facts.sysctls.get(globalForwardingSysctl(each)) === '1',
       )
@@ -192,7 +193,7 @@ function checkReversePath({ sysctls, uplink, routes, agent }: DoctorFacts): Chec
   const mode = Math.max(...values.map(Number))
   if (mode !== 1)
     return okFinding(`${uplink} takes packets whose answers leave elsewhere (${mode})`)
-  // The kernel has no reverse path filter for IPv6.
+  // Consider only IPv4 routes, because `rp_filter` has no IPv6 equivalent.
   const direct = onLink(routes.routes).filter(({ prefix }) => prefix.family === 4)
   const lans = direct.filter(({ link }) => link === uplink)
   const beside = direct.filter(
@@ -216,7 +217,8 @@ const checkNeighbours =
   (family: 4 | 6): CheckFindings => {
     const isOfFamily = (text: string): boolean => text.includes(':') === (family === 6)
     const limit = sysctls.get(`ipv${family}/neigh/default/gc_thresh3`)
-    // This sysctl is only visible in the host's initial network namespace.
+    // The neighbour table's limit is unknown inside a container, because its sysctl exists only in the initial network
+    // namespace.
     if (limit === undefined) {
       return unknownFinding(
         `how many IPv${family} neighbours the kernel remembers`,
@@ -242,8 +244,8 @@ function matchesGlob(pattern: string, name: string): boolean {
 
 function checkUplink({ agent, setup, uplink, links, routes }: DoctorFacts): CheckFindings {
   const named = setup.interface
-  // If the agent has found its uplink, the configured name must be valid. It may be an alternative interface name,
-  // which `links` does not list.
+  // Report a missing interface only if the agent has not found its uplink either. The configured name may be a valid
+  // altname, which `links` does not list.
   if (named !== '' && !links.has(named) && !agent?.status.uplink) {
     return failureFinding(
       `there is no interface ${named}`,

@@ -1,4 +1,7 @@
-/** Checks that the pool does not conflict with this host's networks, now or later. */
+/**
+ * Checks that the containers' address pool does not overlap this host's networks, or networks that Docker may create
+ * later.
+ */
 
 import type { HostRoute } from '../../adapters/doctor/routes.ts'
 import { contains, overlaps, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'

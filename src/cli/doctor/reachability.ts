@@ -1,4 +1,7 @@
-/** Tests connectivity from this host's subnet to the other subnets, by connecting to each subnet's gateway. */
+/**
+ * Tests connectivity from this host's container subnet to the other hosts' subnets. It connects to each subnet's
+ * gateway, which is the remote host's bridge address.
+ */
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { mapConcurrently, probeTcp } from '../../adapters/host/probe.ts'
@@ -20,8 +23,8 @@ export async function probeGateways(
 ): Promise<Reachability | string> {
   const own = status.claims.filter(({ state }) => state === 'confirmed')
   if (own.length === 0) return 'this node has no confirmed subnet to send tests from'
-  // The nodes whose hosts should respond. A host whose agent is stopped refuses the connection, which also proves
-  // connectivity.
+  // The nodes to probe: all whose hosts should be up. That includes hosts whose agent is stopped, because a refused
+  // connection also proves connectivity.
   const there = new Set(
     peers
       .filter(({ liveness }) => !['host-down', 'displaced'].includes(liveness))
@@ -53,8 +56,9 @@ export async function probeGateways(
 const noticeMs = 8_000
 
 /**
- * Marks a silent gateway as reachable if the agent's own probes to it keep succeeding. The remote host's INPUT rules
- * may drop our test connection even though container traffic passes.
+ * Corrects false alarms. A remote gateway that ignored the doctor's test connection counts as reachable if the agent's
+ * own probes to it keep succeeding. The remote host's INPUT rules may drop the test connection even though container
+ * traffic passes.
  */
 export async function crossCheckWithAgent(
   reachability: Reachability,
@@ -76,7 +80,10 @@ export async function crossCheckWithAgent(
   return { ...reachability, probed }
 }
 
-/** True for another node's confirmed, winning claim, which therefore has a route. */
+/**
+ * True if this host should have a route to the claimed subnet: the claim is another node's, is confirmed, and has not
+ * lost to a competing claim.
+ */
 const isRoutedClaim = ({ own, standing, state }: ClaimMessage): boolean =>
   !own && standing === 'winner' && state === 'confirmed'
 

@@ -1,4 +1,7 @@
-/** Implements `starling down`, which undoes `starling up`. Each step checks first, so the command can be repeated. */
+/**
+ * Implements `starling down`, which undoes `starling up`. Each step first checks whether it is still needed, so the
+ * command is safe to repeat.
+ */
 
 import { findFamiliesWithOpenForwarding } from '../../adapters/doctor/forwarding.ts'
 import { ownTablesOf } from '../../adapters/firewall/own-tables.ts'

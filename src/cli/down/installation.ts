@@ -63,7 +63,8 @@ export async function findInstallation(
     load([], { [configFileVariable]: own })
   const service = await readServiceEnvironment()
   const usual = settingsOf(args, { ...service, ...process.env }, defaultSettingsPath)
-  // A socket other than the service's means that the operator is addressing a second agent on this host.
+  // Load the settings of the host's main agent too. If the command uses a different socket, the operator means a second
+  // agent on this host.
   const first = settingsOf([], service ?? {}, defaultSettingsPath)
   const isUsual = usual.config.socket === first.config.socket
   const written = isUsual
@@ -80,8 +81,8 @@ export async function findInstallation(
     return { ...written, status: undefined }
   }
   const [status, { settings }] = answers
-  // An agent that was started by hand may use other directories and devices than the file says, so prefer the running
-  // agent's values.
+  // Take the names of the directories and devices to clean up from the running agent. If it was started by hand, they
+  // may differ from the settings file.
   const places = schema.keysWhere(({ isPlace }) => isPlace)
   const words = places.flatMap((key) => {
     const [value] = settings.find((each) => each.key === key)?.values ?? []
@@ -118,7 +119,8 @@ export async function removeSettings(
     resolve(dirname(key)) === dirname(defaultSettingsPath)
       ? isUsual || !existsSync(defaultSettingsPath)
       : clusterKeyFile === resolve(key)
-  // Delete the key file if the key was ever rotated. The key is then starling's, even if the operator created the file.
+  // If the key was ever rotated, delete its file even if the operator created it. The file now holds a key that
+  // starling generated.
   const rotated = clusterKeyFile && keyChanges.length > 0 ? [clusterKeyFile] : []
   const ownKeys = new Set([...(path && isOwnKey ? [resolve(key)] : []), ...rotated])
   const written = [
@@ -157,8 +159,8 @@ export async function removeSettings(
 }
 
 /**
- * Lists the agent's files in the state directory. `lists` is included only if it is a directory: otherwise the agent
- * did not create it.
+ * Returns the agent's files in the state directory. The agent also creates a subdirectory named `lists`. A plain file
+ * of that name is not the agent's, and is skipped.
  */
 async function stateFilesIn(directory: string): Promise<string[]> {
   const entries = existsSync(directory) ? await readdir(directory, { withFileTypes: true }) : []
@@ -186,7 +188,10 @@ async function removeFiles(paths: readonly string[]): Promise<void> {
   if (directory.endsWith('/starling')) await rmdir(directory).catch(() => undefined)
 }
 
-/** Removes the agent's list files. Keeps the directory if it contains other files. */
+/**
+ * Removes the files in which the agent stores the container lists that nodes publish. Also removes their directory,
+ * unless it contains other files.
+ */
 async function removeLists(directory: string): Promise<void> {
   const names = await readdir(directory)
   for (const name of names.filter(isListFile)) await rm(join(directory, name))

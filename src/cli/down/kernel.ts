@@ -20,8 +20,8 @@ const unfiltered = ['nf_call_iptables', '0', 'nf_call_ip6tables', '0']
 export const hasOwnBridge = ({ bridge }: Config): boolean => isOwnBridge(bridge)
 
 /**
- * Lists the ports of starling's own bridge. Returns none for a bridge that the operator provided, whose ports may have
- * other uses.
+ * Lists the interfaces attached to the bridge, if it is starling's own. Returns none for a bridge that the operator
+ * provided, because its interfaces need not belong to containers.
  */
 export async function bridgePorts(config: Config): Promise<string[]> {
   if (!hasOwnBridge(config)) return []
@@ -36,7 +36,7 @@ export async function removeKernelState(
   const { protocol, table, bridge } = config
   const own = ['proto', `${protocol}`, 'table', `${table}`]
   for (const family of ['-4', '-6']) {
-    // `ip` fails for an empty routing table, because such a table does not exist in the kernel.
+    // Treat a failure of `ip` as "no routes". An empty routing table does not exist in the kernel, so listing it fails.
     const routes = await readProgramOutput('ip', family, 'route', 'show', ...own)
     if (!routes.isKnown || routes.value === '') continue
     await steps.perform(

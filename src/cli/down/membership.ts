@@ -24,7 +24,7 @@ export async function withAgentRunning(
   use: () => Promise<void>,
 ): Promise<void> {
   if (status || steps.isDry || !(await isMember(config))) return use()
-  // Stop the service first, because systemd may be about to restart it.
+  // Stop the systemd service first. It may be about to restart, and would then clash with the temporary agent.
   if (hasService) await stopService()
   const words = [process.argv[1] ?? '', 'agent', ...args]
   const agent = spawn(process.execPath, words, { env, stdio: 'ignore' })
@@ -60,14 +60,15 @@ export async function leaveCluster({ config }: Installation, steps: StepReporter
         return !isUnconfirmed
       }
       await pollUntil(systemClock, hasPeer, polling)
-      // Force the leave if the bridge is starling's own. An earlier check found no containers on it, so any remaining
-      // leases are stale.
+      // `force` leaves even if addresses are still leased. That is safe if the bridge is starling's own: an earlier
+      // check found no containers on it, so any remaining leases are stale.
       const left = await agent.call(
         'Leave',
         { force: hasOwnBridge(config) },
         actionTimeoutMs + queryTimeoutMs,
       )
-      // Older agents never set `unconfirmed`, so keep the result of the peer check too.
+      // `unconfirmed` means that no peer confirmed the leave. Older agents never set it, so also keep what `hasPeer`
+      // found above.
       isUnconfirmed ||= left.unconfirmed
     })
     if (outcome instanceof ApiError && outcome.code !== 'left')

@@ -42,7 +42,10 @@ export async function findKeyFile(options: CommonOptions): Promise<KeyFile> {
   return { path, key, changes, stateDir, isRunning: running !== undefined }
 }
 
-/** Writes the rotation history and then the key. The newest rotation takes effect only once the key file is written. */
+/**
+ * Writes the rotation history and then the key file. A rotation takes effect only once the key file is written, so a
+ * crash in between leaves the old key in force.
+ */
 export async function writeKeyFile({ path }: KeyFile, { key, changes }: KeyHistory): Promise<void> {
   await rewriteFile(keyChangesFileOf(path), `${formatKeyChanges(changes).join('\n')}\n`, path)
   await rewriteFile(path, `${key}\n`)
@@ -59,6 +62,6 @@ export async function reloadKey(socket: string): Promise<void> {
   )
 }
 
-/** Returns undefined if no agent has run on this host. */
+/** Reads this host's node id from the state directory. Returns undefined if no agent has ever run here. */
 export const ownNodeId = async ({ stateDir }: KeyFile): Promise<string | undefined> =>
   (await readIdentity(stateDir))?.id

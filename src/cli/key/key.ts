@@ -136,7 +136,7 @@ interface KeyState extends KeyFile {
   readonly socket: string
   /** Undefined if no agent runs. */
   readonly status: StatusResponse | undefined
-  /** Undefined if no agent has ever run. */
+  /** This host's node id. Undefined if no agent has ever run here. */
   readonly node: string | undefined
 }
 
@@ -192,8 +192,8 @@ function refuseUntimely(
   const outdated: ProblemCode = 'key-outdated'
   const problem = status.problems.find(({ code }) => code === outdated)
   if (!problem) return
-  // If the rotation locks nodes out, warn instead of refusing. A compromised host could otherwise fake `key-outdated`
-  // to block its own removal.
+  // `key-outdated` means that this host missed a rotation, which normally blocks a new one. If the new rotation locks
+  // nodes out, only warn. A compromised host could otherwise provoke the problem to block its own removal.
   if (leaving.length === 0) throw refuse(`${problem.message}: ${problem.mend}`)
   steps.print(
     'warning',

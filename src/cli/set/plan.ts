@@ -1,4 +1,4 @@
-/** Computes the file that `starling set` writes, and rejects settings with which the agent would not start. */
+/** Computes the new settings file for `starling set`, and rejects changes that would keep the agent from starting. */
 
 import { readFile } from 'node:fs/promises'
 import { editSettings, type SettingEdits } from '../../config/edit.ts'
@@ -83,8 +83,9 @@ export async function planEdits(
 }
 
 /**
- * Returns the new list of staged settings, which take effect only once all hosts are ready. Only changed settings are
- * staged, so that repeating a command does not suspend a setting that is already enforced.
+ * Returns the new value of `staged`, the list of settings that take effect only once all hosts are ready for them. A
+ * setting is added only if its value changes. Otherwise, repeating a command would suspend a setting that is already
+ * enforced.
  */
 function stagedAfter(
   schema: SettingsSchema,

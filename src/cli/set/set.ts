@@ -32,7 +32,7 @@ import { parseEdits, planEdits, type SettingsChangePlan } from './plan.ts'
 export interface SetOptions extends CommonOptions {
   readonly unset?: readonly string[]
   readonly dryRun?: true
-  /** In seconds. */
+  /** How long to wait for the restarted agent, in seconds. */
   readonly timeout: number
 }
 

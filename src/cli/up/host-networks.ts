@@ -29,7 +29,9 @@ export async function usedNetworks(): Promise<Prefix[]> {
   ]
 }
 
-/** Returns the addresses that the agent is likely to use as next hops. */
+/**
+ * Predicts the agent's next hops: the addresses of this host through which other hosts will route to its containers.
+ */
 export async function likelyNextHops(config: Config): Promise<string[]> {
   if (config.nextHops.length > 0) return config.nextHops.map(({ text }) => text)
   const routes = (await readRoutes()).routes.filter(

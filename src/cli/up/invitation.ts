@@ -1,4 +1,6 @@
-/** Chooses the contents of this host's invitation. */
+/**
+ * Builds the invitation: the string of seeds, settings and cluster key that other hosts pass to `starling up --join`.
+ */
 
 import { resolveName } from '../../adapters/host/probe.ts'
 import { isExplicitlySet } from '../../config/config.ts'
@@ -39,8 +41,8 @@ export function buildInvitation(
   )
   const values = new Map(keys.map((key) => [key, effectiveValues(plan, key)]))
   const { keyChanges, staged } = plan.config
-  // Include only the staged settings and key rotations that are still in progress. A new host does not need the
-  // finished ones, and older versions would reject them.
+  // Include only those rollouts of settings (`staged`) and key rotations that are still in progress. A new host does
+  // not need the finished ones, and older versions of starling would reject them.
   const pending = {
     staged: status?.staged ?? staged,
     [keyChangesFieldName]: formatKeyChanges(
@@ -55,8 +57,8 @@ export function buildInvitation(
 }
 
 /**
- * Replaces each seed that is no longer a cluster node with the address of a live node. No seeds are added, so that the
- * invitation does not change as the cluster grows.
+ * Replaces each seed address that no longer belongs to a cluster node with the address of a live node. The list never
+ * gets longer, so that the invitation for new hosts stays the same as the cluster grows.
  */
 export async function replaceDeadSeeds(
   seeds: readonly string[],

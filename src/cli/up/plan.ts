@@ -48,7 +48,9 @@ export interface UpRequest {
 }
 
 export interface UpPlan extends LoadedConfig {
-  /** The settings file. Undefined if the service has only variables. */
+  /**
+   * The path of the settings file. Undefined if the systemd service is configured only through environment variables.
+   */
   readonly path: string | undefined
   /** Contents of new files by path, in the order of writing. Empty if the host keeps its settings. */
   readonly files: ReadonlyMap<string, string>
@@ -275,7 +277,7 @@ function effectOf(
   const result = schema.fieldOf(key).parse(written)
   const texts = [('value' in result ? toDisplayValue(result.value) : null) ?? []].flat().map(String)
   if (key !== 'prefixLength') return texts
-  // Pools without a length of their own get the default.
+  // `prefixLength` has one value per pool. Fill in the default for the pools that were given none.
   const rest = config.pools.slice(texts.length).map(({ prefix }) => prefix)
   return [
     ...texts,

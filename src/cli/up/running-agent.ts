@@ -1,4 +1,4 @@
-/** Checks for `starling up` that the agent is running with the planned settings and that its network works. */
+/** Verifies the outcome of `starling up`: that the agent runs with the planned settings, and that its network works. */
 
 import { statSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -70,8 +70,9 @@ export function usesDifferentClusterKey(
 }
 
 /**
- * Polls the status until the network is up, the timeout expires or waiting cannot help, and returns the last status.
- * Throws if the agent is still unreachable at the timeout, or when `hasFailed` returns true.
+ * Polls the agent's status and returns the last one. Polling stops when the network is up, the timeout expires, or a
+ * problem makes further waiting pointless. Throws if the agent is still unreachable at the timeout, or when `hasFailed`
+ * returns true.
  */
 export async function waitUntilUp(
   socket: string,
@@ -121,8 +122,8 @@ export function isNetworkUp({
   routes,
 }: StatusResponse): boolean {
   if (!convergence.converged || problems.some(({ code }) => blocking.has(code))) return false
-  // A successful probe is not enough without an installed route: a peer's gateway may respond while another route
-  // captures the traffic to its containers.
+  // Require an installed route, unless this is the only node. A successful probe is not enough: a peer's bridge address
+  // may respond while another route diverts the traffic for its containers.
   if (routes.installed === 0) return nodes === 1
   // Accept untested paths too, because older agents do not respond to probes.
   return paths.works > 0 || (paths.untested > 0 && problems.length === 0)

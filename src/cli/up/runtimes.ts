@@ -1,4 +1,7 @@
-/** Finds the host's container runtimes, and connects each with the command that a person would type. */
+/**
+ * Finds the host's container runtimes and sets each up to use starling, by running the same subcommand that a user
+ * would.
+ */
 
 import { execFile } from 'node:child_process'
 import type { Config } from '../../config/derived.ts'
@@ -23,7 +26,7 @@ export async function findRuntimes(
   return found
 }
 
-/** Returns the exit code. */
+/** Runs each runtime's set-up command and reports the result. Returns the exit code. */
 export async function connectRuntimes(
   runtimes: readonly DetectedRuntime[],
   { config }: LoadedConfig,

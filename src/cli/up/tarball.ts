@@ -1,5 +1,6 @@
 /**
- * Installs or upgrades starling from the unpacked tarball that this command runs from. Like dpkg, it tracks each file.
+ * Installs or upgrades starling from the unpacked tarball that this command runs from. Like dpkg, it records which
+ * files it has installed.
  */
 
 import { existsSync } from 'node:fs'
@@ -16,7 +17,7 @@ import { reloadService, unitFile } from './service.ts'
 export const installDirectory = '/opt/starling'
 const command = '/usr/local/bin/starling'
 const cache = '/var/cache/starling'
-/** The folder above dist/. */
+/** The root of the unpacked tarball, which is the parent of dist/. */
 const ownHome = dirname(import.meta.dirname)
 /**
  * The directory that records what is installed: the original files for /etc, the list of installed files, and the
@@ -71,8 +72,8 @@ async function refuseOtherInstallation(files: readonly string[]): Promise<void> 
 }
 
 /**
- * Copies the manifest's files to the installation and removes obsolete ones. Files that no manifest lists are neither
- * copied nor removed.
+ * Copies the program's `files` to the installation directory, and removes those that only the previous version had. Any
+ * other file is left alone.
  */
 async function placeProgram(files: readonly string[]): Promise<void> {
   const list = join(record, 'files')

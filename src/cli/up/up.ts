@@ -152,7 +152,8 @@ async function bringUp(
       agentCommand,
       code: exitCode.fine,
     }
-  // Wait before connecting the runtimes, because the host's subnet may still change until it has reached its cluster.
+  // Wait for the network to come up before setting up the container runtimes. Until the host has reached its cluster,
+  // its subnet may still change.
   const status = await awaitPath(plan, { ...options, hasService: service !== undefined }, steps)
   const unlimited = await findFamiliesWithOpenForwarding(ownTablesOf(options.features))
   if (unlimited.length > 0)
@@ -162,7 +163,8 @@ async function bringUp(
   const runtimes = await findRuntimes(plan.config, options.features)
   const connected = runtimes.filter((each) => 'command' in each)
   return {
-    // Behind NAT, list the seeds first: this host's private address is meaningless at other sites.
+    // If this host is behind NAT, put the seeds before its own addresses, because hosts outside its LAN cannot reach a
+    // private address.
     invitation: buildInvitation(plan, [...(natAddress ? seeds : []), ...nextHops], seeds, status),
     agentCommand,
     dockerDns: connected.flatMap(({ runtime }) => runtime.advice?.(status) ?? []),

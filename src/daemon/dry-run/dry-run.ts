@@ -36,7 +36,7 @@ export async function dryRun(
     const keys = stored ?? keyPairFromSeed(randomBytes(32))
     const snapshot = {
       ...(stored ? await readStoredState(config.stateDir, keys.id) : nothing),
-      // The individual leases do not matter here.
+      // A dry run does not depend on containers' address leases, so start with none.
       leases: { leases: [], resting: [] },
     }
     const admission = await loadAdmissionConfig({ config, keys, stored: snapshot.own })

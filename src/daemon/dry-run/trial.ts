@@ -1,4 +1,7 @@
-/** Runs the agent's core with the host's real state, and with ports that only record what they would do. */
+/**
+ * Runs the agent's core for a dry run. Its adapters read the host's real state, but only record the changes that they
+ * would make.
+ */
 
 import { randomBytes } from 'node:crypto'
 import { createFirewall } from '../../adapters/firewall/firewall.ts'
@@ -31,7 +34,7 @@ export interface SimulatedStartResult {
   readonly commands: readonly string[]
 }
 
-/** The polling interval, and how long the core must make no changes to count as finished. */
+/** The core is polled every `pollMs`, and counts as finished once it has changed nothing for `calmMs`. */
 const pollMs = 50
 const calmMs = 700
 /** How long after joining to wait for a subnet before giving up. */
@@ -68,7 +71,8 @@ export async function simulateAgentStart(
     ownTables: deps.features.ownTables,
     name: firewallTableName(config.protocol),
     clock: systemClock,
-    // Key each script by its first line, which names the table or chain, so that only the latest script for it is kept.
+    // Record firewall scripts instead of running them. A script's first line names its table or chain, so using that
+    // line in the key keeps only the latest script for each.
     write: async (words, input = '') =>
       record([...words, input.split('\n')[0]].join(' '), commandText(words, input)),
   })
@@ -151,7 +155,10 @@ const commandText = (words: readonly string[], input: string): string =>
 /** How many stored peer addresses are dialled, which is enough to find a live peer. */
 const rememberedMax = 16
 
-/** Returns the addresses of previously known nodes, which an agent without seeds dials if `dialNetworks` allows it. */
+/**
+ * Returns the stored addresses of nodes known from the last run. An agent without seeds dials these, as far as the
+ * `dialNetworks` setting allows.
+ */
 function remembered({ known }: StoredState): DiscoveredHost[] {
   const addresses = known.flatMap(({ entry: { body } }) =>
     body.kind === 'record' ? body.addresses : [],

@@ -20,7 +20,7 @@ export const deadlineMs = 30_000
 /** Returns the n-th key pair, which is the same in every run. */
 export const testKeyPair = (n: number): KeyPair => keyPairFromSeed(new Uint8Array(32).fill(n + 1))
 
-/** Returns key pairs with ascending node ids. The first node dials all others. */
+/** Returns key pairs sorted by node id. The order matters because the node with the lowest id dials all the others. */
 export const keyPairsInIdOrder = (count: number): KeyPair[] =>
   Array.from({ length: count }, (_, n) => testKeyPair(n)).sort((a, b) => (a.id < b.id ? -1 : 1))
 
@@ -30,7 +30,7 @@ export class TestNode {
   readonly events: TransportEvent[] = []
   readonly transport: Transport
   readonly traffic = emptyTrafficCounters()
-  /** Validates incoming gossip, in place of the core. */
+  /** Decides whether to accept an incoming gossip message, as the agent's core would in production. */
   validateGossip: (event: EventOf<'gossip-received'>) => GossipVerdict | undefined = () => 'accept'
   readonly #waiting = new Set<() => void>()
 
@@ -142,8 +142,8 @@ export async function startTestNode(
 }
 
 /**
- * Publishes new entries until each of `others` has received one. This is needed because gossipsub starts to use a
- * connection only a moment after it opens.
+ * Waits until gossip from `from` reaches each of `others`, by publishing test messages repeatedly. This is needed
+ * because gossipsub does not use a new connection straight away.
  */
 export async function waitForGossip(from: TestNode, ...others: TestNode[]): Promise<void> {
   let seqno = 1_000_000

@@ -13,10 +13,13 @@ const topic = '/starling/test/records/1'
 
 export class RoguePeer extends TestNode {
   readonly node: Libp2pNode
-  /** The sync stream that the other side opened. For a mute peer, the first incoming stream of any protocol. */
+  /**
+   * The sync stream that the node under test opened to this peer. In `mute` mode, the first incoming stream of any
+   * protocol.
+   */
   readonly incoming: Promise<Stream>
   connection: Connection | undefined
-  /** The incoming streams that a mute peer has left unanswered. */
+  /** The incoming streams that this peer has left unanswered in `mute` mode. */
   readonly unanswered: Stream[] = []
 
   constructor(keys: KeyPair, port: number, node: Libp2pNode, incoming: Promise<Stream>) {

@@ -72,7 +72,7 @@ export function isMonitor(pid: number | string): boolean {
   }
 }
 
-/** Returns keys for `count` host routes inside the watched prefixes. */
+/** Returns the prefix and metric of `count` /32 routes, all inside the range that the kernel adapter watches. */
 export function hostRouteKeys(count: number, metric = 0): RouteKey[] {
   return Array.from({ length: count }, (_, i) => ({
     prefix: prefixOf(`172.${16 + (i >> 16)}.${(i >> 8) & 255}.${i & 255}/32`),
@@ -84,7 +84,7 @@ export function hostRouteKeys(count: number, metric = 0): RouteKey[] {
 export const eventually = (what: string, holds: () => boolean | Promise<boolean>): Promise<true> =>
   until(what, holds, 60_000, { pauseMs: 5 })
 
-/** Runs many commands in one process, and skips those that fail. */
+/** Runs many `ip` commands in one batch, and ignores those that fail. */
 export async function ipBatch(commands: readonly string[], family: 4 | 6 = 4): Promise<void> {
   const running = execute('ip', [`-${family}`, '-force', '-batch', '-'])
   running.child.stdin?.end(`${commands.join('\n')}\n`)
@@ -137,7 +137,8 @@ async function removeHost(): Promise<void> {
   for (const name of [uplinkName, 'starling0', 'other0']) {
     if (links.some(({ ifname }) => ifname === name)) await ip(`link del ${name}`)
   }
-  // The table does not exist without routes, and a plain flush would then fail.
+  // Use `ipBatch` because it ignores failures. An empty routing table does not exist in the kernel, so flushing it
+  // fails.
   for (const family of [4, 6] as const) {
     await ipBatch([`route flush table main proto ${testRouteScope.protocol}`], family)
   }

@@ -1,4 +1,7 @@
-/** Reconstructs the kernel's routes from only the adapter's results and events, so that tests can compare the two. */
+/**
+ * Reconstructs the routing table from only what the netlink adapter reports, so that tests can compare it with the
+ * kernel's real table.
+ */
 
 import assert from 'node:assert/strict'
 import type { KernelRoute, RouteResult } from '../../../src/core/kernel/route.ts'

@@ -14,7 +14,10 @@ if (mode === undefined || directory === undefined) throw new Error('writer.ts MO
 
 const seed = () => selfKeys.seed
 
-/** Writes one state after another for ever, and prints the number of each once it is on disk. */
+/**
+ * Stores the node's state in an endless loop, with an increasing incarnation number. Prints each number once it is on
+ * disk.
+ */
 async function loop(state: string): Promise<void> {
   const keys = await loadOrCreateIdentity(state, seed)
   const store = await openStore(state, keys.id)

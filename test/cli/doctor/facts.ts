@@ -1,4 +1,7 @@
-/** Describes a healthy host, for tests that make one thing wrong. */
+/**
+ * The facts that `starling doctor` would gather on a healthy host. Each test overrides some of them to introduce one
+ * fault.
+ */
 
 import { knownFact } from '../../../src/adapters/doctor/fact.ts'
 import { buildModuleAvailabilityMap } from '../../../src/adapters/doctor/modules.ts'

@@ -30,7 +30,7 @@ export class AllocatorFixture {
   context: Context
   bootId = 'boot'
   readonly table = new LeaseTable()
-  /** Changes that the store has not confirmed. */
+  /** The lease changes of the store write that is in progress, if any. */
   pending: readonly LeaseChange[] | undefined
   ipam: Ipam
   /** All effects other than replies and lease writes. */

@@ -56,7 +56,10 @@ export const testJoinToken = (
 export const certificateFromToken = (token: JoinToken, node: NodeFixture): Uint8Array =>
   certifyWithToken(token, node.id, node.name)
 
-/** Returns the settings for signed admission. Omit `certificate` for a node that has none. */
+/**
+ * Returns the settings for a cluster that admits only nodes with a certificate from the operator. Omit `certificate`
+ * for a node that has none.
+ */
 export const signedAdmissionConfig = (
   certificate?: Uint8Array,
 ): { admission: AdmissionConfig } => ({

@@ -10,7 +10,10 @@ import type { NodeId } from '../../../src/core/records/record.ts'
 export class AgentInvariants {
   readonly #self: NodeId
   #isInSync = false
-  /** True once a purge or leave was requested. Those may remove routes even before the agent is in sync. */
+  /**
+   * True once a purge or leave was requested. Only those commands may remove routes before the agent has synchronised
+   * with its peers.
+   */
   #mayRemove = false
   /** The state on disk, and the state that is being written. */
   #stored: OwnNodeState
@@ -74,12 +77,15 @@ export class AgentInvariants {
     }
   }
 
-  /** Returns whether a confirmed claim for this gateway would survive a crash at this moment. */
+  /**
+   * Whether the state on disk holds a confirmed claim to the subnet of this gateway (bridge) address, so that the claim
+   * would survive a crash.
+   */
   #holds(gateway: Address, length: number): boolean {
     const body = this.#stored.entry?.body
     const claims = body?.kind === 'record' ? body.claims : []
-    // A /32 or /128 address is the gateway of a lost subnet. Its claim was stored earlier, so there is nothing to
-    // check.
+    // When a node loses a subnet, the old gateway address may stay on the bridge as a /32 or /128. The claim to that
+    // subnet was stored earlier, so there is nothing to check.
     if (length === addressBits(gateway.family)) return true
     return claims.some(
       ({ prefix, state }) =>

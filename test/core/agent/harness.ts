@@ -63,9 +63,9 @@ export interface TestHostOptions
   readonly limits?: Partial<CoreLimits>
   readonly snapshot?: StoredState
   readonly kernel?: FakeKernel
-  /** The host's address. Defaults to the node's next hop. */
+  /** The address at which other hosts reach this host. Defaults to the node fixture's `nextHop`. */
   readonly place?: Address
-  /** Simulates an older agent without paged lists. */
+  /** Simulates an older version of the agent, which cannot replicate published container lists in chunks ("pages"). */
   readonly isEarlier?: boolean
 }
 
@@ -86,7 +86,7 @@ export interface RecordedStep {
 }
 
 export class TestHost {
-  /** Distinguishes two hosts with one identity. */
+  /** A number unique to this host, which tells hosts apart even if they share a node id. */
   readonly number: number
   readonly node: NodeFixture
   readonly kernel: FakeKernel
@@ -107,7 +107,7 @@ export class TestHost {
   #ids = 0
   stored: StoredState
   readonly leaseTable = new LeaseTable()
-  /** All effects, in order. */
+  /** Every effect that the agent has emitted, in order. */
   readonly effects: Effect[] = []
   readonly steps: RecordedStep[] = []
   readonly replies = new Map<number, CommandResult>()
@@ -116,7 +116,10 @@ export class TestHost {
   kernelIsSlow = false
   /** The disk's condition: `full` fails every write, and `hung` blocks every write. */
   disk: 'well' | 'full' | 'hung' = 'well'
-  /** Overrides the firewall's results, by resource name. */
+  /**
+   * Overrides the result that the fake firewall reports when it applies a resource, such as an nftables table. Keyed by
+   * resource name.
+   */
   firewallAnswers: Record<string, ResourceOutcome> = {}
   readonly failing = new Set<AdapterCallKind>()
   disorder: DeliveryFaults = {}
@@ -190,7 +193,7 @@ export class TestHost {
     return this
   }
 
-  /** Delivers entries to the agent as gossip from another node. */
+  /** Delivers signed node records or tombstones to the agent, as gossip from another node. */
   receive(...entries: readonly Entry[]): this {
     for (const entry of entries) this.gossip(entry, testNode(999).id)
     return this
@@ -257,7 +260,7 @@ export class TestHost {
     return this.effects.filter((effect) => effect.type === type) as Extract<Effect, { type: T }>[]
   }
 
-  /** The states that the agent has requested for a resource, in order. */
+  /** Returns each state that the agent has requested for a host resource, such as an nftables table, oldest first. */
   desired<Name extends ResourceName>(name: Name): DesiredResources[Name][]
   desired<State>(table: NftTable<State>): (State | undefined)[]
   desired(requested: string | NftTable): unknown[] {
@@ -271,7 +274,7 @@ export class TestHost {
     return this.of('apply-routes').flatMap(({ changes }) => changes)
   }
 
-  /** The owned routes in the kernel, as `ip route` would print them. */
+  /** The agent's own routes in the fake kernel, as `ip route` would print them. */
   get routes(): string[] {
     return this.kernel.routes
       .filter(({ owned }) => owned)
@@ -298,7 +301,10 @@ export class TestHost {
     return effects
   }
 
-  /** Builds the daemon's real event loop and effect runner, on ports whose calls complete in `turn`. */
+  /**
+   * Builds the daemon's real event loop and effect runner on top of fake adapters. Calls to the adapters complete when
+   * `turn()` runs.
+   */
   #makeLoop(): EventLoop {
     const clock: Clock = {
       now: () => this.#cluster.now,
@@ -390,7 +396,8 @@ export class TestHost {
         const peer = this.#cluster.peersOf(this).find(({ node }) => node.id === to)
         peer?.push({ type: 'sync-received', peer: this.node.id, message: decoded.value })
       },
-      // No dial-backs are needed, because these hosts share one LAN. NAT is tested in the simulator.
+      // Dialling a peer back tests whether it is behind NAT. That is a no-op here, because these hosts share one LAN.
+      // The simulator tests NAT.
       dialBack: () => undefined,
       probe: (peer, addresses) => {
         const isSelf = peer === this.node.id
@@ -548,8 +555,8 @@ export class TestCluster {
   }
 
   /**
-   * Returns the outcome of `host` dialling `peer`. A dial across a `cut` times out, and a dial to an address without a
-   * running agent is refused.
+   * Returns the outcome of `host` dialling `peer`. The dial times out if the test has cut the link between them. It is
+   * refused if no agent runs at the peer's address.
    */
   answers(host: TestHost, peer: NodeId): PeerProbeResult['type'] {
     if (this.peersOf(host).some(({ node }) => node.id === peer)) return 'connected'
@@ -565,8 +572,8 @@ export class TestCluster {
   }
 
   /**
-   * Returns the outcome of a host probing `addresses` for a duplicate of its own identity. If there is one, it is
-   * notified too.
+   * Simulates `host` probing `addresses` for another host with the same node id, and returns the outcome. If such a
+   * twin exists, it also learns of the clash.
    */
   twinAt(host: TestHost, addresses: readonly string[]): PeerProbeResult['type'] {
     const isThere = ({ place }: TestHost) => addresses.some((at) => at.includes(`/${place.text}/`))

@@ -1,4 +1,7 @@
-/** Finds nftables rules that slow down unrelated packets, by doing more than compare header bytes. */
+/**
+ * Finds nftables rules that would slow down traffic unrelated to starling. A rule counts as expensive if it does more
+ * than compare header bytes.
+ */
 
 import type { TableContents } from '../../../src/core/kernel/tables/table.ts'
 
@@ -10,8 +13,8 @@ const comparison = /^(th [sd]port|@th,\d+,16) \d+ /
 const exit = /^th [sd]port != \d+ return$/
 
 /**
- * Returns the expensive rules that an unrelated packet would reach. `nat` chains are ignored, because they see only a
- * connection's first packet.
+ * Returns the expensive rules that a packet unrelated to starling would pass through. `nat` chains are ignored, because
+ * they see only a connection's first packet.
  */
 export const findExpensiveRules = ({ chains }: TableContents): string[] =>
   chains

@@ -36,7 +36,7 @@ export class CniListenerFixture {
   readonly clock = new ManualClock()
   readonly table = new LeaseTable()
   readonly reports: string[] = []
-  /** The commands, in the order of their arrival. */
+  /** The commands that the listener has sent to the agent, oldest first. */
   readonly commands: Command[] = []
   /** While true, disk writes stay pending. */
   isHeld = false
@@ -101,7 +101,7 @@ export class CniListenerFixture {
 
   async close(): Promise<void> {
     const closed = this.#listener?.close()
-    // The listener closes the remaining connections after this time.
+    // Advance the clock past the listener's grace period, so that it closes the remaining connections.
     this.clock.pass(1_000)
     await closed
     this.#listener = undefined
@@ -135,7 +135,7 @@ export class CniListenerFixture {
       .map(({ address }) => address.text)
   }
 
-  /** Writes a queued DEL, as the plugin does. */
+  /** Writes a CNI DEL request to the on-disk queue, as the plugin does when it cannot reach the agent. */
   queueDelete(name: string, body: Buffer): void {
     mkdirSync(this.queue, { recursive: true })
     writeFileSync(join(this.queue, name), body)

@@ -1,4 +1,4 @@
-/** Simulates a LAN: each socket receives what any other one sends to the group. */
+/** Simulates multicast on a LAN: each socket receives what any other socket sends to the multicast group. */
 
 import type { MulticastLink } from '../../../src/features/discovery/link.ts'
 import type { openSocket } from '../../../src/features/discovery/socket.ts'

@@ -46,7 +46,9 @@ export class FakeKubernetesApi {
   /** The directory of the service account. */
   account!: string
   etcd: State = { version: 10, items: [] }
-  /** If set, lists that may be served from the watch cache return this stale state. */
+  /**
+   * If set, simulates a stale watch cache: list requests that accept cached data return this state instead of `etcd`.
+   */
   cache: State | undefined
   /** The oldest resource version that can still be watched. Older watches fail with 410. */
   oldest = 0
@@ -82,7 +84,7 @@ export class FakeKubernetesApi {
     return api
   }
 
-  /** Returns the requests since the last call, each as its verb and version. */
+  /** Returns the requests received since the last call, each as its verb and resource version. */
   requests(): string[] {
     return this.#requests.splice(0)
   }
@@ -141,7 +143,7 @@ export class FakeKubernetesApi {
     else this.#list(query, headers['accept-encoding'] === 'gzip', response)
   }
 
-  /** Serves a watch. Like the real server, it accepts a resource version from the future. */
+  /** Serves a watch. Like the real server, it accepts a resource version that is newer than its own. */
   #watch(from: number, response: ServerResponse): void {
     if (from < this.oldest) {
       errorEvent(expiredStatus)(response)

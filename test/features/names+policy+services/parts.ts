@@ -1,6 +1,6 @@
 /**
- * Provides the core modules of the names, isolation and services features for simulated hosts, and containers that use
- * all three.
+ * Fixtures for simulated hosts that run three features together: DNS names, isolation and services. Provides the
+ * features' core modules, and containers that use all three.
  */
 
 import type { LeaseDetails } from '../../../src/core/addresses/lease.ts'
@@ -14,8 +14,8 @@ import { servicesPartFactory } from '../../../src/features/services/core/service
 import { linksReadEvent } from '../policy/links.ts'
 
 /**
- * Creates the isolation module and fakes the event that lists the bridge's ports, because simulated hosts have no
- * adapter for it.
+ * Creates the isolation module and sends it a fake `links-read` event. On a real host, an adapter sends this event
+ * after reading the bridge's ports, but simulated hosts have no such adapter.
  */
 const withLinks: FeaturePartFactory = (context, base) => {
   const part = createProjects(context, base)

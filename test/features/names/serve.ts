@@ -103,7 +103,7 @@ export function createResponderFixture(
     client,
     clock,
     state,
-    /** Puts the responder in the state just after startup, when the agent is not yet in sync. */
+    /** Puts the responder in its state just after start-up, before the agent has synchronised with its peers. */
     startJoining: () => Object.defineProperty(names, 'isInSync', { value: false }),
     table: cluster,
     host,

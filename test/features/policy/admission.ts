@@ -1,6 +1,6 @@
 /**
- * `npm run admission -- NODES` simulates how long it takes until the isolation rules on all hosts allow a new
- * container, while each host starts one container a minute.
+ * `npm run admission -- NODES` measures, in a simulation, how long it takes until every host's isolation rules allow
+ * traffic from a new container. Each host starts one container a minute.
  */
 
 import { measurePropagation } from '../../../simulations/sim/propagation.ts'
@@ -11,7 +11,10 @@ import { linksReadEvent } from './links.ts'
 
 const nodes = Number(process.argv[2] ?? 64)
 
-/** Creates the isolation module and fakes the event that lists the links, because simulated hosts have none to read. */
+/**
+ * Creates the isolation module and sends it a fake `links-read` event, because simulated hosts have no bridge ports to
+ * read.
+ */
 const withLinks: FeaturePartFactory = (context, base) => {
   const part = createPart(context, base)
   part.handle(linksReadEvent())

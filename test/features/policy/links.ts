@@ -1,4 +1,4 @@
-/** Builds the event by which the core learns of a host's links. */
+/** Builds a fake `links-read` event, which tells the agent's core about the host's bridge and its ports. */
 
 import type { FeatureEvent } from '../../../src/core/event.ts'
 import type { BridgeLinkSnapshot } from '../../../src/features/policy/core/ports.ts'

@@ -109,8 +109,8 @@ const scene: fc.Arbitrary<KubernetesClusterState> = fc
 const parts = ['namespaces', 'policies', 'policies', 0, 1] as const
 
 /**
- * Generates a sequence of cluster states, with one change from each state to the next. A second change could trigger a
- * recompilation, and so hide a missed update.
+ * Generates a sequence of cluster states, with only one change from each state to the next. If the policy compiler
+ * overlooked a change, a simultaneous second change could make it recompile and so hide the bug.
  */
 export const anyClusterStateSequence = (length: number): fc.Arbitrary<KubernetesClusterState[]> =>
   fc

@@ -50,8 +50,8 @@ export interface ConnectionProbe {
 const pools = ['192.168.0.0/16', 'fd00:1::/64'].map(prefixOf)
 
 /**
- * Runs the policy compiler for one node. It passes on only the differences between successive states, as the API server
- * would.
+ * Runs the policy compiler for one node. The compiler is given only the differences between successive cluster states,
+ * as in a watch on the API server.
  */
 export class PolicyCompilerFixture {
   readonly source = new PodPolicySource()

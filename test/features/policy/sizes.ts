@@ -1,4 +1,4 @@
-/** Makes the parts of large NetworkPolicies. */
+/** Generates long lists of peers and ports, for tests with large NetworkPolicies. */
 
 import type { NetworkPolicyPeer, NetworkPolicyPort } from 'kubernetes-types/networking/v1.d.ts'
 

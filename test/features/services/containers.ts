@@ -21,8 +21,8 @@ const runtimes = new WeakMap<LabHost, Promise<CniRuntime>>()
 let count = 0
 
 /**
- * Starts a container that responds with `name`. `service` has the Nomad form GROUP.JOB. If `isPlain` is set, it is just
- * a container name. `labels` are separated by semicolons.
+ * Starts a container that answers requests with `name`. `service` is a Nomad GROUP.JOB, or just a container name if
+ * `isPlain` is set. `labels` are separated by semicolons.
  */
 export async function startServiceContainer(
   host: LabHost,

@@ -1,6 +1,6 @@
 /**
- * The program that peer.ts runs inside a namespace. It responds with "NAME<CALLER" on its ports, and makes the requests
- * that it reads from stdin.
+ * The program that peer.ts runs inside a network namespace. As a server, it replies with "NAME<CALLER": its own name
+ * and the client's address. As a client, it makes the requests that it reads from stdin.
  */
 
 import { createSocket } from 'node:dgram'

@@ -41,8 +41,8 @@ export class ServiceTestPeer {
   }
 
   /**
-   * Sends requests and returns the distinct results, sorted. Each is `NAME<CALLER`, `silent`, or an error such as
-   * ECONNREFUSED.
+   * Sends requests and returns the distinct results, sorted. Each is `NAME<CALLER` (the server's name and the source
+   * address that it saw), `silent`, or an error such as ECONNREFUSED.
    */
   call(to: string, more: Omit<PeerRequest, 'to'> = {}): Promise<string> {
     return this.#order({ call: { to, ...more } })
@@ -53,7 +53,7 @@ export class ServiceTestPeer {
     return (await this.call(to, more)).replace(/<\S*/g, '')
   }
 
-  /** Opens or closes port 8080. */
+  /** Starts or stops listening on the health check port, 8080. */
   listen(isListening: boolean): Promise<unknown> {
     return this.#order({ isListening })
   }

@@ -1,7 +1,9 @@
 /**
- * Mutation tests for the chaos runs. `node test/simulations/chaos/bite.ts [NAME...]` introduces one bug into starling
- * at a time, or causes damage that the schedule does not list. Each run must fail with the expected checker. This takes
- * several minutes, so it is not part of `npm test`.
+ * Mutation tests, which verify that the chaos runs detect bugs. Run them with `node test/simulations/chaos/bite.ts
+ * [NAME...]`.
+ *
+ * Each case either introduces one bug into starling, or causes damage beyond the run's scheduled faults. The expected
+ * checker must then fail the run. This takes several minutes, so it is not part of `npm test`.
  */
 
 import { cp, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'

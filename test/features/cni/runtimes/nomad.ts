@@ -10,7 +10,10 @@ import { guideCodeBlock } from '../../../runtimes/guide.ts'
 import { pauseImage } from '../../../runtimes/images.ts'
 import type { IsolatedMachine } from '../../../runtimes/machine.ts'
 
-/** Configures the machine as a Nomad client, following the guide. If its address is `server`, it is the server too. */
+/**
+ * Configures the machine as a Nomad client, following docs/guides/nomad.md. The machine whose address equals `server`
+ * also becomes the Nomad server.
+ */
 export async function configureNomad(machine: IsolatedMachine, server: string): Promise<void> {
   const { address } = machine.host
   const lab = `data_dir = "/var/lib/nomad"

@@ -1,4 +1,4 @@
-/** Creates calls and leases for tests, with plain defaults. */
+/** Creates CNI calls and address leases for tests, with simple defaults. */
 
 import assert from 'node:assert/strict'
 import type { Lease, NamespaceIdentity } from '../../../../src/core/addresses/lease.ts'

@@ -107,8 +107,8 @@ interface Target {
 }
 
 /**
- * Asserts that every Pod, every node and an outside client can fetch the server's name and 1 MiB from each target,
- * without retries. Returns the number of checks.
+ * Asserts that every target is reachable at the first attempt from every Pod, every node and an outside client. Each
+ * check fetches the web server's name and a 1 MiB file. Returns the number of checks.
  */
 export async function assertAllReachable(cluster: KubernetesCluster): Promise<number> {
   const targets = await targetsOf(cluster)

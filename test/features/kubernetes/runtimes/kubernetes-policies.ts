@@ -62,7 +62,8 @@ export async function assertPoliciesHold(
           name,
           image: webImage,
           args: ['sh', '-c', `${calls.join('\n')}\necho ended; sleep inf`],
-          // kubelet reports the Pod's address only after this hook.
+          // kubelet reports a Pod's address only after its postStart hook ends. Connecting from the hook therefore
+          // tests that the policy admits a Pod whose address the API server does not know yet.
           ...(app === 'friend' && {
             lifecycle: {
               postStart: {

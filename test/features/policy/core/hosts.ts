@@ -55,8 +55,8 @@ export function describeNomadJob(
 }
 
 /**
- * Starts a container and returns its address. `name` is GROUP.JOB for a Nomad job, or a plain name for a container
- * without a project.
+ * Starts a container and returns its address. A `name` of the form GROUP.JOB makes it part of a Nomad job. With a plain
+ * name, it belongs to no job or other project.
  */
 export function runContainer(
   [cluster, host]: [TestCluster, TestHost],
@@ -76,7 +76,7 @@ export function runContainer(
 export const stopContainer = (host: TestHost, name: string): number =>
   host.command({ type: 'release', attachment: requestOf(name, {}).attachment, address: undefined })
 
-/** Returns the rules written for a container, looked up by name or by address. */
+/** Returns the isolation rules that the host has applied for a container. `name` is the container's name or address. */
 export const writtenRulesOf = (host: TestHost, name: string): LocalContainer | undefined =>
   host.agent
     .view()

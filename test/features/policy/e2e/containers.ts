@@ -46,7 +46,8 @@ export class PolicyTestRuntime {
   }
 
   /**
-   * Starts a container. `name` is GROUP.JOB for a Nomad container, or a plain name for a container without a project.
+   * Starts a container. A `name` of the form GROUP.JOB makes it part of a Nomad job. With a plain name, it belongs to
+   * no job or other project.
    */
   run(name: string, args = '', more: Partial<CniAttachment> = {}): Promise<PolicyTestContainer> {
     const [group, job] = name.split('.')
@@ -83,8 +84,8 @@ export class PolicyTestRuntime {
 }
 
 /**
- * Tries both ports and protocols in each address family, and asserts that exactly those in `passing` get through.
- * `passing` is `all`, `none`, or a list such as `80/tcp 5432/udp`.
+ * Tries each of `testedPorts` over TCP and UDP in each address family, and asserts that exactly those in `passing` get
+ * through. `passing` is `all`, `none`, or a list such as `80/tcp 5432/udp`.
  */
 export async function assertOpenPorts(
   from: Pick<PolicyTestContainer, 'caller'>,

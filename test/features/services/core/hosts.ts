@@ -119,7 +119,10 @@ export function dnatTargetsOn(host: TestHost, address: string | undefined): stri
 export const problemsOf = (host: TestHost): Problem[] =>
   host.agent.view().problems.filter(({ code }) => /^(service|lan)/.test(code))
 
-/** Returns service names that all hash to the same preferred address, in any block of up to 65,536 addresses. */
+/**
+ * Returns service names that compete for one service address. They all hash to the same preferred address, in any block
+ * of up to 65,536 addresses.
+ */
 export function collidingServiceNames(count: number, project = 'shop'): string[] {
   const hashOf = (at: number) => mixedHash(`0 s${at}/${project}`) % 65_536
   const found = [0]
