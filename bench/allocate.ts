@@ -4,7 +4,7 @@ import { closeSync, fdatasyncSync, openSync, rmSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
-import { cpuMs } from '../simulations/lab/processes.ts'
+import { cpuTimeMs } from '../simulations/lab/processes.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 import { noObserver, startAgents, withCluster } from './cluster.ts'
 import { fill, pairs, perSecond, type Taken } from './leases.ts'
@@ -96,9 +96,9 @@ export const allocate: Benchmark = async ({ quick, print, program }) => {
 
 async function measure(host: LabHost, window: number, ms: number): Promise<Round> {
   const pid = host.agentPid ?? 0
-  const before = cpuMs(pid)
+  const before = cpuTimeMs(pid)
   const taken = await pairs(host.socket, window, ms)
-  return { ...taken, agentMs: cpuMs(pid) - before }
+  return { ...taken, agentMs: cpuTimeMs(pid) - before }
 }
 
 /** Writes one after the other in the file system of the agent's state. */

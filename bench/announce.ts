@@ -2,7 +2,7 @@
 
 import { setTimeout as pause } from 'node:timers/promises'
 import { monotonicNow } from '../simulations/lab/observer.ts'
-import { childrenOf, cpuMs } from '../simulations/lab/processes.ts'
+import { childPidsOf, cpuTimeMs } from '../simulations/lab/processes.ts'
 import { type ApiClient, connectApi } from '../src/api/client.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 import { type Cluster, everywhere, noObserver, startAgents, withCluster } from './cluster.ts'
@@ -98,8 +98,8 @@ interface Used<T> {
 
 async function cpuOver<T>({ hosts }: Cluster, work: () => Promise<T>): Promise<Used<T>> {
   const agents = hosts.map(({ agentPid }) => agentPid ?? 0)
-  const readers = agents.flatMap(childrenOf)
-  const used = (pids: readonly number[]) => pids.reduce((sum, pid) => sum + cpuMs(pid), 0)
+  const readers = agents.flatMap(childPidsOf)
+  const used = (pids: readonly number[]) => pids.reduce((sum, pid) => sum + cpuTimeMs(pid), 0)
   const before = { agents: used(agents), readers: used(readers), at: monotonicNow() }
   const result = await work()
   return {
@@ -114,7 +114,7 @@ async function cpuOver<T>({ hosts }: Cluster, work: () => Promise<T>): Promise<U
 async function receivers({ hosts }: Cluster, changes: number): Promise<number[]> {
   const [speaker, ...listeners] = hosts
   if (!speaker) return []
-  const used = () => listeners.map(({ agentPid }) => cpuMs(agentPid ?? 0))
+  const used = () => listeners.map(({ agentPid }) => cpuTimeMs(agentPid ?? 0))
   const forMs = changes * changeMs
   const client = await connectApi(speaker.socket)
   try {

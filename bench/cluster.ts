@@ -3,8 +3,8 @@
 import { existsSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { setTimeout as pause } from 'node:timers/promises'
-import { compileCache } from '../simulations/lab/agent-host.ts'
-import { canCompile } from '../simulations/lab/compiler.ts'
+import { compileCacheDirectory } from '../simulations/lab/agent-host.ts'
+import { hasCCompiler } from '../simulations/lab/compiler.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { ip, namespacesWithPrefix } from '../simulations/lab/iproute.ts'
 import {
@@ -38,7 +38,7 @@ export async function withCluster<T>(
   count: number,
   use: (cluster: Cluster) => Promise<T>,
 ): Promise<T | undefined> {
-  if (!canCompile()) return undefined
+  if (!hasCCompiler()) return undefined
   await sweep()
   const lab = new Lab({ name: `${labName}-${process.pid}` })
   let observer: RouteObserver | undefined
@@ -89,7 +89,7 @@ export const keptMs = 6_000
 
 /** Replaces the kept code by that of agents that have joined a cluster, whatever ran before. */
 export async function warmUp(which: string): Promise<void> {
-  await rm(compileCache, { recursive: true, force: true })
+  await rm(compileCacheDirectory, { recursive: true, force: true })
   await withCluster(3, (cluster) =>
     Promise.all([startAgents(cluster, which), pause(keptMs + 1_000)]),
   )

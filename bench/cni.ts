@@ -8,7 +8,7 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { CniRuntime } from '../simulations/lab/cni-runtime.ts'
-import { canCompile, compileProgram } from '../simulations/lab/compiler.ts'
+import { compileCProgram, hasCCompiler } from '../simulations/lab/compiler.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { addNamespace } from '../simulations/lab/iproute.ts'
 import { connectApi } from '../src/api/client.ts'
@@ -88,7 +88,9 @@ async function measure(
   },
 ): Promise<Taken> {
   const { host, binDir } = runtime
-  const program = canCompile() ? compileProgram(new URL('./plugins.c', import.meta.url)) : undefined
+  const program = hasCCompiler()
+    ? compileCProgram(new URL('./plugins.c', import.meta.url))
+    : undefined
   if (program === undefined) throw new Error('there is a compiler where there is an observer')
   const words: string[] = []
   for (const name of contestants) {

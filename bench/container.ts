@@ -4,7 +4,7 @@ import { ComposeCluster } from '../simulations/chaos/cluster.ts'
 import type { ComposeHost } from '../simulations/chaos/host.ts'
 import { buildImage } from '../simulations/chaos/image.ts'
 import { waitUntilSettled } from '../simulations/chaos/settle.ts'
-import { canCompile } from '../simulations/lab/compiler.ts'
+import { hasCCompiler } from '../simulations/lab/compiler.ts'
 import type { DockerCli } from '../simulations/lab/docker.ts'
 import { Dockerd, requireDocker } from '../simulations/lab/dockerd.ts'
 import { monotonicNow, RouteObserver } from '../simulations/lab/observer.ts'
@@ -17,7 +17,7 @@ const image = `${name}:latest`
 const patienceMs = 60_000
 
 export const container: Benchmark = async ({ quick, print }) => {
-  const lacking = (await lackingDocker()) ?? (canCompile() ? undefined : noObserver)
+  const lacking = (await lackingDocker()) ?? (hasCCompiler() ? undefined : noObserver)
   if (lacking !== undefined) return { figures: [], notes: [lacking] }
   const hosts = quick ? 2 : 3
   const rounds = quick ? 1 : 9

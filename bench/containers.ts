@@ -2,7 +2,7 @@
 
 import type { ComposeCluster } from '../simulations/chaos/cluster.ts'
 import { waitUntilSettled } from '../simulations/chaos/settle.ts'
-import { canCompile } from '../simulations/lab/compiler.ts'
+import { hasCCompiler } from '../simulations/lab/compiler.ts'
 import type { DockerCli } from '../simulations/lab/docker.ts'
 import { Dockerd } from '../simulations/lab/dockerd.ts'
 import { monotonicNow, RouteObserver } from '../simulations/lab/observer.ts'
@@ -15,7 +15,7 @@ const patienceMs = 180_000
 const pollMs = 500
 
 export const containers: Benchmark = async ({ quick, print }) => {
-  const lacking = (await lackingDocker()) ?? (canCompile() ? undefined : noObserver)
+  const lacking = (await lackingDocker()) ?? (hasCCompiler() ? undefined : noObserver)
   if (lacking !== undefined) return { figures: [], notes: [lacking] }
   const daemon = await Dockerd.isolated('starling-bench')
   try {

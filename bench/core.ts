@@ -7,7 +7,7 @@ import { type CoreConfig, defaultLimits, defaultTiming } from '../src/core/confi
 import type { Effect, StoredState } from '../src/core/effect.ts'
 import type { Event } from '../src/core/event.ts'
 import type { NodeId } from '../src/core/records/record.ts'
-import { describeBaseNote } from '../src/messages/catalogue.ts'
+import { describeNonFeatureLogEvent } from '../src/messages/catalogue.ts'
 import { hashText } from '../src/wire/lists.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 import { cluster, pools, recordOf, unsigned } from './records.ts'
@@ -127,7 +127,11 @@ const config: CoreConfig = {
   software: 'bench',
   seal: (body) => ({ body, envelope: new Uint8Array(), hash: '0'.repeat(64) }),
   hash: hashText,
-  health: { describe: describeBaseNote, seal: () => new Uint8Array(), open: () => undefined },
+  health: {
+    describe: describeNonFeatureLogEvent,
+    seal: () => new Uint8Array(),
+    open: () => undefined,
+  },
   wallOffsetMs: 0,
   pools,
   accept: [prefixOf('192.168.0.0/16')],

@@ -5,7 +5,7 @@ import { labEnvironment } from '../simulations/lab/agent-host.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
-import { childrenOf, cpuMsExact, memoryMb } from '../simulations/lab/processes.ts'
+import { childPidsOf, memoryMb, preciseCpuTimeMs } from '../simulations/lab/processes.ts'
 import { run } from '../simulations/lab/programs.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
 import { type Cluster, completion, noObserver, owned, wipe, withCluster } from './cluster.ts'
@@ -107,16 +107,16 @@ async function running(
 ): Promise<Omit<Taken, 'table'>> {
   const { agentPid = 0 } = host
   await wellOff(host)
-  const pids = [agentPid, ...childrenOf(agentPid)]
+  const pids = [agentPid, ...childPidsOf(agentPid)]
   const total = (read: (pid: number) => number) => pids.reduce((sum, pid) => sum + read(pid), 0)
   const rss = () => total((pid) => memoryMb(pid).rss)
   const afterStart = rss()
   await pause(restMs)
-  const before = total(cpuMsExact)
+  const before = total(preciseCpuTimeMs)
   const startedAt = monotonicNow()
   playing.send(`${startedAt + changeMs} ${changes} ${changeMs}`)
   await pause((changes + 1) * changeMs)
-  const cpu = (100 * (total(cpuMsExact) - before)) / (monotonicNow() - startedAt)
+  const cpu = (100 * (total(preciseCpuTimeMs) - before)) / (monotonicNow() - startedAt)
   const memory = Math.max(afterStart, rss())
   const last = `192.168.${(changes + 1) >> 8}.${(changes + 1) & 255}`
   await until('the last change is routed', async () =>

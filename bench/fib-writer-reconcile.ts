@@ -1,14 +1,14 @@
 /** Measures a complete agent with 10,000 routes, without a network, when it reads an unchanged kernel again. */
 
 import { setTimeout as pause } from 'node:timers/promises'
-import { canCompile } from '../simulations/lab/compiler.ts'
+import { hasCCompiler } from '../simulations/lab/compiler.ts'
 import { monotonicNow, RouteObserver } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { addressOf, prefixOf } from '../simulations/literal.ts'
 import { NetlinkKernel } from '../src/adapters/netlink/kernel.ts'
 import { Agent } from '../src/core/agent.ts'
 import { type CoreConfig, defaultLimits, defaultTiming } from '../src/core/config.ts'
-import { describeBaseNote } from '../src/messages/catalogue.ts'
+import { describeNonFeatureLogEvent } from '../src/messages/catalogue.ts'
 import type { Kernel } from '../src/ports/kernel.ts'
 import { systemClock } from '../src/ports/system-clock.ts'
 import { AgentCommandChannel } from '../src/runtime/agent-operator.ts'
@@ -53,7 +53,7 @@ export async function reconcile({
   )
   const { loop, operator } = agentOn(counted.kernel, entriesOf(routes, gateway))
   await counted.kernel.start((event) => loop.push(event))
-  const observer = canCompile() ? await RouteObserver.start(['-']) : undefined
+  const observer = hasCCompiler() ? await RouteObserver.start(['-']) : undefined
   try {
     loop.push({ type: 'started' })
     await installed(operator, routes)
@@ -194,7 +194,11 @@ const config: CoreConfig = {
   software: 'bench',
   seal: (body) => ({ body, envelope: new Uint8Array(), hash: '0'.repeat(64) }),
   hash: hashText,
-  health: { describe: describeBaseNote, seal: () => new Uint8Array(), open: () => undefined },
+  health: {
+    describe: describeNonFeatureLogEvent,
+    seal: () => new Uint8Array(),
+    open: () => undefined,
+  },
   wallOffsetMs: Date.now() - systemClock.now(),
   pools,
   accept: [prefixOf('10.64.0.0/10')],

@@ -1,6 +1,6 @@
 /** Measures how fast 10,000 routes are added to and removed from a kernel, in turn with `ip -batch` and a C program. */
 
-import { canCompile, compileProgram } from '../simulations/lab/compiler.ts'
+import { compileCProgram, hasCCompiler } from '../simulations/lab/compiler.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
 import { inNamespace } from './namespace.ts'
 
@@ -34,8 +34,8 @@ export const fibWriter: Benchmark = async ({ quick, print }) => {
   const routes = quick ? 200 : 10_000
   const rounds = quick ? 2 : 11
   print(`${routes} routes, ${rounds} rounds each in turns`)
-  const program = canCompile()
-    ? compileProgram(new URL('./fib-writer.c', import.meta.url))
+  const program = hasCCompiler()
+    ? compileCProgram(new URL('./fib-writer.c', import.meta.url))
     : undefined
   const taken = await inNamespace<Taken>(script, [routes, rounds, program ?? ''].map(String))
   const figures: Figure[] = []

@@ -5,7 +5,11 @@ import { CniRuntime } from '../simulations/lab/cni-runtime.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { addNamespace, runInNamespace } from '../simulations/lab/iproute.ts'
 import { until } from '../simulations/lab/poll.ts'
-import { cpuMsExact, cpuMsOfEndedChildren, memoryMb } from '../simulations/lab/processes.ts'
+import {
+  exitedChildrenCpuTimeMs,
+  memoryMb,
+  preciseCpuTimeMs,
+} from '../simulations/lab/processes.ts'
 import { type Benchmark, type Figure, figure, type Report } from './benchmark.ts'
 import { noObserver, seedOptions, withCluster } from './cluster.ts'
 import { wellOff } from './crowd-stage.ts'
@@ -175,10 +179,10 @@ async function totalsOf(sender: LabHost, receiver: LabHost): Promise<Costs> {
   const sent = [...sockets.matchAll(/bytes_sent:(\d+)/g)].map(([, bytes]) => Number(bytes))
   return {
     bytes: sent.reduce((sum, bytes) => sum + bytes, 0),
-    sender: cpuMsExact(sender.agentPid ?? 0),
-    receiver: cpuMsExact(receiver.agentPid ?? 0),
-    senderNft: cpuMsOfEndedChildren(sender.agentPid ?? 0),
-    receiverNft: cpuMsOfEndedChildren(receiver.agentPid ?? 0),
+    sender: preciseCpuTimeMs(sender.agentPid ?? 0),
+    receiver: preciseCpuTimeMs(receiver.agentPid ?? 0),
+    senderNft: exitedChildrenCpuTimeMs(sender.agentPid ?? 0),
+    receiverNft: exitedChildrenCpuTimeMs(receiver.agentPid ?? 0),
   }
 }
 

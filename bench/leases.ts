@@ -2,7 +2,7 @@
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { text } from 'node:stream/consumers'
-import { canCompile, compileProgram } from '../simulations/lab/compiler.ts'
+import { compileCProgram, hasCCompiler } from '../simulations/lab/compiler.ts'
 
 export interface Taken {
   /** The number of pairs, or of kept addresses. */
@@ -38,7 +38,9 @@ export function pace(socket: string, rate: number): () => Promise<Taken> {
 }
 
 function start(socket: string, words: readonly (string | number)[]): ChildProcess {
-  const program = canCompile() ? compileProgram(new URL('./leases.c', import.meta.url)) : undefined
+  const program = hasCCompiler()
+    ? compileCProgram(new URL('./leases.c', import.meta.url))
+    : undefined
   if (program === undefined) throw new Error('there is a compiler where there is an observer')
   return spawn(program, [socket, ...words.map(String)], { stdio: ['pipe', 'pipe', 'inherit'] })
 }

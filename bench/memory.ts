@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
-import { childrenOf, cpuMs, memoryMb } from '../simulations/lab/processes.ts'
+import { childPidsOf, cpuTimeMs, memoryMb } from '../simulations/lab/processes.ts'
 import { loadOrCreateIdentity } from '../src/adapters/store/identity.ts'
 import { openStore } from '../src/adapters/store/store.ts'
 import type { NodeRecord } from '../src/core/records/record.ts'
@@ -87,7 +87,7 @@ function figuresOf(what: string, taken: readonly Taken[], goalMb?: number): Figu
 async function idle({ hosts }: Cluster, idleMs: number) {
   const pids = hosts.map(pidsOf)
   const used = () =>
-    pids.map(({ agent, reader: child }) => ({ agent: cpuMs(agent), reader: cpuMs(child) }))
+    pids.map(({ agent, reader: child }) => ({ agent: cpuTimeMs(agent), reader: cpuTimeMs(child) }))
   const before = used()
   const startedAt = monotonicNow()
   await pause(idleMs)
@@ -140,7 +140,7 @@ export async function remember(
 
 function pidsOf(host: LabHost): { agent: number; reader: number } {
   const agent = host.agentPid
-  const [child] = agent === undefined ? [] : childrenOf(agent)
+  const [child] = agent === undefined ? [] : childPidsOf(agent)
   if (agent === undefined || child === undefined) throw new Error(`${host.name} has no agent`)
   return { agent, reader: child }
 }

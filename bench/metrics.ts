@@ -4,7 +4,7 @@ import { spawn } from 'node:child_process'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
-import { cpuMsExact, memoryMb } from '../simulations/lab/processes.ts'
+import { memoryMb, preciseCpuTimeMs } from '../simulations/lab/processes.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 import { noObserver, program, wipe, withCluster } from './cluster.ts'
 
@@ -85,12 +85,12 @@ async function idle(hosts: readonly LabHost[], idleMs: number): Promise<Taken[]>
     if (agentPid === undefined) throw new Error(`${name} has no agent`)
     return agentPid
   })
-  const before = pids.map(cpuMsExact)
+  const before = pids.map(preciseCpuTimeMs)
   const startedAt = monotonicNow()
   await pause(idleMs)
   const elapsed = monotonicNow() - startedAt
   return pids.map((pid, index) => ({
-    cpu: (100 * (cpuMsExact(pid) - (before[index] ?? 0))) / elapsed,
+    cpu: (100 * (preciseCpuTimeMs(pid) - (before[index] ?? 0))) / elapsed,
     memory: memoryMb(pid).rss,
   }))
 }

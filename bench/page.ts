@@ -8,7 +8,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { buildPage } from '../packaging/page.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
-import { cpuMs } from '../simulations/lab/processes.ts'
+import { cpuTimeMs } from '../simulations/lab/processes.ts'
 import { type ApiClient, connectApi } from '../src/api/client.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 import { noObserver, program, withCluster } from './cluster.ts'
@@ -69,14 +69,14 @@ export const page: Benchmark = async ({ quick, print }) => {
 async function cpuOf(host: LabHost, client: ApiClient, forMs: number): Promise<number> {
   const pid = host.agentPid
   if (pid === undefined) throw new Error(`${host.name} has no agent`)
-  const before = cpuMs(pid)
+  const before = cpuTimeMs(pid)
   const startedAt = monotonicNow()
   for (let isAnnounced = false; monotonicNow() - startedAt < forMs; isAnnounced = !isAnnounced) {
     const method = isAnnounced ? 'Withdraw' : 'Announce'
     await client.call(method, { prefix: '192.168.77.0/24' }, answerMs)
     await pause(1_000)
   }
-  return (100 * (cpuMs(pid) - before)) / (monotonicNow() - startedAt)
+  return (100 * (cpuTimeMs(pid) - before)) / (monotonicNow() - startedAt)
 }
 
 /** Resolves when the first data has arrived. */

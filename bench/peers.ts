@@ -3,7 +3,7 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import { ip, routesIn } from '../simulations/lab/iproute.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
-import { cpuMsExact, memoryMb } from '../simulations/lab/processes.ts'
+import { memoryMb, preciseCpuTimeMs } from '../simulations/lab/processes.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
 import { type Cluster, completion, everywhere, noObserver, withCluster } from './cluster.ts'
 import { bird, type Daemons, frr, starling } from './daemons.ts'
@@ -85,7 +85,7 @@ async function measure(cluster: Cluster, daemons: Daemons, size: Sizes): Promise
 }
 
 async function idleness({ hosts }: Cluster, { pidsOf }: Daemons, idleMs: number) {
-  const used = () => hosts.map((host) => sum(pidsOf(host).map(cpuMsExact)))
+  const used = () => hosts.map((host) => sum(pidsOf(host).map(preciseCpuTimeMs)))
   const before = used()
   const startedAt = monotonicNow()
   await pause(idleMs)

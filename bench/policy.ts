@@ -9,7 +9,7 @@ import { addNamespace, runInNamespace } from '../simulations/lab/iproute.ts'
 import { LineBasedProcess } from '../simulations/lab/line-program.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
-import { childrenOf, cpuMsExact, memoryMb } from '../simulations/lab/processes.ts'
+import { childPidsOf, memoryMb, preciseCpuTimeMs } from '../simulations/lab/processes.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
 import { type Cluster, noObserver, program, startAgents, withCluster } from './cluster.ts'
 import { type Place, throughput } from './throughput.ts'
@@ -149,12 +149,12 @@ async function measureAlone({ hosts }: Cluster, { policies, quick }: Size): Prom
 
 /** Includes the programs that the agent keeps running. */
 async function idleCost({ agentPid = 0 }: LabHost, forMs: number) {
-  const pids = [agentPid, ...childrenOf(agentPid)]
+  const pids = [agentPid, ...childPidsOf(agentPid)]
   const sum = (read: (pid: number) => number) => pids.reduce((total, pid) => total + read(pid), 0)
-  const before = sum(cpuMsExact)
+  const before = sum(preciseCpuTimeMs)
   await pause(forMs)
   return {
-    percent: (100 * (sum(cpuMsExact) - before)) / forMs,
+    percent: (100 * (sum(preciseCpuTimeMs) - before)) / forMs,
     agentMb: memoryMb(agentPid).rss,
     megabytes: sum((pid) => memoryMb(pid).rss),
   }

@@ -3,7 +3,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { ip } from '../simulations/lab/iproute.ts'
-import { cpuMsExact } from '../simulations/lab/processes.ts'
+import { preciseCpuTimeMs } from '../simulations/lab/processes.ts'
 import { Lab } from '../simulations/lab/topology.ts'
 import { median } from '../simulations/statistics.ts'
 import { type Benchmark, figure } from './benchmark.ts'
@@ -35,9 +35,9 @@ export const probes: Benchmark = async ({ quick, hosts = quick ? 2 : 5, print })
     for (const rule of Object.values(networks)) await start([], rule)
     await sleep(warmMs)
     const shareOf = async ({ agentPid = 0 }: LabHost): Promise<number> => {
-      const before = cpuMsExact(agentPid)
+      const before = preciseCpuTimeMs(agentPid)
       await sleep(forMs)
-      return (100 * (cpuMsExact(agentPid) - before)) / forMs
+      return (100 * (preciseCpuTimeMs(agentPid) - before)) / forMs
     }
     const [without = [], ...shares] = await Promise.all(
       labs.map((lab) => Promise.all(lab.hosts.map(shareOf))),

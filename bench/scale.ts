@@ -3,7 +3,7 @@
 import type { LabHost } from '../simulations/lab/host.ts'
 import { monotonicNow, type RouteObserver } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
-import { cpuMs, memoryMb } from '../simulations/lab/processes.ts'
+import { cpuTimeMs, memoryMb } from '../simulations/lab/processes.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 import { type Cluster, noObserver, owned, withCluster } from './cluster.ts'
 
@@ -41,7 +41,7 @@ export const scale: Benchmark = async ({
     const pids = hosts.map(({ agentPid = 0 }) => agentPid)
     const grown = [
       figure(`growth to ${count} hosts, ${step} at a time`, 'ms', [growthMs]),
-      figure('  CPU of an early agent', 'ms', pids.slice(0, step).map(cpuMs)),
+      figure('  CPU of an early agent', 'ms', pids.slice(0, step).map(cpuTimeMs)),
       figure(
         '  RSS of an agent',
         'MB',

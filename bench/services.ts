@@ -4,7 +4,7 @@ import { request } from 'node:http'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { createImageFromPrograms } from '../simulations/chaos/image.ts'
-import { compileProgram } from '../simulations/lab/compiler.ts'
+import { compileCProgram } from '../simulations/lab/compiler.ts'
 import { LabDockerd } from '../simulations/lab/dockerd.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { runInNamespace } from '../simulations/lab/iproute.ts'
@@ -56,7 +56,7 @@ async function measureMany({ hosts }: Cluster, count: number, quick: boolean): P
   await wellOff(host)
   const [{ prefix = '', gateway = '' } = {}] = (await host.ask('Status')).claims
   const client = await host.addContainer(prefix.replace('.0/', '.9/'), gateway)
-  const connects = compileProgram(new URL('./connects.c', import.meta.url))
+  const connects = compileCProgram(new URL('./connects.c', import.meta.url))
   const server = await LineBasedProcess.startIn(stage.namespace, [connects, 'serve', '81'])
   const direct: number[] = []
   const through: number[] = []

@@ -8,7 +8,7 @@ import { createInterface } from 'node:readline'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
-import { cpuMs } from '../simulations/lab/processes.ts'
+import { cpuTimeMs } from '../simulations/lab/processes.ts'
 import { defaultTiming } from '../src/core/config.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
 import { built, keptMs, noObserver, removeBridge, sources, withCluster } from './cluster.ts'
@@ -107,7 +107,7 @@ async function runAgent(variant: Variant, host: LabHost, isFirst: boolean): Prom
   const { agent, startedAt } = spawnAgent(variant, host)
   try {
     await confirmed(agent)
-    const start = { took: monotonicNow() - startedAt, cpu: cpuMs(agent.pid ?? 0) }
+    const start = { took: monotonicNow() - startedAt, cpu: cpuTimeMs(agent.pid ?? 0) }
     if (isFirst && variant.cached) await pause(keptMs)
     return start
   } finally {

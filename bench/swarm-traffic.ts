@@ -1,6 +1,6 @@
 /** Measures traffic between the containers of starling and between those of Swarm, in turns. */
 
-import { compileProgram } from '../simulations/lab/compiler.ts'
+import { compileCProgram } from '../simulations/lab/compiler.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { run } from '../simulations/lab/programs.ts'
 import { type Figure, figure } from './benchmark.ts'
@@ -72,7 +72,7 @@ export async function cpuTimes(
   { rounds }: Rounds,
   condition = '',
 ): Promise<Figure[]> {
-  const program = compileProgram(new URL('./packets.c', import.meta.url))
+  const program = compileCProgram(new URL('./packets.c', import.meta.url))
   const ways = paths.flatMap((path) =>
     networks.flatMap((network) => {
       const { first, [path.to]: to } = containers[network]

@@ -8,7 +8,7 @@ import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { LabHost } from '../simulations/lab/host.ts'
-import { childrenOf, cpuMsExact } from '../simulations/lab/processes.ts'
+import { childPidsOf, preciseCpuTimeMs } from '../simulations/lab/processes.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 import { noObserver, withCluster } from './cluster.ts'
 
@@ -57,7 +57,7 @@ export const weight: Benchmark = async ({ quick, program: executable }) => {
     // Wakes as often as the listener does, so that both suffer alike when other programs use the CPU's caches.
     const metronome = spawn(process.execPath, [...flags, '--eval', beats], { stdio: 'ignore' })
     const change = async () => {
-      const used = () => [cpuOf(listener), cpuMsExact(metronome.pid ?? 0)] as const
+      const used = () => [cpuOf(listener), preciseCpuTimeMs(metronome.pid ?? 0)] as const
       const [before, beatsBefore] = used()
       for (let count = 0; count < changesPerRound; count += 1) {
         const place = count % speakers.length
@@ -84,7 +84,7 @@ export const weight: Benchmark = async ({ quick, program: executable }) => {
 
 /** Includes the processes that the agent has started. */
 function cpuOf({ agentPid = 0 }: LabHost): number {
-  return [agentPid, ...childrenOf(agentPid)].reduce((sum, pid) => sum + cpuMsExact(pid), 0)
+  return [agentPid, ...childPidsOf(agentPid)].reduce((sum, pid) => sum + preciseCpuTimeMs(pid), 0)
 }
 
 /** Does what agents do most: creates objects, strings and bytes, and looks them up. */

@@ -6,7 +6,7 @@ import { isVisibleCommand } from '../src/cli/completion/grammar.ts'
 import { parseExamples } from '../src/cli/examples.ts'
 import { loadFeatureCommands } from '../src/cli/feature.ts'
 import { addSettingsHelp } from '../src/cli/settings-help.ts'
-import { schemaOf } from '../src/config/schema.ts'
+import { settingsSchemaOf } from '../src/config/schema.ts'
 import { features } from '../src/features/features.ts'
 
 const examples = parseExamples(await loadFeatureCommands(features))
@@ -37,7 +37,7 @@ export async function manual(date: Date): Promise<string> {
   const program = await createProgram(features)
   const agent = program.commands.find((command) => command.name() === 'agent')
   if (!agent) throw new Error('the command line has no agent')
-  addSettingsHelp(program, schemaOf(features))
+  addSettingsHelp(program, settingsSchemaOf(features))
   const day = date.toLocaleDateString('en-US', { dateStyle: 'long', timeZone: 'UTC' })
   const lines = [
     `.Dd ${day}`,

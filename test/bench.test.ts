@@ -7,7 +7,7 @@ import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { describe, it } from 'node:test'
 import type { Report } from '../bench/benchmark.ts'
-import { earlierCommit } from '../simulations/chaos/earlier-version.ts'
+import { latestReleaseCommit } from '../simulations/chaos/earlier-version.ts'
 
 const script = new URL('../bench/run.ts', import.meta.url).pathname
 
@@ -60,7 +60,7 @@ describe('npm run bench', { concurrency: 2 }, () => {
   })
 
   it('sets an earlier version beside this one', async (t) => {
-    const words = ['--quick', '--json', '--against', earlierCommit, '--turns', '1', 'repair']
+    const words = ['--quick', '--json', '--against', latestReleaseCommit, '--turns', '1', 'repair']
     const { exitCode, stdout, stderr } = await bench(...words)
     if (stderr.includes('no such commit'))
       return t.skip('the released version is not in the history of this clone')
@@ -68,7 +68,7 @@ describe('npm run bench', { concurrency: 2 }, () => {
     const [{ median, against } = {}] =
       (JSON.parse(stdout) as Output).benchmarks.repair?.figures ?? []
     assert.ok(median && against)
-    assert.equal(against.what, earlierCommit)
+    assert.equal(against.what, latestReleaseCommit)
     assert.equal(against.ratio, against.median / median)
   })
 

@@ -7,7 +7,7 @@ import { stripVTControlCharacters } from 'node:util'
 import { registerCleanup } from '../simulations/lab/command.ts'
 import { kill } from '../simulations/lab/leftovers.ts'
 
-export interface FileResult {
+export interface TestFileResult {
   readonly file: string
   /** Why the file failed, or undefined if it passed. */
   readonly failure: string | undefined
@@ -28,11 +28,11 @@ const totals = /^ℹ (tests|suites|pass|fail|cancelled|skipped|todo|duration_ms)
  * Node's own options are not enough. `--test-timeout` does not stop a file that leaves a socket open, and
  * `--test-force-exit` can report a failed file as passed.
  */
-export async function runFile(
+export async function runTestFile(
   file: string,
   limitMs: number,
   flags: readonly string[] = [],
-): Promise<FileResult> {
+): Promise<TestFileResult> {
   const runner = spawn(process.execPath, ['--test', '--test-reporter=spec', ...flags, file], {
     // Use a separate process group, so that a hanging test's child processes can be killed with it.
     detached: true,

@@ -10,13 +10,13 @@ import { interruptSignal, runMainWithCleanup } from '../simulations/lab/command.
 import { restoreDistOwnerOnExit } from '../simulations/lab/dist-owner.ts'
 import { keepTemporaryFilesInMemory } from '../simulations/lab/memory-directory.ts'
 import { collectSeenMessageCodes } from '../simulations/lab/seen-codes.ts'
-import { type FileResult, runFile } from './file-run.ts'
+import { runTestFile, type TestFileResult } from './file-run.ts'
 import { runJobsInParallel } from './lanes.ts'
 import {
-  longestFirst,
-  needsDedicatedCore,
+  isCpuIntensiveTest,
   projectRoot,
   selectTests,
+  sortSlowestTestsFirst,
   systemTestGroupOf,
   type Tier,
   testsIn,
@@ -86,11 +86,14 @@ async function build(): Promise<void> {
   process.env.LAB_PROGRAM = join(projectRoot, 'dist/starling.js')
 }
 
-async function runAll(files: ReadonlySet<string>, flags: readonly string[]): Promise<FileResult[]> {
-  const results: FileResult[] = []
+async function runAll(
+  files: ReadonlySet<string>,
+  flags: readonly string[],
+): Promise<TestFileResult[]> {
+  const results: TestFileResult[] = []
   const runOne = async (file: string): Promise<void> => {
     const fromMs = performance.now()
-    const result = await runFile(file, limitsMs[tierOf(file)], flags)
+    const result = await runTestFile(file, limitsMs[tierOf(file)], flags)
     interruptSignal.throwIfAborted()
     results.push(result)
     const progress = `[${results.length}/${files.size}]`
@@ -98,15 +101,15 @@ async function runAll(files: ReadonlySet<string>, flags: readonly string[]): Pro
     if (files.size === 1 && !result.failure) console.log(result.report)
   }
   await runJobsInParallel(
-    longestFirst(files).map((file) => ({
+    sortSlowestTestsFirst(files).map((file) => ({
       run: () => runOne(file),
-      needsCore: needsDedicatedCore(file),
+      needsCore: isCpuIntensiveTest(file),
     })),
   )
   return results
 }
 
-function printSummary(results: readonly FileResult[]): void {
+function printSummary(results: readonly TestFileResult[]): void {
   const passed = results.reduce((sum, result) => sum + result.passed, 0)
   const failed = results.filter(({ failure }) => failure)
   for (const { file, report } of failed) console.log(`\n${file}:\n${report}`)

@@ -5,14 +5,14 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, describe, it } from 'node:test'
-import { type FileResult, runFile } from './file-run.ts'
+import { runTestFile, type TestFileResult } from './file-run.ts'
 import {
   cpuIntensiveTests,
-  longestFirst,
   longTests,
   projectRoot,
   selectTests,
   slowestTests,
+  sortSlowestTestsFirst,
   systemTests,
   testsIn,
   tierOf,
@@ -45,8 +45,8 @@ describe('the tiers', () => {
 
   it('start their long files first, and lose none', () => {
     const all = testsIn(tests)
-    assert.match(longestFirst(all)[0] ?? '', /underlays/)
-    assert.deepEqual(longestFirst(all).sort(), all)
+    assert.match(sortSlowestTestsFirst(all)[0] ?? '', /underlays/)
+    assert.deepEqual(sortSlowestTestsFirst(all).sort(), all)
   })
 
   it('leave namespaces and browsers to the system tier', () => {
@@ -91,10 +91,10 @@ describe('a test file', () => {
   const directory = mkdtempSync(join(tmpdir(), 'starling-tiers-'))
   after(() => rmSync(directory, { recursive: true }))
 
-  function run(source: string, limitMs = 120_000): Promise<FileResult> {
+  function run(source: string, limitMs = 120_000): Promise<TestFileResult> {
     const file = join(directory, 'one.test.mjs')
     writeFileSync(file, `import { test } from 'node:test'\n${source}`)
-    return runFile(file, limitMs)
+    return runTestFile(file, limitMs)
   }
 
   it('reports its skipped tests with their reasons', async () => {

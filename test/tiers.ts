@@ -93,10 +93,10 @@ export const cpuIntensiveTests: readonly string[] = [
   'test/simulations/chaos/programs.test.ts',
 ]
 
-export const needsDedicatedCore = (file: string): boolean =>
+export const isCpuIntensiveTest = (file: string): boolean =>
   cpuIntensiveTests.some((glob) => matchesGlob(file, glob))
 
-export function longestFirst(files: Iterable<string>): string[] {
+export function sortSlowestTestsFirst(files: Iterable<string>): string[] {
   const all = [...files]
   // Run the CPU-intensive files back to back. Each limits the run to two files at a time, so overlapping them shortens
   // that period.

@@ -6,10 +6,10 @@ import { CniRuntime } from '../lab/cni-runtime.ts'
 import type { DockerCli } from '../lab/docker.ts'
 import { type IpRouteEntry, ip } from '../lab/iproute.ts'
 import { until } from '../lab/poll.ts'
-import { childrenOf, measureProcessOrZero } from '../lab/processes.ts'
-import { agentServiceName, hostLanAddress, namespaceHolderServiceName } from './compose-file.ts'
+import { childPidsOf, readProcessMetricOrZero } from '../lab/processes.ts'
+import { agentServiceName, hostLanAddress, netnsHolderServiceName } from './compose-file.ts'
 import { ChaosContainer } from './container.ts'
-import { chaosPool } from './pool.ts'
+import { chaosAddressPool } from './pool.ts'
 
 /** How long an agent may take to start. */
 const answersWithinMs = 60_000
@@ -59,7 +59,7 @@ export class ChaosHost extends AgentHost {
   }
 
   get holder(): string {
-    return `${this.#project}_${namespaceHolderServiceName(this.number)}_1`
+    return `${this.#project}_${netnsHolderServiceName(this.number)}_1`
   }
 
   // Observations
@@ -75,13 +75,13 @@ export class ChaosHost extends AgentHost {
 
   /** Returns the pid of the agent's child process that monitors the kernel, or 0 if it is not running. */
   async monitorPid(): Promise<number> {
-    return measureProcessOrZero(await this.agentPid(), (pid) => childrenOf(pid)[0] ?? 0)
+    return readProcessMetricOrZero(await this.agentPid(), (pid) => childPidsOf(pid)[0] ?? 0)
   }
 
   /** Returns starling's routes to other hosts, without the route for the whole pool. */
   override async routes(): Promise<IpRouteEntry[]> {
     const owned = await super.routes()
-    return owned.filter(({ dst }) => dst !== chaosPool)
+    return owned.filter(({ dst }) => dst !== chaosAddressPool)
   }
 
   /** Resolves with the agent's status once it has converged, or after `waitMs`. Rejects if the agent never responds. */

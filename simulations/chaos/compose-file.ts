@@ -11,7 +11,7 @@ export interface ChaosComposeProject {
   /** The Docker image that the agents run. */
   readonly image: string
   /** Overrides for individual hosts, by host number. */
-  readonly changes: ReadonlyMap<number, AgentOverrides>
+  readonly changes: ReadonlyMap<number, AgentContainerOverrides>
   /** The image for the containers that hold the namespaces. It must contain `sleep`. */
   readonly holderImage: string
   /** The directory that holds each host's /run/starling and /var/lib/starling. */
@@ -21,7 +21,7 @@ export interface ChaosComposeProject {
   readonly isEncrypted: boolean
 }
 
-export interface AgentOverrides {
+export interface AgentContainerOverrides {
   /** The Docker image that this agent runs instead of the project's default. */
   readonly image?: string
   /** Additional environment variables for this agent. */
@@ -29,7 +29,7 @@ export interface AgentOverrides {
 }
 
 export const agentServiceName = (host: number): string => `agent${host}`
-export const namespaceHolderServiceName = (host: number): string => `line${host}`
+export const netnsHolderServiceName = (host: number): string => `line${host}`
 export const runDirectoryOf = (directory: string, host: number): string =>
   join(directory, `run${host}`)
 export const stateDirectoryOf = (directory: string, host: number): string =>
@@ -43,7 +43,7 @@ export const hostLanAddress = (host: number): string => `192.168.77.${10 + host}
 export function buildComposeFile(project: ChaosComposeProject): string {
   const hosts = Array.from({ length: project.hosts }, (_, host) => host)
   const services = hosts.flatMap((host) => [
-    [namespaceHolderServiceName(host), holder(project, host)],
+    [netnsHolderServiceName(host), holder(project, host)],
     [agentServiceName(host), agent(project, host)],
   ])
   return JSON.stringify({
@@ -77,7 +77,7 @@ const agent = (
   host: number,
 ) => ({
   image: changes.get(host)?.image ?? image,
-  network_mode: `service:${namespaceHolderServiceName(host)}`,
+  network_mode: `service:${netnsHolderServiceName(host)}`,
   environment: {
     STARLING_SEED: 'host',
     STARLING_NAME: `host${host}`,

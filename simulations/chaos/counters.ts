@@ -12,7 +12,7 @@ export interface NftCounters {
 /**
  * Creates the table, replacing any left by an earlier run. `table` is "FAMILY NAME", and `hook` includes the priority.
  */
-export async function addCounters(
+export async function addNftCounters(
   namespace: string,
   { table, hook }: { readonly table: string; readonly hook: string },
   rules: readonly string[],

@@ -32,7 +32,7 @@ export const releasedCommits = [
   commitBeforeEncryption,
   'd371a5fe5c646280fbc74d8a26aa8ec994a1d395',
 ] as const
-export const [earlierCommit] = releasedCommits
+export const [latestReleaseCommit] = releasedCommits
 
 /** Extracts a commit's sources into `place`. Returns false if this clone lacks the commit. */
 export async function extractEarlierVersion(place: string, commit: string): Promise<boolean> {
@@ -68,11 +68,11 @@ export async function buildEarlierVersion(
 }
 
 /** Builds an image of the latest earlier release. Returns false if this clone lacks the commit. */
-export async function buildEarlierImage(docker: DockerCli, tag: string): Promise<boolean> {
+export async function buildLatestReleaseImage(docker: DockerCli, tag: string): Promise<boolean> {
   const place = await mkdtemp(join(tmpdir(), 'starling-earlier-'))
   const sources = join(place, 'sources')
   try {
-    const isKnown = await extractEarlierVersion(sources, earlierCommit)
+    const isKnown = await extractEarlierVersion(sources, latestReleaseCommit)
     if (isKnown) await buildOrReuseImage(docker, tag, sources)
     return isKnown
   } finally {

@@ -4,7 +4,7 @@ import { compileEchoProgram } from '../lab/container.ts'
 import { LineBasedProcess } from '../lab/line-program.ts'
 import type { ChaosLogLine, PacketLossKind } from './evaluation/record.ts'
 
-export interface EchoOptions {
+export interface EchoClientOptions {
   /** The number of the host on which this container runs. */
   readonly self: number
   /** The number of the host to which this container keeps a TCP connection. */
@@ -36,7 +36,7 @@ export class EchoClient {
   }
 
   /** Starts the program, and resolves once it is ready to answer echoes. */
-  static async start(options: EchoOptions): Promise<EchoClient> {
+  static async start(options: EchoClientOptions): Promise<EchoClient> {
     const { everyMs, fullMs } = options.isProbe ? probePace : pace
     const summed = Promise.withResolvers<void>()
     const command = [compileEchoProgram(), 'serve', options.self, everyMs, fullMs, options.mtu].map(
@@ -81,7 +81,7 @@ export class EchoClient {
 
 function lineOf(
   [what, ...words]: readonly string[],
-  { self, next, isProbe }: EchoOptions,
+  { self, next, isProbe }: EchoClientOptions,
 ): ChaosLogLine {
   if (what === 'moved') return { type: 'moved', from: self, to: next, count: Number(words[0]) }
   if (what === 'stalled' || what === 'broken' || what === 'disordered') {

@@ -9,7 +9,7 @@ import type { ChaosCluster } from './site.ts'
 const againMs = 200
 
 /** Subscribes to the events of every agent. Returns a function that unsubscribes. */
-export function collectEvents({ hosts, report }: ChaosCluster): () => Promise<void> {
+export function startCollectingAgentEvents({ hosts, report }: ChaosCluster): () => Promise<void> {
   const ending = new AbortController()
   const stops = hosts.map((host) => {
     const watch = (api: ApiClient) =>

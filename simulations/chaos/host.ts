@@ -6,7 +6,7 @@
 import type { DockerCli } from '../lab/docker.ts'
 import { type LogLine, parseLogLine } from '../lab/host.ts'
 import { eth0AddressIn, type IpRouteEntry } from '../lab/iproute.ts'
-import type { ObservedHost, ObservedStatus, ReportedRoute } from '../lab/observed.ts'
+import type { AgentReportedRoute, ObservedAgentStatus, ObservedHost } from '../lab/observed.ts'
 import { type LabProgramResult, run } from '../lab/programs.ts'
 
 export class ComposeHost {
@@ -25,9 +25,9 @@ export class ComposeHost {
     return {
       name: this.name,
       address: await this.address(),
-      status: await this.#json<ObservedStatus>('status'),
+      status: await this.#json<ObservedAgentStatus>('status'),
       kernel: await this.routes(),
-      reported: (await this.#json<{ routes: ReportedRoute[] }>('routes')).routes,
+      reported: (await this.#json<{ routes: AgentReportedRoute[] }>('routes')).routes,
     }
   }
 

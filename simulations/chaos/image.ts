@@ -24,7 +24,7 @@ const programs = [
 ]
 
 /** The files and folders of a checkout that its image is built from. */
-export const imageSources: readonly string[] = [
+export const imageSourcePaths: readonly string[] = [
   'Dockerfile',
   'package.json',
   'package-lock.json',
@@ -122,7 +122,7 @@ async function importRoot(docker: DockerCli, tag: string, root: string): Promise
  * Dependencies are copied from this repository's node_modules.
  */
 export async function prepareBuildContext(context: string, checkout: string): Promise<void> {
-  for (const file of imageSources)
+  for (const file of imageSourcePaths)
     await cp(join(checkout, file), join(context, file), { recursive: true })
   // Build inside the context, because other tests may be using the repository's dist.
   await symlink(join(repository, 'node_modules'), join(context, 'node_modules'))

@@ -15,7 +15,7 @@ import {
 } from 'node:fs'
 import { join } from 'node:path'
 import type { DockerCli } from '../lab/docker.ts'
-import { buildImage, imageSources } from './image.ts'
+import { buildImage, imageSourcePaths } from './image.ts'
 
 const repository = new URL('../..', import.meta.url).pathname
 const directory = join(repository, 'node_modules/.cache/starling-images')
@@ -55,7 +55,7 @@ export function imageCacheKey(sources: string): string {
   const hash = createHash('sha256').update(process.version)
   for (const file of ['package-lock.json', 'simulations/chaos/image.ts'])
     hash.update(readFileSync(join(repository, file)))
-  const patterns = imageSources.flatMap((name) => [name, `${name}/**/{,.}*`])
+  const patterns = imageSourcePaths.flatMap((name) => [name, `${name}/**/{,.}*`])
   for (const file of globSync(patterns, { cwd: sources }).sort()) {
     const path = join(sources, file)
     if (statSync(path).isFile()) hash.update(`\0${file}\0`).update(readFileSync(path))

@@ -3,7 +3,7 @@
 import { parsePrefix } from '../../src/core/ip/prefix.ts'
 import type { ChaosHost } from './chaos-host.ts'
 import { EchoClient } from './echoes.ts'
-import { type ChaosLogLine, unclaimedSubnetPeerNumber } from './evaluation/record.ts'
+import { type ChaosLogLine, unclaimedSubnetHostNumber } from './evaluation/record.ts'
 import { LeaseChecker } from './lease-book.ts'
 
 /**
@@ -46,7 +46,7 @@ export class TrafficMesh {
     report({ type: 'free', prefix })
     if (network)
       for (const { probes } of this.#ends.values())
-        probes.towards(unclaimedSubnetPeerNumber, network)
+        probes.towards(unclaimedSubnetHostNumber, network)
   }
 
   async #add(host: ChaosHost): Promise<void> {

@@ -31,7 +31,7 @@ export interface ChaosRunRequest {
   readonly report: string | undefined
 }
 
-export type ChaosRequest =
+export type ChaosCliRequest =
   | { readonly type: 'help' | 'list' }
   | { readonly type: 'plan'; readonly schedule: ChaosSchedule }
   | { readonly type: 'check'; readonly file: string; readonly report: string | undefined }
@@ -41,7 +41,7 @@ const hostsMax = 32
 const durationMaxS = 86_400
 
 /** Parses the arguments. Returns an error message if they are invalid. */
-export function parseChaosArguments(args: string[]): ChaosRequest | string {
+export function parseChaosArguments(args: string[]): ChaosCliRequest | string {
   const values = valuesOf(args)
   if (typeof values === 'string') return values
   if (values.help) return { type: 'help' }

@@ -15,8 +15,8 @@ import { faultCatalogue } from './plan/catalogue.ts'
 import { scenarios } from './plan/scenarios.ts'
 import {
   type ChaosSchedule,
+  formatReplayArguments,
   formatSchedule,
-  replayArguments,
   scheduleShrinkSteps,
 } from './plan/schedule.ts'
 import { ChaosSession } from './session.ts'
@@ -96,7 +96,7 @@ async function shrunk(
   const smallest = await shrink(schedule, scheduleShrinkSteps(schedule), {
     hasTime: () => performance.now() < end,
     fails: async (fewer) => {
-      screen.title(`fewer faults: ${replayArguments(fewer)}`)
+      screen.title(`fewer faults: ${formatReplayArguments(fewer)}`)
       const lines: ChaosLogLine[] = []
       await session.play(fewer, (line) => lines.push(line))
       return evaluateRun(lines).violations.length > 0
@@ -127,7 +127,7 @@ async function stored(
 function reported(lines: readonly ChaosLogLine[], report: string | undefined): ChaosResult {
   const verdict = evaluateRun(lines)
   const schedule = lines.find((line) => line.type === 'run')?.schedule
-  const again = schedule ? replayArguments(schedule) : ''
+  const again = schedule ? formatReplayArguments(schedule) : ''
   console.log(`\n${formatChaosResult(verdict, again)}`)
   if (report !== undefined) {
     writeFileSync(report, renderChaosReport(lines, verdict, again))

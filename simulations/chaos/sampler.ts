@@ -4,10 +4,15 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { StatusResponse } from '../../src/wire/proto/starling.ts'
 import { monotonicNow } from '../lab/observer.ts'
 import { repeatInBackground } from '../lab/poll.ts'
-import { cpuMs, descriptorCount, measureProcessOrZero, residentBytes } from '../lab/processes.ts'
+import {
+  cpuTimeMs,
+  descriptorCount,
+  readProcessMetricOrZero,
+  residentBytes,
+} from '../lab/processes.ts'
 import type { ChaosHost } from './chaos-host.ts'
-import { addCounters, type NftCounters } from './counters.ts'
-import { chaosPool } from './pool.ts'
+import { addNftCounters, type NftCounters } from './counters.ts'
+import { chaosAddressPool } from './pool.ts'
 import type { ChaosCluster } from './site.ts'
 
 const everyMs = 1_000
@@ -32,14 +37,14 @@ export class ResourceUsageSampler {
 
   static async start(site: ChaosCluster): Promise<ResourceUsageSampler> {
     const count = (hook: string, ...rules: readonly string[]): Promise<NftCounters> =>
-      addCounters(
+      addNftCounters(
         site.daemonNamespace,
         { table: `bridge sampled_${hook}`, hook: `${hook} priority 0` },
         rules,
       )
     // The input hook sees only packets sent to the switch itself, which is the default gateway. Hosts should never send
     // pool traffic there.
-    const leaked = await count('input', `ip daddr ${chaosPool} counter`)
+    const leaked = await count('input', `ip daddr ${chaosAddressPool} counter`)
     const reported = await count(
       'forward',
       `tcp dport ${port} counter`,
@@ -47,8 +52,8 @@ export class ResourceUsageSampler {
     )
     const plaintext = await count(
       'prerouting',
-      `ip saddr ${chaosPool} counter`,
-      `ip daddr ${chaosPool} counter`,
+      `ip saddr ${chaosAddressPool} counter`,
+      `ip daddr ${chaosAddressPool} counter`,
     )
     return new ResourceUsageSampler(site, { leaked, reported, plaintext })
   }
@@ -84,7 +89,7 @@ export class ResourceUsageSampler {
   ): Promise<{ digest: string | undefined; cpuMs: number }> {
     const status = await host.ask('Status', {}, everyMs).catch(() => undefined)
     if (status && pid !== 0) this.#reportNode(host, pid, status)
-    const usedMs = measureProcessOrZero(pid, cpuMs)
+    const usedMs = readProcessMetricOrZero(pid, cpuTimeMs)
     const before = this.#cpu.get(host) ?? usedMs
     this.#cpu.set(host, usedMs)
     // If the CPU counter went down, the agent has restarted and the counter began again at zero.
@@ -97,8 +102,8 @@ export class ResourceUsageSampler {
     this.#receivedAtMs.set(host, atMs)
     const { node, incarnation } = status
     const claims = status.claims.map(({ prefix }) => prefix)
-    const residentMb = Math.round(measureProcessOrZero(pid, residentBytes) / 1e6)
-    const descriptors = measureProcessOrZero(pid, descriptorCount)
+    const residentMb = Math.round(readProcessMetricOrZero(pid, residentBytes) / 1e6)
+    const descriptors = readProcessMetricOrZero(pid, descriptorCount)
     const reported = JSON.stringify([
       node,
       incarnation,

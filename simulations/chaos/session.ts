@@ -7,9 +7,9 @@ import { Dockerd, removeDockerd } from '../lab/dockerd.ts'
 import { removeMounts, removeNamespaces } from '../lab/leftovers.ts'
 import type { LabConsole } from '../lab/screen.ts'
 import { findLibfaketime } from './clock-library.ts'
-import { buildEarlierImage } from './earlier-version.ts'
+import { buildLatestReleaseImage } from './earlier-version.ts'
 import type { ChaosLogLine } from './evaluation/record.ts'
-import { collectEvents } from './events.ts'
+import { startCollectingAgentEvents } from './events.ts'
 import { diffSnapshots, type MachineSnapshot, snapshotMachine } from './footprint.ts'
 import { buildImage, createImageFromPrograms } from './image.ts'
 import { buildOrReuseImage } from './kept-image.ts'
@@ -106,7 +106,7 @@ export class ChaosSession {
       this.#screen.good(
         `all are up, and a container behind each sends echoes to ${schedule.hosts - 1} others`,
       )
-      const stopEvents = collectEvents(site)
+      const stopEvents = startCollectingAgentEvents(site)
       const sampler = await ResourceUsageSampler.start(site)
       try {
         const sabotaging = sabotage?.(site)
@@ -136,7 +136,7 @@ export class ChaosSession {
 
   /** Builds the image of the earlier version on first use. Returns undefined if this clone lacks its commit. */
   async #earlier(): Promise<string | undefined> {
-    this.#earlierImage ??= buildEarlierImage(this.#daemon.docker, images.earlier)
+    this.#earlierImage ??= buildLatestReleaseImage(this.#daemon.docker, images.earlier)
     const made = await this.#earlierImage
     if (!made) this.#screen.event('no', 'earlier version: its commit is not in this clone')
     return made ? images.earlier : undefined

@@ -1,6 +1,6 @@
 /** Waits until all checks of a cluster succeed, or reports which do not. */
 
-import { inspectCluster } from '../lab/checkers.ts'
+import { checkClusterInvariants } from '../lab/checkers.ts'
 import type { ObservedHost } from '../lab/observed.ts'
 import { until } from '../lab/poll.ts'
 import type { ComposeHost } from './host.ts'
@@ -17,7 +17,7 @@ export function waitUntilSettled(hosts: readonly ComposeHost[]): Promise<readonl
       wrong = [`${host.name}: its kernel has ${length} routes`]
       if (length < hosts.length - 1) return false
     }
-    const found = await inspectCluster(hosts)
+    const found = await checkClusterInvariants(hosts)
     wrong = found.wrong
     return wrong.length === 0 && found.observed
   }

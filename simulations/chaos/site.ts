@@ -2,7 +2,7 @@
 
 import { mkdir, readdir, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { inspectCluster } from '../lab/checkers.ts'
+import { checkClusterInvariants } from '../lab/checkers.ts'
 import type { DockerCli } from '../lab/docker.ts'
 import type { Dockerd } from '../lab/dockerd.ts'
 import { ip, namespacesWithPrefix } from '../lab/iproute.ts'
@@ -13,18 +13,18 @@ import { run } from '../lab/programs.ts'
 import { addWireguardDevice } from '../lab/wireguard.ts'
 import { ChaosHost } from './chaos-host.ts'
 import {
-  type AgentOverrides,
+  type AgentContainerOverrides,
   agentServiceName,
   buildComposeFile,
   type ChaosComposeProject,
   clockOffsetFile,
-  namespaceHolderServiceName,
+  netnsHolderServiceName,
   runDirectoryOf,
   stateDirectoryOf,
 } from './compose-file.ts'
 import type { ChaosLogLine } from './evaluation/record.ts'
 import { TrafficMesh } from './mesh.ts'
-import { chaosPool } from './pool.ts'
+import { chaosAddressPool } from './pool.ts'
 
 export interface ChaosClusterOptions {
   readonly daemon: Dockerd
@@ -66,7 +66,7 @@ export class ChaosCluster {
   /** When a route of any host last changed. */
   changedAtMs = 0
   changes = 0
-  readonly #changes = new Map<number, AgentOverrides>()
+  readonly #changes = new Map<number, AgentContainerOverrides>()
   readonly #observers = new Map<ChaosHost, RouteObserver>()
   /** starling's routes on each host, as "destination metric". Kernel notifications keep the sets up to date. */
   readonly #routes = new Map<ChaosHost, Set<string>>()
@@ -111,7 +111,7 @@ export class ChaosCluster {
     }
     await this.#describe()
     const up = (...services: string[]) => this.compose('up', '--detach', '--no-build', ...services)
-    await up(...this.hosts.map(({ number }) => namespaceHolderServiceName(number)))
+    await up(...this.hosts.map(({ number }) => netnsHolderServiceName(number)))
     for (const host of this.hosts) await this.attach(host)
     await up()
   }
@@ -122,7 +122,7 @@ export class ChaosCluster {
   }
 
   /** Recreates the agent's container with these overrides. `{}` restores the default image and environment. */
-  async change(host: ChaosHost, change: AgentOverrides): Promise<void> {
+  async change(host: ChaosHost, change: AgentContainerOverrides): Promise<void> {
     this.#changes.set(host.number, change)
     await this.#describe()
     await this.recreate(host)
@@ -161,7 +161,7 @@ export class ChaosCluster {
     const routes = new Set((await host.routes()).map(({ dst, metric = 0 }) => `${dst} ${metric}`))
     this.#routes.set(host, routes)
     observer.listen(({ at, protocol, type, destination, metric }) => {
-      if (destination === chaosPool) return
+      if (destination === chaosAddressPool) return
       const isOwned = protocol === ownProtocol
       if (isOwned) {
         this.changedAtMs = at
@@ -247,7 +247,7 @@ export class ChaosCluster {
         return { wrong: [what], areRoutes: true }
       }
     }
-    const { observed, wrong } = await inspectCluster(this.hosts)
+    const { observed, wrong } = await checkClusterInvariants(this.hosts)
     const problems = observed.flatMap(({ name, status }) =>
       status.problems
         .filter(({ code }) => !except.includes(code))

@@ -5,16 +5,16 @@ import { randomBytes } from 'node:crypto'
 import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { overlaps } from '../../src/core/ip/prefix.ts'
-import { formatOperatorKey, formatToken, makeToken } from '../../src/wire/credential.ts'
+import { createJoinToken, formatJoinToken, formatOperatorKey } from '../../src/wire/credential.ts'
 import { keyPairFromSeed } from '../../src/wire/signature.ts'
 import type { LabHost, LogLine } from '../lab/host.ts'
 import { type IpRouteEntry, ip } from '../lab/iproute.ts'
 import { poll } from '../lab/poll.ts'
-import { measureProcessOrZero, residentBytes } from '../lab/processes.ts'
+import { readProcessMetricOrZero, residentBytes } from '../lab/processes.ts'
 import { RouteMonitor } from '../lab/route-monitor.ts'
 import { Lab } from '../lab/topology.ts'
 import { prefixOf } from '../literal.ts'
-import type { AttackCase, PostAttackChecks } from './cases.ts'
+import type { AttackCase, PostAttackObservations } from './cases.ts'
 import { type AttackerConfig, attackFinishedMessage, decoyContactedMessage } from './facts.ts'
 
 export interface AttackResult {
@@ -70,7 +70,7 @@ interface Before {
   readonly residentMb: ReadonlyMap<LabHost, number>
 }
 
-class Arena implements PostAttackChecks {
+class Arena implements PostAttackObservations {
   readonly #lab: Lab
   readonly #cases: readonly AttackCase[]
   #case: AttackCase
@@ -209,7 +209,7 @@ class Arena implements PostAttackChecks {
   /** Creates a join token. Each token admits one node. */
   #token(): string {
     const grant = { cluster: 'starling', serial: 1, names: '*', notAfterMs: undefined }
-    return formatToken(makeToken(grant, this.#operator, randomBytes(32)))
+    return formatJoinToken(createJoinToken(grant, this.#operator, randomBytes(32)))
   }
 
   /** Settings for a cluster with certificates. */
@@ -390,4 +390,4 @@ function isPart(destination: string, held: string): boolean {
 }
 
 const residentMbOf = ({ agentPid }: LabHost): number =>
-  Math.round(measureProcessOrZero(agentPid, residentBytes) / 2 ** 20)
+  Math.round(readProcessMetricOrZero(agentPid, residentBytes) / 2 ** 20)

@@ -5,10 +5,10 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Connection } from '@libp2p/interface'
 import { encodeMessage } from '../../src/wire/codec.ts'
 import { pack } from '../../src/wire/packing.ts'
-import { badlySignedRecord, subnetFromPoolEnd } from '../insider/forge.ts'
-import { type Attack, createForger } from './attacks-by-record.ts'
+import { badlySignedRecord, nthSubnetFromPoolEnd } from '../insider/forge.ts'
+import { type Attack, createEntryForger } from './attacks-by-record.ts'
 import type { AttackerConfig } from './facts.ts'
-import { callProtocolOf, HostileMember, newKeys, syncProtocolOf } from './member.ts'
+import { HostileMember, randomKeyPair, rpcProtocolIdOf, syncProtocolIdOf } from './member.ts'
 import { listenWithoutReplying, openSockets, sendSlowly } from './sockets.ts'
 
 export const byteLevelAttacks: Readonly<Record<string, Attack>> = {
@@ -17,7 +17,7 @@ export const byteLevelAttacks: Readonly<Record<string, Attack>> = {
       await each(facts, async (member, connection) => {
         for (let index = 0; index < 100; index += 1) {
           const envelopes = Array.from({ length: 150 }, (_, at) => [
-            badlySignedRecord(createForger(facts), newKeys(), index * 150 + at),
+            badlySignedRecord(createEntryForger(facts), randomKeyPair(), index * 150 + at),
             null,
           ])
           await member.send(connection, pack(['delta', envelopes, [], true]))
@@ -38,9 +38,9 @@ export const byteLevelAttacks: Readonly<Record<string, Attack>> = {
     }),
   'truncated-messages': (facts) =>
     each(facts, async (member, connection) => {
-      const forge = createForger(facts)
+      const forge = createEntryForger(facts)
       const { envelope } = forge.record(member.keys, {
-        claims: [forge.claim(subnetFromPoolEnd(0))],
+        claims: [forge.claim(nthSubnetFromPoolEnd(0))],
       })
       const message = pack(['delta', [[envelope, null]], [], true])
       for (let length = 1; length < message.length; length += 1) {
@@ -96,10 +96,10 @@ export const byteLevelAttacks: Readonly<Record<string, Attack>> = {
     each(facts, async (member, connection) => {
       const streams = await Promise.allSettled([
         ...Array.from({ length: 12 }, () =>
-          connection.newStream(callProtocolOf(facts), impatient()),
+          connection.newStream(rpcProtocolIdOf(facts), impatient()),
         ),
         ...Array.from({ length: 4 }, () =>
-          connection.newStream(syncProtocolOf(facts), impatient()),
+          connection.newStream(syncProtocolIdOf(facts), impatient()),
         ),
       ])
       const open = streams.flatMap((one) => (one.status === 'fulfilled' ? [one.value] : []))

@@ -4,7 +4,7 @@ import { randomBytes } from 'node:crypto'
 import { createServer } from 'node:net'
 import type { Entry } from '../../src/core/records/record.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
-import { EntryForger, subnetFromPoolEnd } from '../insider/forge.ts'
+import { EntryForger, nthSubnetFromPoolEnd } from '../insider/forge.ts'
 import { type RecordAttack, recordAttacks } from '../insider/record-attacks.ts'
 import { prefixOf } from '../literal.ts'
 import { type AttackerConfig, decoyContactedMessage } from './facts.ts'
@@ -33,14 +33,14 @@ export const forgedRecordAttacks: Readonly<Record<string, Attack>> = {
             `/ip4/${sink}/tcp/80`,
             `/dns4/victim.example/tcp/80`,
           ],
-          claims: [forge.claim(subnetFromPoolEnd(index))],
+          claims: [forge.claim(nthSubnetFromPoolEnd(index))],
         }),
       )
   }),
   'replayed-records': replayed,
 }
 
-export function createForger(facts: AttackerConfig, keys?: KeyPair): EntryForger {
+export function createEntryForger(facts: AttackerConfig, keys?: KeyPair): EntryForger {
   const { cluster, port } = facts
   const [address = '127.0.0.1'] = facts.addresses
   const membership = keys && credentialsFromJoinToken(facts, keys)
@@ -72,7 +72,7 @@ function reported(wordsOf: (facts: AttackerConfig) => RecordAttack): Attack {
     )
     const received: Parameters<RecordAttack>[0]['received'] = (node) => member.received.get(node)
     const scene = {
-      forge: createForger(facts, member.keys),
+      forge: createEntryForger(facts, member.keys),
       self: member.keys,
       victims,
       received,

@@ -1,7 +1,7 @@
 /** The list of attacks, with the required setup and additional checks. */
 
 /** What a case can inspect after its attack. */
-export interface PostAttackChecks {
+export interface PostAttackObservations {
   /** How many connections agents were tricked into making to a third party outside the cluster. */
   readonly hits: number
   /** Returns a failure message for each agent that has not banned the sender of forged signatures. */
@@ -55,7 +55,7 @@ export interface AttackCase {
   /** Permitted memory growth in MiB. */
   readonly growthMbMax?: number
   /** Runs additional checks after the attack, and returns failure messages. */
-  readonly check?: (aftermath: PostAttackChecks) => Promise<readonly string[]>
+  readonly check?: (aftermath: PostAttackObservations) => Promise<readonly string[]>
 }
 
 const member = { key: 'none' } as const
@@ -366,7 +366,7 @@ export const attackCases: readonly AttackCase[] = [
 ]
 
 /** Groups the cases that share a test cluster (the same `arena`), keeping their order. */
-export function groupBySharedCluster(
+export function groupCasesBySharedCluster(
   wanted: readonly AttackCase[],
 ): readonly (readonly [AttackCase, ...AttackCase[]])[] {
   const arenas = new Map<string, [AttackCase, ...AttackCase[]]>()

@@ -13,7 +13,7 @@ import {
 import type { Entry, NodeId, NodeRecord } from '../../src/core/records/record.ts'
 import { syncLimits } from '../../src/core/sync-message.ts'
 import { decodeMessage, encodeMessage } from '../../src/wire/codec.ts'
-import { certifyWithToken, parseToken } from '../../src/wire/credential.ts'
+import { parseJoinToken, signCertificateWithJoinToken } from '../../src/wire/credential.ts'
 import { type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
 import { poll } from '../lab/poll.ts'
 import type { AttackerConfig } from './facts.ts'
@@ -24,13 +24,13 @@ const timeoutMs = 10_000
 
 /** Creates a certificate from the join token, if there is one. */
 export function credentialsFromJoinToken({ token }: AttackerConfig, { id }: KeyPair) {
-  const grant = token ? parseToken(token) : undefined
+  const grant = token ? parseJoinToken(token) : undefined
   if (!grant) return undefined
   const name = 'member'
-  return { node: id, name, certificate: certifyWithToken(grant, id, name) }
+  return { node: id, name, certificate: signCertificateWithJoinToken(grant, id, name) }
 }
 
-export const newKeys = (): KeyPair => keyPairFromSeed(randomBytes(32))
+export const randomKeyPair = (): KeyPair => keyPairFromSeed(randomBytes(32))
 
 export class HostileMember {
   readonly keys: KeyPair
@@ -50,7 +50,10 @@ export class HostileMember {
     this.facts = facts
   }
 
-  static async start(facts: AttackerConfig, keys: KeyPair = newKeys()): Promise<HostileMember> {
+  static async start(
+    facts: AttackerConfig,
+    keys: KeyPair = randomKeyPair(),
+  ): Promise<HostileMember> {
     const membership = credentialsFromJoinToken(facts, keys)
     const credentials =
       facts.token === undefined
@@ -81,7 +84,7 @@ export class HostileMember {
     }
     const node = await createNode(options)
     const member = new HostileMember(keys, node, facts)
-    await node.handle(syncProtocolOf(facts), (stream, connection) =>
+    await node.handle(syncProtocolIdOf(facts), (stream, connection) =>
       member.#listen(stream, connection),
     )
     await startNode(node, options)
@@ -99,7 +102,7 @@ export class HostileMember {
   }
 
   stream(connection: Connection): Promise<Stream> {
-    return connection.newStream(syncProtocolOf(this.facts), {
+    return connection.newStream(syncProtocolIdOf(this.facts), {
       signal: AbortSignal.timeout(timeoutMs),
     })
   }
@@ -187,9 +190,9 @@ export class HostileMember {
   }
 }
 
-export const syncProtocolOf = ({ cluster }: AttackerConfig): string =>
+export const syncProtocolIdOf = ({ cluster }: AttackerConfig): string =>
   `/starling/${cluster}/sync/1.0.0`
-export const callProtocolOf = ({ cluster }: AttackerConfig): string =>
+export const rpcProtocolIdOf = ({ cluster }: AttackerConfig): string =>
   `/starling/${cluster}/call/1.0.0`
 export const gossipTopicOf = ({ cluster }: AttackerConfig): string =>
   `/starling/${cluster}/records/1`

@@ -4,7 +4,7 @@ import { parseArgs } from 'node:util'
 import { runMainWithCleanup } from '../lab/command.ts'
 import { requireRootAndIproute } from '../lab/iproute.ts'
 import { type AttackResult, attackAgents } from './arena.ts'
-import { attackCases, groupBySharedCluster } from './cases.ts'
+import { attackCases, groupCasesBySharedCluster } from './cases.ts'
 
 await runMainWithCleanup(main)
 
@@ -28,7 +28,7 @@ async function main(): Promise<number> {
   }
   requireRootAndIproute()
   let failed = 0
-  for (const together of groupBySharedCluster(wanted)) {
+  for (const together of groupCasesBySharedCluster(wanted)) {
     const outcomes = await attackAgents(together)
     for (const [index, outcome] of outcomes.entries()) {
       if (!holds(together[index]?.name ?? '', outcome)) failed += 1

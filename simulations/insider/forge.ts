@@ -2,14 +2,20 @@
 
 import { base58btc } from 'multiformats/bases/base58'
 import type { Pool } from '../../src/core/ip/pool.ts'
-import type { Claim, Entry, NodeId, NodeRecord, Tombstone } from '../../src/core/records/record.ts'
+import type {
+  Entry,
+  NodeId,
+  NodeRecord,
+  SubnetClaim,
+  Tombstone,
+} from '../../src/core/records/record.ts'
 import { tombstoneOf } from '../../src/core/records/record.ts'
-import { encodeBody, encodeEnvelope } from '../../src/wire/body.ts'
+import { encodeEntryBody, encodeEnvelope } from '../../src/wire/body.ts'
 import { createEntrySigner, type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
 import { addressOf, prefixOf } from '../literal.ts'
 
 /** The attacker's environment. */
-export interface ForgerDeps {
+export interface EntryForgerDeps {
   readonly cluster: string
   readonly port: number
   /** Address of the attacker's host. */
@@ -26,10 +32,10 @@ export interface ForgerDeps {
 }
 
 export class EntryForger {
-  readonly ground: ForgerDeps
+  readonly ground: EntryForgerDeps
   #seqno = 0
 
-  constructor(ground: ForgerDeps) {
+  constructor(ground: EntryForgerDeps) {
     this.ground = ground
   }
 
@@ -78,7 +84,7 @@ export class EntryForger {
   endFalsely(keys: KeyPair, record: NodeRecord): Entry {
     const signature = Buffer.alloc(64, 1)
     const publicKey = base58btc.baseDecode(record.origin).slice(-32)
-    const envelope = encodeEnvelope({ payload: encodeBody(record), publicKey, signature })
+    const envelope = encodeEnvelope({ payload: encodeEntryBody(record), publicKey, signature })
     return this.end(keys, { body: record, envelope, hash: '' })
   }
 
@@ -87,7 +93,7 @@ export class EntryForger {
     return membership?.node === id ? { certificate: membership.certificate } : {}
   }
 
-  claim(prefix: string, more: Partial<Claim> = {}): Claim {
+  claim(prefix: string, more: Partial<SubnetClaim> = {}): SubnetClaim {
     return {
       prefix: prefixOf(prefix),
       fence: 0,
@@ -100,7 +106,7 @@ export class EntryForger {
 }
 
 /** Returns the n-th subnet from the end of the default pool, where no honest host is. */
-export function subnetFromPoolEnd(n: number): string {
+export function nthSubnetFromPoolEnd(n: number): string {
   const at = 1_023 - n
   return `172.${16 + (at >> 6)}.${(at & 63) << 2}.0/22`
 }
@@ -109,5 +115,5 @@ export function subnetFromPoolEnd(n: number): string {
 export function badlySignedRecord(forge: EntryForger, keys: KeyPair, salt: number): Uint8Array {
   const { body } = forge.record(keys, { version: { incarnation: 2, seqno: salt } })
   const signature = Buffer.alloc(64, salt & 255)
-  return encodeEnvelope({ payload: encodeBody(body), publicKey: keys.publicKey, signature })
+  return encodeEnvelope({ payload: encodeEntryBody(body), publicKey: keys.publicKey, signature })
 }

@@ -5,21 +5,21 @@
 
 import { earliestValidClockMs } from '../../src/core/claims/ownership.ts'
 import { address, addressBits } from '../../src/core/ip/address.ts'
-import { type AddressList, packAddresses } from '../../src/core/ip/address-list.ts'
+import { type PackedAddressList, packAddresses } from '../../src/core/ip/address-list.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
 import {
-  type Claim,
   type Entry,
   type EntryBody,
   isRecord,
   type NodeId,
   type NodeRecord,
   recordLimits,
-  versionLimits,
+  type SubnetClaim,
+  versionNumberLimits,
 } from '../../src/core/records/record.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
 import { addressOf, prefixOf } from '../literal.ts'
-import { type EntryForger, subnetFromPoolEnd } from './forge.ts'
+import { type EntryForger, nthSubnetFromPoolEnd } from './forge.ts'
 
 export interface AttackContext {
   readonly forge: EntryForger
@@ -38,14 +38,14 @@ export type RecordAttack = (scene: AttackContext) => Iterable<Entry>
 export const recordAttacks: Readonly<Record<string, RecordAttack>> = {
   'extra-inside-another': ({ forge, self, victims }) => [
     forge.record(self, {
-      claims: [forge.claim(subnetFromPoolEnd(0))],
+      claims: [forge.claim(nthSubnetFromPoolEnd(0))],
       extras: victims.flatMap(({ claims }) => claims.map(({ prefix }) => narrower(prefix, 24))),
     }),
   ],
   // The attacker claims addresses that others already use.
   'addresses-of-others': ({ forge, self, victims }) => [
     forge.record(self, {
-      claims: [forge.claim(subnetFromPoolEnd(0))],
+      claims: [forge.claim(nthSubnetFromPoolEnd(0))],
       kept: victims.slice(0, recordLimits.kept).flatMap(({ claims }) => claims.map(firstOf)),
       awarded: victims.flatMap(({ claims }) =>
         claims.map((claim) => ({ node: self.id, ...firstOf(claim) })),
@@ -82,7 +82,7 @@ export const recordAttacks: Readonly<Record<string, RecordAttack>> = {
     victims.slice(-1).map((victim) =>
       forge.endFalsely(self, {
         ...victim,
-        version: { incarnation: versionLimits.version, seqno: versionLimits.version },
+        version: { incarnation: versionNumberLimits.version, seqno: versionNumberLimits.version },
       }),
     ),
   'eviction-of-the-absent': ({ forge, self, victims, received }) =>
@@ -98,13 +98,13 @@ export const recordAttacks: Readonly<Record<string, RecordAttack>> = {
   'high-fences': ({ forge, victims }) =>
     victims
       .slice(-1)
-      .flatMap((victim) => raised(forge, victim, Math.ceil(versionLimits.fence / 39))),
+      .flatMap((victim) => raised(forge, victim, Math.ceil(versionNumberLimits.fence / 39))),
   'next-hop-inside-another': ({ forge, self, victims }) => [
     forge.record(self, {
       nextHops: victims
         .flatMap(({ claims }) => claims.map(({ prefix }) => inside(prefix, 5)))
         .slice(1, 2),
-      claims: [forge.claim(subnetFromPoolEnd(0))],
+      claims: [forge.claim(nthSubnetFromPoolEnd(0))],
     }),
   ],
   'broad-pool'({ forge, self }) {
@@ -114,26 +114,26 @@ export const recordAttacks: Readonly<Record<string, RecordAttack>> = {
   },
   'fences-over-everything'({ forge, self }) {
     const pools = [{ prefix: prefixOf('0.0.0.0/0'), subnetLength: 0 }]
-    const claims = [forge.claim('0.0.0.0/0', { fence: versionLimits.fence })]
+    const claims = [forge.claim('0.0.0.0/0', { fence: versionNumberLimits.fence })]
     return [forge.end(self, forge.record(self, { pools, claims }), 'left')]
   },
   *'many-tombstones'({ forge, self, many }) {
     for (let index = 0; index < 6 * many; index += 1) {
-      const claims = [forge.claim(subnetFromPoolEnd(index % 1_000))]
+      const claims = [forge.claim(nthSubnetFromPoolEnd(index % 1_000))]
       yield forge.end(self, forge.record(forge.newKeys(), { claims }))
     }
   },
   'pool-excluded': ({ forge }) =>
     ['172.16.0.0/13', '172.24.0.0/13'].map((half, index) =>
       forge.record(forge.newKeys(), {
-        claims: [forge.claim(subnetFromPoolEnd(index))],
+        claims: [forge.claim(nthSubnetFromPoolEnd(index))],
         exclusions: [prefixOf(half)],
       }),
     ),
   *'many-identities'({ forge, many }) {
     for (let index = 0; index < many; index += 1) {
       yield forge.record(forge.newKeys(), {
-        claims: [forge.claim(subnetFromPoolEnd(index % 1_000), { confirmedAtMs: 1 })],
+        claims: [forge.claim(nthSubnetFromPoolEnd(index % 1_000), { confirmedAtMs: 1 })],
         extras: Array.from({ length: 8 }, (_, at) =>
           prefixOf(
             `10.${100 + (index >> 7)}.${((index & 127) << 1) + (at >> 2)}.${(at & 3) << 6}/26`,
@@ -146,13 +146,13 @@ export const recordAttacks: Readonly<Record<string, RecordAttack>> = {
     forge.record(self, {
       name: '\u001b]0;owned\u0007\u202egnp\u200b',
       software: '\u001b[2J\u0000',
-      claims: [forge.claim(subnetFromPoolEnd(0))],
+      claims: [forge.claim(nthSubnetFromPoolEnd(0))],
     }),
   ],
 }
 
 /** Returns a backdated copy of the victim's claim, which appears to have been confirmed and used first. */
-function earlier({ claims }: NodeRecord): Claim {
+function earlier({ claims }: NodeRecord): SubnetClaim {
   const [held] = claims
   if (!held) throw new Error('a victim holds nothing')
   return { ...held, confirmedAtMs: earliestValidClockMs + 1, used: true, state: 'confirmed' }
@@ -162,7 +162,7 @@ function earlier({ claims }: NodeRecord): Claim {
 function raised(forge: EntryForger, victim: NodeRecord, step: number): Entry[] {
   return Array.from({ length: 40 }, (_, index) => {
     const keys = forge.newKeys()
-    const fence = Math.min(versionLimits.fence, (index + 1) * step)
+    const fence = Math.min(versionNumberLimits.fence, (index + 1) * step)
     const claims = [{ ...earlier(victim), fence }]
     return forge.end(keys, forge.record(keys, { claims }), 'left')
   })
@@ -172,7 +172,7 @@ const fencesOf = (body: EntryBody): number[] =>
   body.kind === 'tombstone' ? body.fences.map(({ fence }) => fence) : []
 
 /** Returns the first 100 container addresses of a subnet. */
-const firstOf = ({ prefix }: Claim): AddressList =>
+const firstOf = ({ prefix }: SubnetClaim): PackedAddressList =>
   packAddresses(
     prefix,
     Array.from({ length: 100 }, (_, at) => address(prefix.family, prefix.first + 2n + BigInt(at))),

@@ -15,11 +15,13 @@ import { recordSeenMessageCode } from './seen-codes.ts'
 export type HostLocation = Pick<AgentHost, 'name' | 'namespace' | 'address' | 'directory'>
 
 /** A compile cache that all lab agents share, so that the code is compiled only once. */
-export const compileCache = new URL('../../node_modules/.cache/starling-lab', import.meta.url)
-  .pathname
+export const compileCacheDirectory = new URL(
+  '../../node_modules/.cache/starling-lab',
+  import.meta.url,
+).pathname
 
 export const labEnvironment: NodeJS.ProcessEnv = {
-  NODE_COMPILE_CACHE: compileCache,
+  NODE_COMPILE_CACHE: compileCacheDirectory,
   ...process.env,
   // Child processes must use the same Node binary as this process.
   PATH: `${dirname(process.execPath)}:${process.env.PATH}`,

@@ -10,7 +10,7 @@ interface Observable<Seen extends ObservedHost> {
 }
 
 /** Queries all agents and returns the violated invariants. If any agent does not respond, reports only that. */
-export async function inspectCluster<Seen extends ObservedHost>(
+export async function checkClusterInvariants<Seen extends ObservedHost>(
   hosts: readonly Observable<Seen>[],
   absent: AbsentHosts = {},
 ): Promise<{ readonly observed: readonly Seen[]; readonly wrong: readonly string[] }> {

@@ -30,7 +30,7 @@ export interface CniAttachment {
   readonly capabilities?: Readonly<Record<string, unknown>>
 }
 
-export interface CniOutcome {
+export interface CniProcessResult {
   readonly exitCode: number | null
   readonly stdout: string
   readonly stderr: string
@@ -111,8 +111,11 @@ export class CniRuntime<Host extends AgentHost = LabHost> {
   }
 
   /** Runs DEL on every plugin, and returns the first failure. */
-  async del(attachment: CniAttachment, prevResult?: CniResult): Promise<CniOutcome | undefined> {
-    let failure: CniOutcome | undefined
+  async del(
+    attachment: CniAttachment,
+    prevResult?: CniResult,
+  ): Promise<CniProcessResult | undefined> {
+    let failure: CniProcessResult | undefined
     for (const plugin of this.conflist.plugins.toReversed()) {
       const conf = this.#confOf(plugin, attachment, prevResult)
       const outcome = await this.call('DEL', plugin.type, conf, attachment)
@@ -138,7 +141,7 @@ export class CniRuntime<Host extends AgentHost = LabHost> {
     conf: object | string,
     { id, ifname, netns, args = '' }: CniAttachment,
     env: Readonly<Record<string, string>> = {},
-  ): Promise<CniOutcome> {
+  ): Promise<CniProcessResult> {
     const path = join(plugin === 'starling-ipam' ? this.binDir : debianDir, plugin)
     const began = performance.now()
     const child = spawn('ip', ['netns', 'exec', this.host.namespace, path], {

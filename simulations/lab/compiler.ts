@@ -9,13 +9,13 @@ import { requirePackages } from './programs.ts'
 
 const directory = new URL('../../node_modules/.cache/starling-programs', import.meta.url).pathname
 
-export const canCompile = (): boolean => lacking(['gcc', 'libc6-dev']).length === 0
+export const hasCCompiler = (): boolean => lacking(['gcc', 'libc6-dev']).length === 0
 
 /**
  * Compiles the C sources if they have changed, and returns the path of the program. It is named after the first source.
  * Throws if compilation fails.
  */
-export function compileProgram(...urls: readonly URL[]): string {
+export function compileCProgram(...urls: readonly URL[]): string {
   const sources = urls.map((url) => fileURLToPath(url))
   const program = join(directory, basename(sources[0] ?? '', '.c'))
   if (sources.every((source) => changedAt(program) > changedAt(source))) return program

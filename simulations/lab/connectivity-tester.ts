@@ -16,7 +16,7 @@ export interface TestConnection {
   readonly bytes?: number
 }
 
-export interface ConnectionBatch {
+export interface TestConnectionBatch {
   readonly id: number
   readonly calls: readonly (TestConnection & { readonly isExpected: boolean })[]
 }
@@ -54,7 +54,7 @@ export class ConnectivityTester {
    * expected to succeed. The others get another 100 ms, which is enough on a virtual network to show that they are
    * blocked.
    */
-  call(calls: ConnectionBatch['calls']): Promise<boolean[]> {
+  call(calls: TestConnectionBatch['calls']): Promise<boolean[]> {
     this.#lastRequestId += 1
     const id = this.#lastRequestId
     this.#program?.send(JSON.stringify({ id, calls }))

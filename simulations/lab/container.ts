@@ -1,7 +1,7 @@
 /** A container of the lab: a network namespace that sends and answers echoes. */
 
 import { median } from '../statistics.ts'
-import { compileProgram } from './compiler.ts'
+import { compileCProgram } from './compiler.ts'
 import { LineBasedProcess } from './line-program.ts'
 
 export interface PingResult {
@@ -13,7 +13,7 @@ export interface PingResult {
 
 /** Compiles the echo program and returns its path. See echo.c for its usage. */
 export const compileEchoProgram = (): string =>
-  compileProgram(...['echo.c', 'stream.c', 'echo.h'].map((name) => new URL(name, import.meta.url)))
+  compileCProgram(...['echo.c', 'stream.c', 'echo.h'].map((name) => new URL(name, import.meta.url)))
 
 export class Container {
   readonly name: string

@@ -8,7 +8,7 @@ import { copyPrograms } from '../chaos/image.ts'
 import type { Container } from './container.ts'
 import { startDaemon } from './daemon.ts'
 import type { LabHost } from './host.ts'
-import { removeLeftovers } from './leftovers.ts'
+import { removeDockerdLeftovers } from './leftovers.ts'
 import { run, stopProcess } from './programs.ts'
 
 /** The CNI plugins to install. `loopback` is included because containerd's CRI service needs it. */
@@ -117,7 +117,7 @@ export class LabContainerd {
   async remove(): Promise<void> {
     await Promise.all(this.#host.containers.map((container) => container.stop()))
     await stopProcess(this.#daemon)
-    await removeLeftovers({ namespace: this.#host.namespace, directory: this.#directory })
+    await removeDockerdLeftovers({ namespace: this.#host.namespace, directory: this.#directory })
   }
 
   /** Returns nsenter's arguments for running `ctr` in the daemon's network and mount namespaces. */

@@ -10,7 +10,7 @@ import { startDaemon } from './daemon.ts'
 import { DockerCli } from './docker.ts'
 import type { LabHost } from './host.ts'
 import { addNamespace } from './iproute.ts'
-import { type DockerdLocation, removeLeftovers } from './leftovers.ts'
+import { type DockerdLocation, removeDockerdLeftovers } from './leftovers.ts'
 import { LineBasedProcess } from './line-program.ts'
 import { requirePackages, stopProcess } from './programs.ts'
 
@@ -36,7 +36,7 @@ export class Dockerd {
   readonly remove: () => Promise<void> = registerCleanup(async () => {
     await this.stop()
     await this.keeper?.stop()
-    await removeLeftovers(this.place)
+    await removeDockerdLeftovers(this.place)
   })
 
   protected constructor(place: DockerdLocation, flags: readonly string[] = []) {
@@ -132,7 +132,7 @@ export class LabDockerd extends Dockerd {
 }
 
 /** Removes the leftovers of a killed run's isolated dockerd. */
-export const removeDockerd = (name: string): Promise<void> => removeLeftovers(placeOf(name))
+export const removeDockerd = (name: string): Promise<void> => removeDockerdLeftovers(placeOf(name))
 
 const placeOf = (name: string): DockerdLocation => ({
   namespace: `${name}-docker`,

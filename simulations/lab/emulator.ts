@@ -55,7 +55,7 @@ const boards = {
 /**
  * Runs a command in a guest that sees this machine's files. Changes to them are discarded. `stdout` includes stderr.
  */
-export function runOnStockKernel(
+export function runInStockKernelVm(
   command: readonly string[],
   timeoutMs: number,
 ): Promise<Omit<LabProgramResult, 'stderr'>> {
@@ -68,7 +68,7 @@ export function runOnStockKernel(
  * Runs a command in an arm64 guest. `root` is an unpacked Debian with its kernel, busybox-static, coreutils and
  * iproute2.
  */
-export async function runOnArm64(
+export async function runInArm64Vm(
   root: string,
   command: readonly string[],
   timeoutMs: number,

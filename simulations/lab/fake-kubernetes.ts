@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { executable, type LabHost } from './host.ts'
 import { LineBasedProcess } from './line-program.ts'
 
-export type ResourcePlural = 'nodes' | 'pods' | 'namespaces' | 'networkpolicies'
+export type KubernetesResourcePlural = 'nodes' | 'pods' | 'namespaces' | 'networkpolicies'
 
 export interface ApiObject {
   readonly metadata: { readonly name: string; readonly namespace?: string }
@@ -42,20 +42,20 @@ export class FakeKubernetes implements AsyncDisposable {
     return api
   }
 
-  put<T extends ApiObject>(plural: ResourcePlural, objects: readonly T[]): Promise<void> {
+  put<T extends ApiObject>(plural: KubernetesResourcePlural, objects: readonly T[]): Promise<void> {
     return this.#send(['MODIFIED', plural, objects])
   }
 
-  delete(plural: ResourcePlural, objects: readonly ApiObject[]): Promise<void> {
+  delete(plural: KubernetesResourcePlural, objects: readonly ApiObject[]): Promise<void> {
     return this.#send(['DELETED', plural, objects])
   }
 
   /** Leaves requests for this kind of resource unanswered until `answer` is called. */
-  ignore(plural: ResourcePlural): Promise<void> {
+  ignore(plural: KubernetesResourcePlural): Promise<void> {
     return this.#send(['IGNORE', plural, []])
   }
 
-  answer(plural: ResourcePlural): Promise<void> {
+  answer(plural: KubernetesResourcePlural): Promise<void> {
     return this.#send(['ANSWER', plural, []])
   }
 

@@ -18,7 +18,7 @@ export interface DockerdLocation {
  * Removes everything that a dockerd left behind. Killing repeats until no process is left, because new processes may
  * start meanwhile.
  */
-export async function removeLeftovers(place: DockerdLocation): Promise<void> {
+export async function removeDockerdLeftovers(place: DockerdLocation): Promise<void> {
   const isThere = (await namespacesWithPrefix(place.namespace)).includes(place.namespace)
   for (let left = await processes(place, isThere); left.length > 0; ) {
     for (const pid of left) kill(pid)

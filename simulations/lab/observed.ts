@@ -3,7 +3,7 @@
 import type { IpRouteEntry } from './iproute.ts'
 
 /** The fields of `starling status --json` that are used here. */
-export interface ObservedStatus {
+export interface ObservedAgentStatus {
   readonly node: string
   readonly name: string
   readonly digest: string
@@ -12,7 +12,7 @@ export interface ObservedStatus {
 }
 
 /** The fields of `starling routes --json` that are used here. */
-export interface ReportedRoute {
+export interface AgentReportedRoute {
   readonly prefix: string
   readonly state: string
 }
@@ -21,11 +21,11 @@ export interface ReportedRoute {
 export interface ObservedHost {
   readonly name: string
   readonly address: string
-  readonly status: ObservedStatus
+  readonly status: ObservedAgentStatus
   /** starling's routes according to `ip -j route`. */
   readonly kernel: readonly IpRouteEntry[]
   /** The routes according to `starling routes --json`. */
-  readonly reported: readonly ReportedRoute[]
+  readonly reported: readonly AgentReportedRoute[]
 }
 
 /** Hosts that are not checked, in their last known state. */

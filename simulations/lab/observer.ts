@@ -1,6 +1,6 @@
 /** Watches for route changes in network namespaces, using the helper program observer.c. */
 
-import { compileProgram } from './compiler.ts'
+import { compileCProgram } from './compiler.ts'
 import { LineBasedProcess } from './line-program.ts'
 
 export interface ObservedRouteChange {
@@ -26,7 +26,7 @@ export class RouteObserver {
   /** Starts the observer, and resolves once it is listening. */
   static async start(namespaces: readonly string[]): Promise<RouteObserver> {
     const observer = new RouteObserver()
-    const command = [compileProgram(new URL('./observer.c', import.meta.url)), ...namespaces]
+    const command = [compileCProgram(new URL('./observer.c', import.meta.url)), ...namespaces]
     observer.#program = await LineBasedProcess.start(command, (words) => observer.#read(words))
     return observer
   }

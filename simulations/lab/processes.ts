@@ -6,10 +6,10 @@ import { readdirSync, readFileSync } from 'node:fs'
 const ticksPerSecond = 100
 
 /** Returns user and system time in ms. */
-export const cpuMs = (pid: number): number => timesAt(pid, 11)
+export const cpuTimeMs = (pid: number): number => timesAt(pid, 11)
 
 /** Returns the user and system time, in ms, of the child processes that have exited and been reaped. */
-export const cpuMsOfEndedChildren = (pid: number): number => timesAt(pid, 13)
+export const exitedChildrenCpuTimeMs = (pid: number): number => timesAt(pid, 13)
 
 function timesAt(pid: number, index: number): number {
   const text = readFileSync(`/proc/${pid}/stat`, 'utf8')
@@ -20,7 +20,7 @@ function timesAt(pid: number, index: number): number {
 }
 
 /** Returns the CPU time of all threads with a resolution of microseconds, if the kernel supports that. */
-export function cpuMsExact(pid: number): number {
+export function preciseCpuTimeMs(pid: number): number {
   const ofThread = (task: string) =>
     Number(readFileSync(`/proc/${pid}/task/${task}/schedstat`, 'utf8').split(' ')[0])
   return readdirSync(`/proc/${pid}/task`).reduce((sum, task) => sum + ofThread(task), 0) / 1e6
@@ -45,7 +45,7 @@ export const descriptorCount = (pid: number): number => readdirSync(`/proc/${pid
  * Measures a process with the function `read`. Returns 0 if the process does not exist, for example because it has just
  * exited.
  */
-export function measureProcessOrZero(
+export function readProcessMetricOrZero(
   pid: number | undefined,
   read: (pid: number) => number,
 ): number {
@@ -56,7 +56,7 @@ export function measureProcessOrZero(
   }
 }
 
-export function childrenOf(pid: number): number[] {
+export function childPidsOf(pid: number): number[] {
   const tasks = readdirSync(`/proc/${pid}/task`)
   return tasks.flatMap((task) =>
     readFileSync(`/proc/${pid}/task/${task}/children`, 'utf8')

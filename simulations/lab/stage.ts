@@ -5,7 +5,7 @@
 
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { expectedRoutes, formatIpRouteEntry, inspectCluster } from './checkers.ts'
+import { checkClusterInvariants, expectedRoutes, formatIpRouteEntry } from './checkers.ts'
 import type { Container } from './container.ts'
 import type { LabHost } from './host.ts'
 import { ip } from './iproute.ts'
@@ -16,7 +16,7 @@ import type { LabConsole } from './screen.ts'
 import type { Lab } from './topology.ts'
 
 /** Hosts that are expected to be absent, and are left out of the checks. */
-export interface ExcludedHosts {
+export interface HostsExcludedFromChecks {
   readonly gone?: readonly LabHost[]
   readonly silent?: readonly LabHost[]
 }
@@ -99,7 +99,7 @@ export class ScenarioCluster {
   }
 
   /** Waits until all checks pass on the hosts that are not in `away`. Rejects on timeout. */
-  async settle(what: string, away: ExcludedHosts = {}): Promise<void> {
+  async settle(what: string, away: HostsExcludedFromChecks = {}): Promise<void> {
     const from = performance.now()
     const hosts = this.except(...(away.gone ?? []), ...(away.silent ?? []))
     const absent = {
@@ -204,7 +204,7 @@ export class ScenarioCluster {
    * change until then.
    */
   async #check(hosts: readonly LabHost[], absent: AbsentHosts): Promise<readonly string[]> {
-    const { observed, wrong } = await inspectCluster(hosts, absent)
+    const { observed, wrong } = await checkClusterInvariants(hosts, absent)
     if (wrong.length > 0) return wrong
     for (const [index, host] of hosts.entries()) {
       const seen = observed[index]

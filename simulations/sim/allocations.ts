@@ -8,7 +8,7 @@ import type { SimulatedHost } from './host.ts'
 import { DuplicateLeaseChecker } from './lease-checkers.ts'
 import type { Violation } from './observed.ts'
 
-export class SimulatedAllocations {
+export class SimulatedLeaseRequests {
   readonly grants = new DuplicateLeaseChecker()
   /** The pending commands, identified by host name and command id. */
   readonly #open = new Set<string>()

@@ -2,8 +2,8 @@
 
 import {
   type ClaimRankingRules,
+  type ClaimWithOwner,
   compareClaims,
-  type OwnedClaim,
   type ResolvedClaim,
 } from '../../src/core/claims/ownership.ts'
 import { address } from '../../src/core/ip/address.ts'
@@ -11,13 +11,13 @@ import { addressesIn } from '../../src/core/ip/address-list.ts'
 import { type Pool, subnetAt, subnetCount } from '../../src/core/ip/pool.ts'
 import { contains, hostPrefix, overlaps, type Prefix } from '../../src/core/ip/prefix.ts'
 import type { KernelRoute, RouteChange, RouteTarget } from '../../src/core/kernel/route.ts'
-import type { Claim, Entry, NodeId, NodeRecord } from '../../src/core/records/record.ts'
+import type { Entry, NodeId, NodeRecord, SubnetClaim } from '../../src/core/records/record.ts'
 import type { AgentView } from '../../src/core/view.ts'
-import { encodeBody } from '../../src/wire/body.ts'
-import { expectedRoutesForKeptAddresses } from './lease-checkers.ts'
+import { encodeEntryBody } from '../../src/wire/body.ts'
+import { expectedLostSubnetAddressRoutes } from './lease-checkers.ts'
 import type { ConnectedHostGroup, HostSnapshot, Violation } from './observed.ts'
 import { formatRouteKey } from './route-table.ts'
-import { bestRouteTarget, routeLeadsToHost } from './underlay.ts'
+import { bestRouteTarget, isRouteToHost } from './underlay.ts'
 
 /** Checks that connected nodes have the same state digest, and agree on which claim wins each subnet. */
 export function checkNodesAgree({ hosts }: ConnectedHostGroup): Violation[] {
@@ -41,7 +41,7 @@ export function checkNodesAgree({ hosts }: ConnectedHostGroup): Violation[] {
 }
 
 /** Checks that no two confirmed claims overlap. */
-export function checkUniqueClaims({ hosts }: ConnectedHostGroup): Violation[] {
+export function checkClaimsDoNotOverlap({ hosts }: ConnectedHostGroup): Violation[] {
   const confirmed = hosts.flatMap((host) =>
     (host.own?.claims ?? [])
       .filter(({ state }) => state === 'confirmed')
@@ -57,7 +57,7 @@ export function checkUniqueClaims({ hosts }: ConnectedHostGroup): Violation[] {
 }
 
 /** Checks that every node has a confirmed claim in each pool that is not full. */
-export function checkAllHaveClaims({ hosts, standings }: ConnectedHostGroup): Violation[] {
+export function checkEveryNodeHasClaim({ hosts, standings }: ConnectedHostGroup): Violation[] {
   return hosts.flatMap((host) =>
     host.config.pools.flatMap((pool) => {
       const { family } = pool.prefix
@@ -131,7 +131,7 @@ const isStranded = (
   )
 
 const isSameHost = ({ records }: ConnectedHostGroup, ...targets: readonly RouteTarget[]): boolean =>
-  records.some(({ nextHops }) => targets.every((target) => routeLeadsToHost(target, nextHops)))
+  records.some(({ nextHops }) => targets.every((target) => isRouteToHost(target, nextHops)))
 
 /**
  * True if an attacker's fake node claims the prefix and no real node has won it. A route to such a prefix is allowed.
@@ -202,7 +202,7 @@ const connectionsMax = 32
 export function checkNoSubnetTheft(
   host: Pick<HostSnapshot, 'name'>,
   change: { readonly before: Entry | undefined; readonly after: Entry },
-  claims: Iterable<OwnedClaim>,
+  claims: Iterable<ClaimWithOwner>,
   {
     fenceOf,
     support,
@@ -212,7 +212,7 @@ export function checkNoSubnetTheft(
   const { before, after } = change
   if (before?.body.kind !== 'record' || after.body.kind !== 'record') return []
   const { origin, claims: kept } = after.body
-  const precedes = (owned: OwnedClaim, claim: Claim): boolean =>
+  const precedes = (owned: ClaimWithOwner, claim: SubnetClaim): boolean =>
     owned.origin !== origin &&
     overlaps(owned.claim.prefix, claim.prefix) &&
     // The rival wins if more nodes support its claim. It also wins if its claim has precedence and was made after the
@@ -232,7 +232,7 @@ export function checkNoSubnetTheft(
     .map(({ prefix }) => violation('no-theft', host, `${prefix.text} was lost to nobody`))
 }
 
-const isConfirmed = (claim: Claim, { text }: Prefix): boolean =>
+const isConfirmed = (claim: SubnetClaim, { text }: Prefix): boolean =>
   claim.state === 'confirmed' && claim.prefix.text === text
 
 /** Checks that every host still has the subnet listed in `held`, and that all other hosts route that subnet to it. */
@@ -246,7 +246,8 @@ export function checkSubnetsUnchanged(
   return hosts.flatMap((host) => {
     const own = held.get(host.id)
     const wrong: string[] = []
-    const has = ({ prefix, state }: Claim) => state === 'confirmed' && prefix.text === own?.text
+    const has = ({ prefix, state }: SubnetClaim) =>
+      state === 'confirmed' && prefix.text === own?.text
     if (own && !host.own?.claims.some(has)) wrong.push(`it lost ${own.text}`)
     for (const other of hosts) {
       const theirs = other.id !== host.id && held.get(other.id)
@@ -255,7 +256,7 @@ export function checkSubnetsUnchanged(
       const inside = host.routes.filter(({ owned, prefix }) => owned && contains(theirs, prefix))
       const isRight = ({ prefix, target }: KernelRoute) =>
         left.get(other.id)?.has(prefix.text) === true ||
-        (prefix.text === theirs.text && routeLeadsToHost(target, hops))
+        (prefix.text === theirs.text && isRouteToHost(target, hops))
       if (!inside.some(isRight)) wrong.push(`no route to ${theirs.text} of ${other.name}`)
       if (!inside.every(isRight)) wrong.push(`another route inside ${theirs.text} of ${other.name}`)
     }
@@ -271,7 +272,7 @@ const awardedBy = ({ id, own }: HostSnapshot): ReadonlySet<string> =>
   )
 
 /** Checks that every record that a node holds was really published by the record's origin. */
-export class AuthenticityChecker {
+export class RecordAuthenticityChecker {
   readonly #published = new Map<NodeId, Set<string>>()
   /** The records already verified. Most records are the same from one check to the next. */
   readonly #authentic = new WeakSet<NodeRecord>()
@@ -303,10 +304,11 @@ export class AuthenticityChecker {
   }
 }
 
-const textOf = (record: NodeRecord): string => Buffer.from(encodeBody(record)).toString('latin1')
+const textOf = (record: NodeRecord): string =>
+  Buffer.from(encodeEntryBody(record)).toString('latin1')
 
 /** Checks that an agent removes none of its routes before it is in sync with the cluster. */
-export function checkNoRemovalBeforeSync(
+export function checkNoRouteRemovedBeforeSync(
   host: Pick<HostSnapshot, 'name'>,
   isInSync: boolean,
   changes: readonly RouteChange[],
@@ -318,7 +320,7 @@ export function checkNoRemovalBeforeSync(
 }
 
 /** Checks that a node never publishes two different records with the same version, even if its process is killed. */
-export class VersionChecker {
+export class RecordVersionReuseChecker {
   readonly #hashes = new Map<string, string>()
   readonly #exempt = new Set<NodeId>()
 
@@ -362,7 +364,7 @@ function expectedRoutes(island: ConnectedHostGroup, host: HostSnapshot): Map<str
     const key = { prefix, metric: host.config.metric[prefix.family] }
     expected.set(formatRouteKey(key), island.isGone(origin) ? { type: 'unreachable' } : target)
   }
-  for (const { prefix, target } of expectedRoutesForKeptAddresses(island, host)) {
+  for (const { prefix, target } of expectedLostSubnetAddressRoutes(island, host)) {
     expected.set(formatRouteKey({ prefix, metric: host.config.metric[prefix.family] }), target)
   }
   return expected

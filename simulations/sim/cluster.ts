@@ -4,7 +4,7 @@ import type { Lease } from '../../src/core/addresses/lease.ts'
 import type { CoreTiming } from '../../src/core/config.ts'
 import type { StoredState } from '../../src/core/effect.ts'
 import type { Command } from '../../src/core/event.ts'
-import type { FeaturePartFactory } from '../../src/core/feature-part.ts'
+import type { FeatureComponentFactory } from '../../src/core/feature-part.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
@@ -24,7 +24,7 @@ import { sum } from './phase.ts'
 import { InvariantMonitor } from './referee.ts'
 import { formatRouteKey } from './route-table.ts'
 import { type ClusterSample, type TimelineMark, takeClusterSample } from './sampling.ts'
-import { leasesOf, storedEntriesOf, storedOwnEntryOf, storedOwnRecordOf } from './stored.ts'
+import { leasesOf, loadAllSignedEntries, loadOwnRecord, loadOwnSignedRecord } from './stored.ts'
 import { SimulatedWorld } from './world.ts'
 
 export interface SimulatedClusterOptions {
@@ -36,7 +36,7 @@ export interface SimulatedClusterOptions {
   readonly seeds: readonly number[]
   readonly timing?: Partial<CoreTiming>
   /** The feature modules to run in each agent, instead of the defaults. */
-  readonly parts?: readonly FeaturePartFactory[]
+  readonly parts?: readonly FeatureComponentFactory[]
   /** True if nodes need certificates to join. */
   readonly isSigned?: boolean
   /** How often to sample the cluster's state for a report. Undefined disables sampling. */
@@ -193,7 +193,7 @@ export class SimulatedCluster {
    * disk.
    */
   isReachable(host: SimulatedHost): boolean {
-    const hash = storedOwnEntryOf(host)?.hash
+    const hash = loadOwnSignedRecord(host)?.hash
     return this.hosts.some(
       (other) =>
         other !== host && other.store.load().known.some(({ entry }) => entry.hash === hash),
@@ -266,7 +266,7 @@ export class SimulatedCluster {
 
   /** Called when a host's disk is lost. Tells the checkers not to expect records that existed only on that disk. */
   #loseDisk({ config: { self } }: SimulatedHost): void {
-    const left = this.hosts.flatMap(storedEntriesOf).filter(({ body }) => body.origin === self)
+    const left = this.hosts.flatMap(loadAllSignedEntries).filter(({ body }) => body.origin === self)
     for (const [, ledger] of this.referee.ledgers.all()) ledger.rewrite(self, left)
   }
 
@@ -277,7 +277,7 @@ export class SimulatedCluster {
       known: view?.nodes.length ?? 0,
       tombstones: view?.tombstones ?? 0,
       fences: view?.fences ?? 0,
-      bytes: sum(storedEntriesOf(host), ({ envelope }) => envelope.length),
+      bytes: sum(loadAllSignedEntries(host), ({ envelope }) => envelope.length),
     }
   }
 
@@ -424,7 +424,7 @@ export class SimulatedCluster {
     this.referee.ledgers.reduce((group) =>
       this.referee
         .hostsIn(group, this.hosts)
-        .flatMap(storedEntriesOf)
+        .flatMap(loadAllSignedEntries)
         .filter(({ body }) => this.#nodes.has(body.origin)),
     )
   }
@@ -471,7 +471,7 @@ export class SimulatedCluster {
 
   /** Returns the host's latest published record. */
   ownEntryOf(host: SimulatedHost): Entry<NodeRecord> | undefined {
-    return storedOwnEntryOf(host)
+    return loadOwnSignedRecord(host)
   }
 
   expect(condition: boolean, what: string, host = 'all'): void {
@@ -480,7 +480,7 @@ export class SimulatedCluster {
 
   /** Returns the host's confirmed subnet as text. */
   subnetOf(host: SimulatedHost): string | undefined {
-    return storedOwnRecordOf(host)?.claims.find(({ state }) => state === 'confirmed')?.prefix.text
+    return loadOwnRecord(host)?.claims.find(({ state }) => state === 'confirmed')?.prefix.text
   }
 
   #boot(host: SimulatedHost): void {

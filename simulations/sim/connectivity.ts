@@ -3,7 +3,7 @@
 import type { NodeId } from '../../src/core/records/record.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 
-export class Connectivity {
+export class HostConnectivity {
   readonly #groups = new Map<NodeId, number>()
   readonly #dark = new Set<NodeId>()
   /** The directions in which packets are dropped, each as `sender>receiver`. */

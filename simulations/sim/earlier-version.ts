@@ -5,13 +5,13 @@
 
 import type { Effect, StoredState } from '../../src/core/effect.ts'
 import type { Event } from '../../src/core/event.ts'
-import type { Entry, EntryBody, SignEntry } from '../../src/core/records/record.ts'
+import type { Entry, EntryBody, EntrySigner } from '../../src/core/records/record.ts'
 import type { EntryWithTtl } from '../../src/core/sync-message.ts'
 
 const originals = new WeakMap<Entry, Entry>()
 
 export const legacyEntrySigner =
-  (seal: SignEntry): SignEntry =>
+  (seal: EntrySigner): EntrySigner =>
   (body) =>
     seal(withoutLists(body))
 

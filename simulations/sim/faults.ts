@@ -12,7 +12,7 @@ import { randomUnderlayConditions } from './underlay.ts'
 /** Injects a fault and returns a function that repairs it. Hosts to which the fault cannot apply are skipped. */
 export type Fault = (swarm: SimulatedCluster, hosts: readonly SimulatedHost[]) => () => void
 
-export const noRepair = (): void => undefined
+export const noopRepair = (): void => undefined
 const clogMs = 700
 /** The write delay of a slow disk. It is longer than any command waits for a write. */
 const slowDiskMs = 3_000
@@ -57,7 +57,7 @@ export const faults = {
     const { network } = swarm
     const isMet = host && !network.isDark(host.config.self) && swarm.isReachable(host)
     if (host?.isRunning && isMet) swarm.setUpAnew(host)
-    return noRepair
+    return noopRepair
   },
   // Drops messages from the hosts, but delivers messages to them.
   'one-way': (swarm, hosts) => {
@@ -93,7 +93,7 @@ export const faults = {
   pin: (swarm, [host]) => {
     const other = swarm.running.find((each) => each !== host)
     const subnet = other && swarm.subnetOf(other)
-    if (!host || !subnet) return noRepair
+    if (!host || !subnet) return noopRepair
     swarm.certify(host, [prefixOf(subnet)])
     return () => certifyAnew(swarm, [host])
   },
@@ -101,7 +101,7 @@ export const faults = {
   readdress: (swarm, hosts) => {
     const [seed] = swarm.hosts
     for (const host of hosts) if (host !== seed && host.isRunning) swarm.readdress(host)
-    return noRepair
+    return noopRepair
   },
   // Moves hosts behind a router, or back.
   move: (swarm, hosts) => {
@@ -135,7 +135,7 @@ export const faults = {
     for (const host of hit) swarm.crash(host)
     swarm.forgetUnstored()
     startStoppedHosts(swarm, hit)
-    return noRepair
+    return noopRepair
   },
   // Restarts each agent and crashes it at one of its first three disk writes.
   'crash-at-write': (swarm, hosts) => {
@@ -181,15 +181,15 @@ export const faults = {
   drift: (_swarm, hosts) => {
     for (const host of hosts)
       for (const route of ownedRoutesOf(host)) host.kernel.removeRoute(route)
-    return noRepair
+    return noopRepair
   },
   overrun: (_swarm, hosts) => {
     for (const host of hosts) host.kernel.overrun('simulated')
-    return noRepair
+    return noopRepair
   },
   'failing-writes': (_swarm, hosts) => {
     for (const host of hosts) host.kernel.failWrites(3)
-    return noRepair
+    return noopRepair
   },
   // Switches each agent to the newer version, or back.
   upgrade: (swarm, hosts) => {
@@ -199,11 +199,11 @@ export const faults = {
       host.isUpgraded = !host.isUpgraded
     }
     startStoppedHosts(swarm, hit)
-    return noRepair
+    return noopRepair
   },
   // Backs up the host's state when the fault starts, and restores the backup when it ends.
   'restored-state': (swarm, [host]) => {
-    if (!host) return noRepair
+    if (!host) return noopRepair
     const copy = host.store.load()
     return () => {
       if (host.isRunning) swarm.crash(host)
@@ -212,7 +212,7 @@ export const faults = {
     }
   },
   'copied-identity': (swarm, [host]) => {
-    if (!host?.isRunning) return noRepair
+    if (!host?.isRunning) return noopRepair
     const copy = swarm.copy(host)
     return () => swarm.endCopy(copy)
   },

@@ -14,7 +14,7 @@ const ratesFor = (hosts: number) => ({
   send: { burst: 2_000 + 200 * hosts, perMinute: (500 + 10 * hosts) * 60 },
 })
 
-export class FloodDetector {
+export class MessageFloodDetector {
   readonly #buckets = new Map<object, Record<'publish' | 'send', TokenBucket>>()
 
   /** Counts the effects of one agent step, and returns a violation if they exceed the rate limit. */

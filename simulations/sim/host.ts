@@ -7,7 +7,7 @@ import type { Command, Event } from '../../src/core/event.ts'
 import { type Address, isPrivate } from '../../src/core/ip/address.ts'
 import type { Note } from '../../src/core/note.ts'
 import type { AgentConfig } from '../../src/core/parts.ts'
-import type { Entry, SignEntry } from '../../src/core/records/record.ts'
+import type { Entry, EntrySigner } from '../../src/core/records/record.ts'
 import { invariant } from '../../src/core/step/invariant.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { AsyncResult } from '../../src/ports/async-result.ts'
@@ -26,12 +26,12 @@ import type { FakeKernel } from './kernel.ts'
 import type { NetworkLocation } from './location.ts'
 import type { SimulatedNetwork } from './network.ts'
 import type { SimulatedOperator } from './operator.ts'
-import { FakeProbes } from './probes.ts'
+import { FakeProbeSender } from './probes.ts'
 import type { Random } from './random.ts'
 import type { FakeStore } from './store.ts'
 import { summariseForTrace } from './summary.ts'
 import type { SimulatedTransport } from './transport.ts'
-import { VirtualPromise } from './virtual-promise.ts'
+import { VirtualTimePromise } from './virtual-promise.ts'
 import { FakeWireguard } from './wireguard.ts'
 import type { SimulatedWorld } from './world.ts'
 
@@ -68,7 +68,7 @@ export interface SimulatedHostOptions {
   readonly seeds: readonly string[]
   readonly keys: KeyPair
   /** Encodes and signs records and tombstones as a newer version of the agent would. */
-  readonly laterSeal: SignEntry
+  readonly laterSeal: EntrySigner
   /** The offset of the host's wall clock from the true time. */
   readonly clockSkewMs: Millis
 }
@@ -79,7 +79,7 @@ interface Process {
   readonly agent: Agent
   readonly station: SimulatedTransport
   readonly loop: EventLoop
-  readonly probes: FakeProbes
+  readonly probes: FakeProbeSender
 }
 
 // The latency of disk syncs and kernel calls on a healthy host, in ms.
@@ -427,9 +427,9 @@ export class SimulatedHost {
     return offer && isProven?.(offer, this.config.self) ? offer.publicKey : ''
   }
 
-  #makeProbes(): FakeProbes {
+  #makeProbes(): FakeProbeSender {
     const { network, hostAt, allHosts } = this.#options
-    return new FakeProbes({
+    return new FakeProbeSender({
       kernel: this.kernel,
       random: this.#random,
       now: () => this.#world.now,
@@ -525,7 +525,7 @@ export class SimulatedHost {
       if (this.portFaults.get(port) === 'hung') this.#after(slowMs, () => answer(callback))
       else callback()
     }
-    return new VirtualPromise(
+    return new VirtualTimePromise(
       (callback) => this.#after(delayMs, () => answer(callback)),
       () => {
         // Half of the failing firewall calls still take effect, like an external program that times out after doing its
@@ -546,9 +546,9 @@ export class SimulatedHost {
     const isLast = this.#writes === this.crashAt?.write
     if (!isLast) return persist()
     const crash = () => this.#after(0, () => this.crash())
-    if (this.crashAt?.moment === 'before') return new VirtualPromise(crash, () => undefined)
+    if (this.crashAt?.moment === 'before') return new VirtualTimePromise(crash, () => undefined)
     const written = persist()
-    return new VirtualPromise(
+    return new VirtualTimePromise(
       () => written.then(crash, crash),
       () => undefined,
     )

@@ -9,11 +9,11 @@ import type {
   BridgeState,
   DesiredResources,
   FirewallRequest,
-  ResourceOutcome,
+  ResourceReconcileResult,
   TunnelState,
 } from '../../src/core/kernel/resources.ts'
 import type {
-  BridgeScan,
+  BridgeNeighbourScan,
   EffectiveRouteQuery,
   EffectiveRouteResult,
   ForwardingCheckResult,
@@ -32,12 +32,12 @@ import type {
 } from '../../src/core/kernel/route.ts'
 import { type NeighbourProxyConfig, noNeighbourProxy } from '../../src/core/kernel/route.ts'
 import { formatIpRoute } from '../../src/core/kernel/route-text.ts'
-import type { PrefixActivity } from '../../src/core/kernel/tables/activity.ts'
+import type { RecentlyActivePrefixes } from '../../src/core/kernel/tables/activity.ts'
 import type { OwnNftTableStates } from '../../src/core/kernel/tables/tables.ts'
 import type { Uplink } from '../../src/core/kernel/uplink.ts'
 import { tunnelDeviceName } from '../../src/core/text/device-names.ts'
 import type { KernelEvent, KernelRouteScope } from '../../src/ports/kernel.ts'
-import { formatRouteKey, formatTableRouteKey, RouteTable } from './route-table.ts'
+import { formatRouteKey, formatRouteKeyWithTable, RouteTable } from './route-table.ts'
 import type { UnderlayConditions } from './underlay.ts'
 import { linkMtu } from './underlay.ts'
 
@@ -53,7 +53,7 @@ export interface FakeKernelOptions {
   readonly later: (deliver: () => void) => void
 }
 
-export const uplinkIndex = 2
+export const uplinkIfindex = 2
 const secondLink = 'eth1'
 
 export class FakeKernel {
@@ -66,7 +66,7 @@ export class FakeKernel {
   /** Why forwarding cannot be switched on. Undefined if it can. */
   forwardingError: string | undefined
   /** The simulated contents of the nftables table that tracks traffic activity. */
-  activity: PrefixActivity = { sent: [], heard: [] }
+  activity: RecentlyActivePrefixes = { sent: [], heard: [] }
   conditions: UnderlayConditions = {}
   firewall: OwnNftTableStates & Partial<Pick<DesiredResources, 'opening'>> = {}
   /** The addresses of running containers, each behind its own port of the bridge. */
@@ -82,7 +82,7 @@ export class FakeKernel {
   readonly #inTheWay = new Set<string>()
   #deliver: ((event: KernelEvent) => void) | undefined
   #undelivered: KernelChange[] = []
-  #linkIndex = uplinkIndex
+  #linkIndex = uplinkIfindex
   #failures = 0
   #writes = 0
   /** The number of writes to the temporary routes with which the agent tests paths to other hosts. */
@@ -91,15 +91,15 @@ export class FakeKernel {
   constructor(options: FakeKernelOptions) {
     this.#scope = options.scope
     this.#later = options.later
-    this.#links.set(uplinkIndex, {
-      ifindex: uplinkIndex,
+    this.#links.set(uplinkIfindex, {
+      ifindex: uplinkIfindex,
       name: 'eth0',
       up: true,
       carrier: true,
       mtu: linkMtu,
       kind: 'uplink',
     })
-    for (const held of options.addresses) this.addAddress({ ...held, ifindex: uplinkIndex })
+    for (const held of options.addresses) this.addAddress({ ...held, ifindex: uplinkIfindex })
   }
 
   /** The number of route writes that changed something. */
@@ -174,9 +174,9 @@ export class FakeKernel {
   }
 
   locateUplink(): Uplink {
-    const link = this.#links.get(uplinkIndex)
+    const link = this.#links.get(uplinkIfindex)
     if (!link?.up) return { ifindex: 0, name: '', nextHops: [] }
-    const held = this.#addresses.filter(({ ifindex }) => ifindex === uplinkIndex)
+    const held = this.#addresses.filter(({ ifindex }) => ifindex === uplinkIfindex)
     const nextHops = ([4, 6] as const).flatMap((family) => {
       const first = held.find(({ address }) => address.family === family)
       return first ? [first.address] : []
@@ -185,7 +185,7 @@ export class FakeKernel {
     const alternates = this.#addresses.flatMap(({ ifindex, address }) =>
       ifindex === second ? address : [],
     )
-    return { ifindex: uplinkIndex, name: link.name, nextHops, mtu: link.mtu, alternates }
+    return { ifindex: uplinkIfindex, name: link.name, nextHops, mtu: link.mtu, alternates }
   }
 
   configureBridge(bridge: BridgeState): string | undefined {
@@ -207,7 +207,7 @@ export class FakeKernel {
     return undefined
   }
 
-  configureFirewall({ resource, desired }: FirewallRequest): ResourceOutcome {
+  configureFirewall({ resource, desired }: FirewallRequest): ResourceReconcileResult {
     if (resource === 'survey' || resource === 'transit') return {}
     this.firewall = { ...this.firewall, [resource]: desired }
     return {}
@@ -237,7 +237,7 @@ export class FakeKernel {
     return undefined
   }
 
-  scanBridge(questions: readonly NeighbourQuery[]): BridgeScan {
+  scanBridge(questions: readonly NeighbourQuery[]): BridgeNeighbourScan {
     const queried = new Set(questions.map(({ address }) => address.text))
     return {
       answering: this.#containers.filter(({ text }) => queried.has(text)),
@@ -359,8 +359,8 @@ export class FakeKernel {
 
   /** Replaces the addresses of the uplink. */
   readdress(addresses: readonly Omit<HostAddress, 'ifindex'>[]): void {
-    const former = this.#addresses.filter(({ ifindex }) => ifindex === uplinkIndex)
-    for (const held of addresses) this.addAddress({ ...held, ifindex: uplinkIndex })
+    const former = this.#addresses.filter(({ ifindex }) => ifindex === uplinkIfindex)
+    for (const held of addresses) this.addAddress({ ...held, ifindex: uplinkIfindex })
     for (const held of former)
       if (!addresses.some((one) => sameHolding(one, held))) this.removeAddress(held)
   }
@@ -505,7 +505,7 @@ export class FakeKernel {
     const isShared = rest.some(
       (other) =>
         other.ifindex === held.ifindex &&
-        formatTableRouteKey(connectedRoute(other)) === formatTableRouteKey(route),
+        formatRouteKeyWithTable(connectedRoute(other)) === formatRouteKeyWithTable(route),
     )
     if (!isShared && this.#routes.get(route)?.target.type === 'other') {
       this.removeRoute(route)

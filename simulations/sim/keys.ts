@@ -24,7 +24,7 @@ export function distributeClusterKey(swarm: SimulatedCluster): void {
  * Rotates the key on one host, excluding the hosts in `without`. Returns the key change that the other hosts must
  * apply.
  */
-export function rotateKey(
+export function rotateClusterKey(
   swarm: SimulatedCluster,
   host: SimulatedHost,
   without: readonly SimulatedHost[] = [],
@@ -40,11 +40,11 @@ export function rotateKey(
     staying: view.nodes.map(({ record }) => record.origin).filter((id) => !leaving.includes(id)),
     leaving,
   })
-  switchKey(host, line)
+  switchClusterKey(host, line)
   return line
 }
 
-export function switchKey(host: SimulatedHost, line: KeyChange): KeyChangeClassification {
+export function switchClusterKey(host: SimulatedHost, line: KeyChange): KeyChangeClassification {
   const { keyFiles, agent } = host
   invariant(keyFiles !== undefined, 'the host has a key')
   const standing = classifyKeyChange(line, keyFiles)

@@ -4,17 +4,17 @@
  */
 
 import { sign } from 'node:crypto'
-import type { Entry, EntryBody, SignEntry } from '../../src/core/records/record.ts'
+import type { Entry, EntryBody, EntrySigner } from '../../src/core/records/record.ts'
 import { invariant } from '../../src/core/step/invariant.ts'
-import { encodeBody, encodeEnvelope } from '../../src/wire/body.ts'
+import { encodeEntryBody, encodeEnvelope } from '../../src/wire/body.ts'
 import { decodeEntry } from '../../src/wire/codec.ts'
 import { pack, unpack } from '../../src/wire/packing.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
 
-export const futureVersionSigner =
-  (keys: KeyPair): SignEntry =>
+export const futureVersionEntrySigner =
+  (keys: KeyPair): EntrySigner =>
   <B extends EntryBody>(body: B): Entry<B> => {
-    const fields = unpack(encodeBody(body)) as Record<string, unknown>
+    const fields = unpack(encodeEntryBody(body)) as Record<string, unknown>
     const payload = pack({ ...fields, protocol: 2, shoeSize: [38, { half: true }] })
     const signature = sign(null, payload, keys.privateKey)
     const decoded = decodeEntry(encodeEnvelope({ payload, publicKey: keys.publicKey, signature }))

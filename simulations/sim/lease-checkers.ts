@@ -7,13 +7,17 @@ import { containsAddress, hostPrefix, type Prefix } from '../../src/core/ip/pref
 import type { KernelRoute, RouteTarget } from '../../src/core/kernel/route.ts'
 import type { NodeId, NodeRecord } from '../../src/core/records/record.ts'
 import type { ConnectedHostGroup, HostSnapshot, Violation } from './observed.ts'
-import { bestRouteTarget, routeLeadsToHost } from './underlay.ts'
+import { bestRouteTarget, isRouteToHost } from './underlay.ts'
 
 /**
  * Checks that every container is reachable from every host. If several containers have the same address, exactly one
  * must be reachable, and the other containers' hosts must report the address as lost.
  */
-export function checkLeasesReachable({ hosts, records, isGone }: ConnectedHostGroup): Violation[] {
+export function checkContainersReachable({
+  hosts,
+  records,
+  isGone,
+}: ConnectedHostGroup): Violation[] {
   const holders = new Map<string, { host: HostSnapshot; lease: Lease }[]>()
   for (const host of hosts) {
     for (const lease of host.leases) {
@@ -160,7 +164,7 @@ function findRoutingFault(
   const arrives =
     target?.type === 'encrypted'
       ? from.behindWireguard?.(address) === to.id
-      : routeLeadsToHost(target, to.own?.nextHops ?? [])
+      : isRouteToHost(target, to.own?.nextHops ?? [])
   return arrives
     ? undefined
     : `${address.text} of ${to.name} is not reached: ${target?.type ?? 'no route'}`
@@ -199,7 +203,7 @@ class Routes {
  * Yields the single-address routes that `host` should have, according to the nodes' records. They lead to containers
  * that kept their addresses after their node lost the subnet.
  */
-export function* expectedRoutesForKeptAddresses(
+export function* expectedLostSubnetAddressRoutes(
   { records, keepers, standings, isGone }: ConnectedHostGroup,
   host: HostSnapshot,
 ): Generator<{ readonly prefix: Prefix; readonly target: RouteTarget }> {

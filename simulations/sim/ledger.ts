@@ -4,7 +4,7 @@
  */
 
 import {
-  type OwnedClaim,
+  type ClaimWithOwner,
   type ResolvedClaim,
   resolveClaims,
 } from '../../src/core/claims/ownership.ts'
@@ -17,7 +17,7 @@ export class PublishedEntryLog {
   readonly #entries = new Map<NodeId, Entry>()
   readonly #fences = new Map<string, { prefix: Prefix; fence: number }>()
   readonly #witnesses = new WitnessReportIndex()
-  readonly #past = new Map<string, OwnedClaim>()
+  readonly #past = new Map<string, ClaimWithOwner>()
   #standings: readonly ResolvedClaim[] | undefined
   readonly #isOut: (body: EntryBody) => boolean
 
@@ -89,7 +89,7 @@ export class PublishedEntryLog {
   }
 
   /** Every claim that was ever published, once for each state that it went through. */
-  get past(): Iterable<OwnedClaim> {
+  get past(): Iterable<ClaimWithOwner> {
     return this.#past.values()
   }
 
@@ -111,7 +111,7 @@ export class PublishedEntryLog {
     return this.#standings
   }
 
-  support({ origin, claim }: OwnedClaim): number {
+  support({ origin, claim }: ClaimWithOwner): number {
     return this.#witnesses.count(claim.prefix, origin)
   }
 
@@ -124,11 +124,11 @@ export class PublishedEntryLog {
   }
 }
 
-const claimsOf = ({ body }: Entry): OwnedClaim[] =>
+const claimsOf = ({ body }: Entry): ClaimWithOwner[] =>
   body.kind === 'record' ? body.claims.map((claim) => ({ origin: body.origin, claim })) : []
 
 const witnessedBy = (entry: Entry | undefined) =>
   entry?.body.kind === 'record' ? entry.body.witnessed : []
 
-const pastKey = ({ origin, claim }: OwnedClaim): string =>
+const pastKey = ({ origin, claim }: ClaimWithOwner): string =>
   `${origin} ${claim.prefix.text} ${claim.state} ${claim.confirmedAtMs} ${claim.fence}`

@@ -2,7 +2,7 @@
 
 import { warn } from '../../src/core/codes/code.ts'
 import { type CoreTiming, defaultLimits, defaultTiming } from '../../src/core/config.ts'
-import type { FeaturePartFactory } from '../../src/core/feature-part.ts'
+import type { FeatureComponentFactory } from '../../src/core/feature-part.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import { features } from '../../src/features/features.ts'
@@ -20,7 +20,7 @@ import {
   toMultiaddr,
 } from './host.ts'
 import { FakeKernel } from './kernel.ts'
-import { futureVersionSigner } from './later-version.ts'
+import { futureVersionEntrySigner } from './later-version.ts'
 import type { SimulatedNetwork } from './network.ts'
 import type { SimulatedOperator } from './operator.ts'
 import { FakeStore } from './store.ts'
@@ -34,7 +34,7 @@ export interface MakeHostDeps {
   readonly pool: Pool
   /** The indexes of the hosts that all hosts use as seeds. */
   readonly seeds: readonly number[]
-  readonly parts?: readonly FeaturePartFactory[]
+  readonly parts?: readonly FeatureComponentFactory[]
   readonly timing: Partial<CoreTiming>
   readonly operator: SimulatedOperator | undefined
   readonly hostAt: SimulatedHostOptions['hostAt']
@@ -115,7 +115,7 @@ export function makeHost(
     config,
     place,
     keys: pair,
-    laterSeal: futureVersionSigner(pair),
+    laterSeal: futureVersionEntrySigner(pair),
     seeds: seeds.flatMap((seed) =>
       uplinkAddressesOf(seed)
         .slice(0, 1)

@@ -8,7 +8,7 @@ import type { Millis } from '../../src/core/step/rng.ts'
 import type { SyncMessage } from '../../src/core/sync-message.ts'
 import { encodeMessage } from '../../src/wire/codec.ts'
 import type { SimulatedConnection } from './connection.ts'
-import { Connectivity } from './connectivity.ts'
+import { HostConnectivity } from './connectivity.ts'
 import type { NetworkLocation } from './location.ts'
 import type { Random } from './random.ts'
 import { SimulatedTransport, type SimulatedTransportDeps } from './transport.ts'
@@ -22,7 +22,7 @@ export interface NetworkFaults {
 }
 
 /** A period of packet loss in which heartbeats are dropped like datagrams. Real connections would retransmit them. */
-export interface HeartbeatLoss {
+export interface HeartbeatLossPeriod {
   readonly lossRate: number
   readonly until: Millis
 }
@@ -68,7 +68,7 @@ export class SimulatedNetwork {
   readonly losesDialBacks = new Set<NodeId>()
   /** The extra loss rate for `pages` messages, which carry parts of the nodes' published container lists. */
   pageLossRate = 0
-  #strain: HeartbeatLoss | undefined
+  #strain: HeartbeatLossPeriod | undefined
   readonly #world: SimulatedWorld
   readonly #random: Random
   readonly #faults: NetworkFaults
@@ -77,7 +77,7 @@ export class SimulatedNetwork {
   readonly #vacant = new Set<string>()
   /** The first address of each node. */
   readonly #homes = new Map<NodeId, string>()
-  readonly #lines = new Connectivity()
+  readonly #lines = new HostConnectivity()
 
   constructor(world: SimulatedWorld, faults: NetworkFaults) {
     this.#world = world
@@ -180,7 +180,7 @@ export class SimulatedNetwork {
   }
 
   /** Starts dropping heartbeats on the existing connections. Connections opened later are unaffected. */
-  set strain(strain: HeartbeatLoss | undefined) {
+  set strain(strain: HeartbeatLossPeriod | undefined) {
     this.#strain = strain
     if (strain) this.#miss(strain, this.#watching())
   }
@@ -198,7 +198,7 @@ export class SimulatedNetwork {
    * Schedules the next time that packet loss makes a healthy peer overdue. That happens when two heartbeats in a row go
    * unanswered.
    */
-  #miss(strain: HeartbeatLoss, watching: readonly Watching[]): void {
+  #miss(strain: HeartbeatLossPeriod, watching: readonly Watching[]): void {
     const rate = (watching.length * lostTwice(strain.lossRate)) / watchMs
     const waitMs = -Math.log(1 - this.#random.next()) / rate
     if (this.#world.now + waitMs > strain.until) return

@@ -15,11 +15,11 @@ export interface PhaseMeasurements {
   readonly settledMs: Millis
   /** The number of agents running at the end of the phase. */
   readonly hosts: number
-  readonly work: WorkCounters
+  readonly work: MessageAndWriteCounts
 }
 
 /** Message and kernel write counts, summed over all hosts. */
-export interface WorkCounters {
+export interface MessageAndWriteCounts {
   readonly gossipMessages: number
   readonly syncMessages: number
   readonly bytes: number
@@ -30,13 +30,13 @@ export interface WorkCounters {
 
 export class PhaseRecorder {
   readonly #startedAt: Millis
-  readonly #before: WorkCounters
+  readonly #before: MessageAndWriteCounts
   #firstClaimAt: Millis | undefined
   #lastConfirmedAt: Millis | undefined
   #lastApplyAt: Millis | undefined
 
   /** `before` holds the counters at the start of the phase. */
-  constructor(before: WorkCounters, now: Millis) {
+  constructor(before: MessageAndWriteCounts, now: Millis) {
     this.#before = before
     this.#startedAt = now
   }
@@ -52,7 +52,7 @@ export class PhaseRecorder {
 
   end(
     name: string,
-    at: { readonly hosts: number; readonly work: WorkCounters },
+    at: { readonly hosts: number; readonly work: MessageAndWriteCounts },
     now: Millis,
   ): PhaseMeasurements {
     const since = (moment: Millis | undefined) =>
@@ -69,7 +69,10 @@ export class PhaseRecorder {
   }
 }
 
-const workSince = (before: WorkCounters, after: WorkCounters): WorkCounters => ({
+const workSince = (
+  before: MessageAndWriteCounts,
+  after: MessageAndWriteCounts,
+): MessageAndWriteCounts => ({
   gossipMessages: after.gossipMessages - before.gossipMessages,
   syncMessages: after.syncMessages - before.syncMessages,
   bytes: after.bytes - before.bytes,

@@ -7,30 +7,30 @@ import type { ProbeEvent, ProbeSender } from '../../src/ports/probes.ts'
 import type { FakeKernel } from './kernel.ts'
 import type { Random } from './random.ts'
 import { canDeliverPacket } from './traffic.ts'
-import { targetHostAddress } from './underlay.ts'
+import { hostAddressOfRouteTarget } from './underlay.ts'
 
-export interface FakeProbesDeps {
+export interface FakeProbeSenderDeps {
   readonly kernel: FakeKernel
   readonly random: Random
   now(): Millis
   /** Runs the callback after a datagram's delay, once the receiving agent is running. */
   later(callback: () => void): void
   /** Returns the sockets of the agent that runs at this address, if its host is reachable. */
-  at(address: Address): FakeProbes | undefined
+  at(address: Address): FakeProbeSender | undefined
   /** Sends the packet through WireGuard, and returns the probe sockets on the host that receives it. */
-  behindWireguard(packet: Record<'from' | 'to', Address>): FakeProbes | undefined
+  behindWireguard(packet: Record<'from' | 'to', Address>): FakeProbeSender | undefined
   deliver(event: ProbeEvent): void
 }
 
 /** How long conntrack remembers a UDP flow. */
 const flowMs = 30_000
 
-export class FakeProbes implements ProbeSender {
-  readonly #around: FakeProbesDeps
+export class FakeProbeSender implements ProbeSender {
+  readonly #around: FakeProbeSenderDeps
   readonly #bound = new Set<string>()
   readonly #sentAt = new Map<string, Millis>()
 
-  constructor(surroundings: FakeProbesDeps) {
+  constructor(surroundings: FakeProbeSenderDeps) {
     this.#around = surroundings
   }
 
@@ -49,11 +49,11 @@ export class FakeProbes implements ProbeSender {
 
   #carry(
     { from, to, size }: { from: Address; to: Address; size: number },
-    arrived: (at: FakeProbes) => void,
+    arrived: (at: FakeProbeSender) => void,
   ): void {
     const { kernel, random, now, at, behindWireguard } = this.#around
     this.#sentAt.set(to.text, now())
-    const host = targetHostAddress(kernel.routeTo(to))
+    const host = hostAddressOfRouteTarget(kernel.routeTo(to))
     const isEncrypted = kernel.routeTo(to)?.type === 'encrypted'
     const other = isEncrypted ? behindWireguard({ from, to }) : host && at(host)
     if (!other) return

@@ -11,40 +11,40 @@ import { fullMeshNodeLimit } from '../../src/core/records/peers.ts'
 import { type Entry, type NodeId, recordOfEntry } from '../../src/core/records/record.ts'
 import { invariant } from '../../src/core/step/invariant.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
-import { SimulatedAllocations } from './allocations.ts'
+import { SimulatedLeaseRequests } from './allocations.ts'
 import {
   type ActivityCounters,
-  AuthenticityChecker,
-  checkAllHaveClaims,
+  checkClaimsDoNotOverlap,
   checkConnectionLimit,
   checkEncryptedDelivery,
+  checkEveryNodeHasClaim,
   checkForeignRoutesUnchanged,
   checkNoActivity,
   checkNodesAgree,
-  checkNoRemovalBeforeSync,
+  checkNoRouteRemovedBeforeSync,
   checkNoSubnetTheft,
   checkRouteConvergence,
   checkSubnetsUnchanged,
-  checkUniqueClaims,
-  VersionChecker,
+  RecordAuthenticityChecker,
+  RecordVersionReuseChecker,
 } from './checkers.ts'
 import { ExpectedRoutes } from './expectation.ts'
-import { FloodDetector } from './floods.ts'
+import { MessageFloodDetector } from './floods.ts'
 import type { HostObserver, SimulatedHost } from './host.ts'
 import type { AdapterCallKind } from './host-ports.ts'
 import type { CompromisedMember } from './insider.ts'
-import { isPathTestRoute, uplinkIndex } from './kernel.ts'
-import { checkContainerNames, checkLeasesReachable } from './lease-checkers.ts'
+import { isPathTestRoute, uplinkIfindex } from './kernel.ts'
+import { checkContainerNames, checkContainersReachable } from './lease-checkers.ts'
 import type { PublishedEntryLog } from './ledger.ts'
-import { PublishedEntriesByPartition } from './ledgers.ts'
+import { PartitionedEntryLogs } from './ledgers.ts'
 import type { SimulatedNetwork } from './network.ts'
 import type { ConnectedHostGroup, HostSnapshot, Violation } from './observed.ts'
 import type { SimulatedOperator } from './operator.ts'
-import { type PhaseMeasurements, PhaseRecorder, sum, type WorkCounters } from './phase.ts'
-import { leasesOf, storedOwnRecordOf } from './stored.ts'
+import { type MessageAndWriteCounts, type PhaseMeasurements, PhaseRecorder, sum } from './phase.ts'
+import { leasesOf, loadOwnRecord } from './stored.ts'
 import type { TrafficEndpoint } from './traffic.ts'
-import { canExchangePackets, checkTraffic } from './traffic.ts'
-import { targetHostAddress } from './underlay.ts'
+import { canExchangePackets, checkContainerConnectivity } from './traffic.ts'
+import { hostAddressOfRouteTarget } from './underlay.ts'
 import type { SimulatedWorld } from './world.ts'
 
 /** Thrown to abort a scenario after a violation, because later results would be meaningless. */
@@ -81,14 +81,14 @@ export class InvariantMonitor implements HostObserver {
   #laggard: NodeId | undefined
   /** The nodes that the operator has locked out of the cluster. */
   readonly disowned = new Set<NodeId>()
-  readonly ledgers = new PublishedEntriesByPartition(
+  readonly ledgers = new PartitionedEntryLogs(
     ({ origin, certificate }) =>
       this.disowned.has(origin) || this.#operator?.isRevoked(certificate) === true,
   )
-  readonly versions = new VersionChecker()
-  readonly #authenticity = new AuthenticityChecker()
-  readonly #floods = new FloodDetector()
-  readonly allocations = new SimulatedAllocations()
+  readonly versions = new RecordVersionReuseChecker()
+  readonly #authenticity = new RecordAuthenticityChecker()
+  readonly #floods = new MessageFloodDetector()
+  readonly allocations = new SimulatedLeaseRequests()
   readonly insiders: CompromisedMember[] = []
   /**
    * Each agent's own record as it was on disk at startup. It is removed from this map when the agent first publishes.
@@ -162,7 +162,7 @@ export class InvariantMonitor implements HostObserver {
   keepTraffic(play: () => void): void {
     for (const host of this.#swarm.hosts) {
       const { name, kernel, wireguard } = host
-      for (const { prefix: subnet } of storedOwnRecordOf(host)?.claims ?? []) {
+      for (const { prefix: subnet } of loadOwnRecord(host)?.claims ?? []) {
         this.#flowing.set(host, {
           name,
           kernel,
@@ -180,7 +180,7 @@ export class InvariantMonitor implements HostObserver {
   endure(name: string, forMs: Millis): void {
     const held = new Map<NodeId, Prefix>()
     for (const host of this.#swarm.running) {
-      const [claim] = storedOwnRecordOf(host)?.claims ?? []
+      const [claim] = loadOwnRecord(host)?.claims ?? []
       if (claim) held.set(host.config.self, claim.prefix)
     }
     const end = this.#swarm.world.now + forMs
@@ -190,7 +190,7 @@ export class InvariantMonitor implements HostObserver {
       const islands = this.islands()
       const found = [
         ...checkSubnetsUnchanged(hosts, held),
-        ...islands.flatMap((island) => checkLeasesReachable(island)),
+        ...islands.flatMap((island) => checkContainersReachable(island)),
         ...this.#authenticity.violations(hosts),
       ]
       for (const each of found) this.violations.push({ ...each, what: `${each.what} (${name})` })
@@ -252,14 +252,14 @@ export class InvariantMonitor implements HostObserver {
       if (effect.type === 'note' && effect.note.code === 'in-sync') this.#inSync.add(host)
       if (effect.type !== 'apply-routes') continue
       this.violations.push(
-        ...checkNoRemovalBeforeSync(host, this.#inSync.has(host), effect.changes),
+        ...checkNoRouteRemovedBeforeSync(host, this.#inSync.has(host), effect.changes),
       )
     }
   }
 
   called(host: SimulatedHost, port: AdapterCallKind): void {
     const endpoint = this.#flowing.get(host)
-    const cut = endpoint ? checkTraffic(endpoint, this.#flowing.values()) : []
+    const cut = endpoint ? checkContainerConnectivity(endpoint, this.#flowing.values()) : []
     cut.push(...this.#swarm.checkKernel(host))
     this.violations.push(...cut)
     if (cut.length > 0) throw new ScenarioAborted('traffic')
@@ -297,7 +297,7 @@ export class InvariantMonitor implements HostObserver {
     if ([...this.wanted].some((host) => !host.isRunning)) return false
     for (const island of this.islands()) {
       if (new Set(island.hosts.map((host) => host.view().root)).size > 1) return false
-      if (checkAllHaveClaims(island).length > 0) return false
+      if (checkEveryNodeHasClaim(island).length > 0) return false
       const expectation = new ExpectedRoutes(island)
       // Start with the host that failed the previous check, because it is the most likely to fail again.
       for (const host of island.hosts.toSorted((a) => (a.id === this.#laggard ? -1 : 0))) {
@@ -318,11 +318,11 @@ export class InvariantMonitor implements HostObserver {
       ...this.allocations.grants.kept(this.#swarm.running.map((host) => this.#observe(host))),
       ...this.islands().flatMap((island) =>
         [
-          checkAllHaveClaims,
-          checkUniqueClaims,
+          checkEveryNodeHasClaim,
+          checkClaimsDoNotOverlap,
           checkRouteConvergence,
           checkNodesAgree,
-          checkLeasesReachable,
+          checkContainersReachable,
           checkContainerNames,
           checkEncryptedDelivery,
         ].flatMap((check) => check(island)),
@@ -371,7 +371,7 @@ export class InvariantMonitor implements HostObserver {
       name: host.name,
       id: host.config.self,
       config: host.config,
-      own: storedOwnRecordOf(host),
+      own: loadOwnRecord(host),
       routes: host.kernel.routes.filter(
         (route) =>
           !(route.owned && (isReserved(route) || (this.#swarm.isRough && isOfTest(route)))),
@@ -379,7 +379,7 @@ export class InvariantMonitor implements HostObserver {
       conditionsAt: (at) => this.#swarm.hostAt(at)?.kernel.conditions,
       ...(this.#swarm.acceptsDetours && { isDetour: (route) => this.#carries(host, route) }),
       ...(host.encryption && { behindWireguard: (to) => this.#behindWireguard(host, to) }),
-      uplink: uplinkIndex,
+      uplink: uplinkIfindex,
       tunnel: host.kernel.linkIndex('starling-x') ?? 0,
       bridge: host.kernel.linkIndex(host.config.bridge),
       leases: leasesOf(host),
@@ -393,16 +393,16 @@ export class InvariantMonitor implements HostObserver {
   }
 
   #behindWireguard(host: SimulatedHost, to: Address): NodeId | undefined {
-    const subnet = storedOwnRecordOf(host)?.claims[0]?.prefix
+    const subnet = loadOwnRecord(host)?.claims[0]?.prefix
     const kernel = subnet && host.wireguard.carry({ from: gatewayOf(subnet), to }, 'look')
     return this.#swarm.hosts.find((other) => other.kernel === kernel)?.config.self
   }
 
   /** True if full-size packets pass in both directions between this host and the route's destination host. */
   #carries(host: SimulatedHost, { target }: KernelRoute): boolean {
-    const far = targetHostAddress(target)
+    const far = hostAddressOfRouteTarget(target)
     const [a, b] = [host, far && this.#swarm.hostAt(far)].map((end) => {
-      const subnet = end && storedOwnRecordOf(end)?.claims[0]?.prefix
+      const subnet = end && loadOwnRecord(end)?.claims[0]?.prefix
       return subnet && { kernel: end.kernel, address: address(subnet.family, subnet.last - 1n) }
     })
     return a !== undefined && b !== undefined && canExchangePackets(a, b)
@@ -421,7 +421,7 @@ export class InvariantMonitor implements HostObserver {
     return new PhaseRecorder(this.work(), this.#swarm.world.now)
   }
 
-  work(): WorkCounters {
+  work(): MessageAndWriteCounts {
     const traffic = [...this.#swarm.network.traffic.values()]
     return {
       gossipMessages: sum(traffic, (of) => of.gossipMessages),

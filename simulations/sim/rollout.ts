@@ -8,7 +8,7 @@ import { clusterKeyOf, type KeyChange } from '../../src/wire/cluster-key.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import { startStoppedHosts } from './faults.ts'
 import type { SimulatedHost } from './host.ts'
-import { distributeClusterKey, rotateKey, switchKey } from './keys.ts'
+import { distributeClusterKey, rotateClusterKey, switchClusterKey } from './keys.ts'
 import { enableEncryption } from './make-host.ts'
 import type { Random } from './random.ts'
 import type { Scenario } from './scenario.ts'
@@ -60,7 +60,7 @@ class Rollout implements FaultStormHooks {
       // host to hear from the other.
       this.#swarm.world.runFor(0.01)
     }
-    for (const line of this.#lines) this.#visitAll((host) => switchKey(host, line))
+    for (const line of this.#lines) this.#visitAll((host) => switchClusterKey(host, line))
   }
 
   duringAllFaults(): void {
@@ -80,7 +80,7 @@ class Rollout implements FaultStormHooks {
     const swarm = this.#swarm
     swarm.world.runFor(rolloutMs)
     for (const host of swarm.hosts) {
-      if (this.#lockOut) switchKey(host, this.#lockOut)
+      if (this.#lockOut) switchClusterKey(host, this.#lockOut)
       if (this.#stagesEncryption) this.#stageEncryption(host)
     }
   }
@@ -115,7 +115,7 @@ class Rollout implements FaultStormHooks {
   }
 
   #rotate(host: SimulatedHost, leaving: readonly SimulatedHost[]): KeyChange {
-    const line = rotateKey(this.#swarm, host, leaving)
+    const line = rotateClusterKey(this.#swarm, host, leaving)
     this.#lines.push(line)
     return line
   }
@@ -129,7 +129,7 @@ class Rollout implements FaultStormHooks {
     const [origin = swarm.host(0)] = this.#random.sample(swarm.hosts, 1)
     const line = this.#rotate(origin, [thief])
     this.#lockOut = line
-    this.#visitAll((host) => switchKey(host, line))
+    this.#visitAll((host) => switchClusterKey(host, line))
     swarm.world.after(thiefMs, () => this.#changeIdentity())
   }
 

@@ -13,11 +13,11 @@ export class RouteTable {
   readonly #tables = new Map<number | undefined, PrefixTrie<Set<string>>>()
 
   get(place: Place): KernelRoute | undefined {
-    return this.#routes.get(formatTableRouteKey(place))
+    return this.#routes.get(formatRouteKeyWithTable(place))
   }
 
   set(route: KernelRoute): void {
-    const key = formatTableRouteKey(route)
+    const key = formatRouteKeyWithTable(route)
     this.#routes.set(key, route)
     const table = this.#tables.get(route.otherTable) ?? new PrefixTrie<Set<string>>()
     this.#tables.set(route.otherTable, table)
@@ -27,7 +27,7 @@ export class RouteTable {
   }
 
   delete(place: Place): void {
-    const key = formatTableRouteKey(place)
+    const key = formatRouteKeyWithTable(place)
     this.#routes.delete(key)
     const table = this.#tables.get(place.otherTable)
     const keys = table?.get(place.prefix)
@@ -72,5 +72,5 @@ const isBetter = (a: KernelRoute, b: KernelRoute): boolean =>
 
 export const formatRouteKey = (key: RouteKey): string => `${key.prefix.text}#${key.metric}`
 
-export const formatTableRouteKey = (route: Place): string =>
+export const formatRouteKeyWithTable = (route: Place): string =>
   `${route.otherTable ?? ''} ${formatRouteKey(route)}`

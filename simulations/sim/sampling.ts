@@ -4,7 +4,7 @@ import type { Millis } from '../../src/core/step/rng.ts'
 import { checkRouteConvergence } from './checkers.ts'
 import type { SimulatedHost } from './host.ts'
 import type { ConnectedHostGroup, HostSnapshot } from './observed.ts'
-import { sum, type WorkCounters } from './phase.ts'
+import { type MessageAndWriteCounts, sum } from './phase.ts'
 
 /** The state at one moment of virtual time. */
 export interface ClusterSample {
@@ -31,7 +31,7 @@ export interface TimelineMark {
 export function takeClusterSample(
   running: readonly SimulatedHost[],
   islands: readonly ConnectedHostGroup[],
-  work: WorkCounters,
+  work: MessageAndWriteCounts,
 ): Omit<ClusterSample, 'atMs'> {
   const roots = new Map<string, number>()
   for (const { agent } of running) {

@@ -4,11 +4,11 @@
 
 import type { Millis } from '../../src/core/step/rng.ts'
 import { type FaultName, faultDefinitionOf } from '../chaos/plan/catalogue.ts'
-import { areCutOffByRingPartition } from '../chaos/plan/ring.ts'
+import { areSeparatedByRingPartition } from '../chaos/plan/ring.ts'
 import type { ChaosSchedule, FaultRound, ScheduledFault } from '../chaos/plan/schedule.ts'
 import { prefixOf } from '../literal.ts'
 import type { SimulatedCluster } from './cluster.ts'
-import { faults, noRepair, startStoppedHosts } from './faults.ts'
+import { faults, noopRepair, startStoppedHosts } from './faults.ts'
 import type { SimulatedHost } from './host.ts'
 import { defaultScenarioPool, firstHostAsSeed, ownedRoutesOf, type Scenario } from './scenario.ts'
 
@@ -47,7 +47,7 @@ const crash = like('crash')
 
 const crashAtOnce: Play = (victims) => {
   crash(victims)?.()
-  return noRepair
+  return noopRepair
 }
 
 const cut: Play = ({ swarm, hosts }) => {
@@ -95,7 +95,7 @@ const plays: Readonly<Partial<Record<FaultName, Play>>> = {
       startStoppedHosts(swarm, [host])
       swarm.world.runFor(turnMs)
     }
-    return noRepair
+    return noopRepair
   },
   'recreate-agent': crashAtOnce,
   'change-settings': crashAtOnce,
@@ -105,7 +105,7 @@ const plays: Readonly<Partial<Record<FaultName, Play>>> = {
   'set-up-anew': ({ swarm, hosts: [host] }) => {
     if (!host?.isRunning || !swarm.isReachable(host)) return undefined
     swarm.setUpAnew(host)
-    return noRepair
+    return noopRepair
   },
   'power-off': like('power-off'),
   'replace-host': ({ swarm, hosts: [host] }) => {
@@ -126,7 +126,7 @@ const plays: Readonly<Partial<Record<FaultName, Play>>> = {
     const ids = (some: readonly SimulatedHost[]) => some.map(({ config }) => config.self)
     for (const [at, host] of hosts.entries()) {
       const far = hosts.filter((_, other) =>
-        areCutOffByRingPartition(fault.hosts, fault.hosts[at] ?? 0, fault.hosts[other] ?? 0),
+        areSeparatedByRingPartition(fault.hosts, fault.hosts[at] ?? 0, fault.hosts[other] ?? 0),
       )
       swarm.network.mute(ids([host]), ids(far))
     }

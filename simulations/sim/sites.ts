@@ -3,7 +3,7 @@
 import type { Note } from '../../src/core/note.ts'
 import { addressOf } from '../literal.ts'
 import type { SimulatedCluster } from './cluster.ts'
-import { type Fault, noRepair, startStoppedHosts } from './faults.ts'
+import { type Fault, noopRepair, startStoppedHosts } from './faults.ts'
 import type { SimulatedHost } from './host.ts'
 import type { FakeKernel } from './kernel.ts'
 import { locationBehindNat } from './location.ts'
@@ -20,7 +20,7 @@ const keepaliveMs = 25_000
  * NAT, and all of those but the seed get a global IPv6 address. The other hosts go behind NAT, in private networks that
  * all use the same addresses.
  */
-export function spreadOverNatSites(swarm: SimulatedCluster, open: number): void {
+export function spreadHostsOverNatSites(swarm: SimulatedCluster, open: number): void {
   encryptAll(swarm)
   for (const [index, host] of swarm.hosts.slice(1, open).entries())
     swarm.place(host, [...uplinkAddressesOf(index, 5).slice(0, 1), addressOf(`2a00:1:${index}::1`)])
@@ -34,7 +34,7 @@ export function spreadOverNatSites(swarm: SimulatedCluster, open: number): void 
  * Makes all hosts require encryption and puts them behind one router, which forwards ports to the seed. There is no NAT
  * between any two hosts.
  */
-export function placeBehindOneRouter(swarm: SimulatedCluster): void {
+export function placeHostsBehindOneRouter(swarm: SimulatedCluster): void {
   const router = addressOf('198.51.100.1')
   const office = locationBehindNat(router)
   encryptAll(swarm)
@@ -62,7 +62,7 @@ export function startWireguardKeepalives({ hosts, world }: SimulatedCluster): vo
  * Starts checking that no host sends plaintext to any of the current subnets, whatever later happens to the nodes that
  * hold them.
  */
-export function forbidPlaintext(swarm: SimulatedCluster): void {
+export function startPlaintextLeakChecks(swarm: SimulatedCluster): void {
   const claims = swarm.hosts.flatMap((host) => swarm.ownEntryOf(host)?.body.claims ?? [])
   const prefixes = claims.map(({ prefix }) => prefix)
   const seen = new Map(
@@ -94,11 +94,11 @@ export const natSiteFaults = {
   },
   'new-key': (swarm, hosts) => {
     for (const host of hosts) if (host.isRunning) restartWith(swarm, host, 'required')
-    return noRepair
+    return noopRepair
   },
   'nat-forgets': ({ world }, hosts) => {
     for (const { wireguard } of hosts) wireguard.outsidePort = 1_024 + world.random.below(60_000)
-    return noRepair
+    return noopRepair
   },
 } as const satisfies Record<string, Fault>
 
@@ -159,12 +159,12 @@ function natSites(swarm: SimulatedCluster): void {
   const forbid = (...codes: readonly Note['code'][]) => {
     swarm.onNote = (note) => swarm.expect(!codes.includes(note.code), JSON.stringify(note))
   }
-  spreadOverNatSites(swarm, 2)
+  spreadHostsOverNatSites(swarm, 2)
   forbid('node-down', 'missed-by-others', 'encrypted-path-silent')
   swarm.start(hosts, 500)
   swarm.settle('three sites', 30_000)
   swarm.referee.rest(90_000)
-  forbidPlaintext(swarm)
+  startPlaintextLeakChecks(swarm)
 
   forbid('node-evicted', 'eviction-pending', 'encrypted-path-silent')
   swarm.referee.keepTraffic(() => {

@@ -1,12 +1,12 @@
 /** A simulated disk, which loses everything that was not synced before a crash. */
 
 import type { LeaseChange } from '../../src/core/addresses/lease.ts'
-import type { OwnNodeState, StoredLists, StoredState } from '../../src/core/effect.ts'
+import type { OwnNodeState, StoredContainerLists, StoredState } from '../../src/core/effect.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { EntryWithTtl } from '../../src/core/sync-message.ts'
 import type { AsyncResult } from '../../src/ports/async-result.ts'
 import { LeaseTable } from './lease-table.ts'
-import { VirtualPromise } from './virtual-promise.ts'
+import { VirtualTimePromise } from './virtual-promise.ts'
 
 const emptyOwn: OwnNodeState = { entry: undefined, incarnation: 0, announced: [], gateways: [] }
 
@@ -26,7 +26,7 @@ export class FakeStore {
    * began with older ones.
    */
   #newestKnown: readonly EntryWithTtl[] = []
-  #lists: readonly StoredLists[] = []
+  #lists: readonly StoredContainerLists[] = []
   readonly #leases = new LeaseTable()
   #boot = 0
   #state: 'well' | 'full' | 'hung' = 'well'
@@ -74,9 +74,9 @@ export class FakeStore {
     })
   }
 
-  persistLists(lists: StoredLists): AsyncResult<void> {
+  persistLists(lists: StoredContainerLists): AsyncResult<void> {
     return this.#write(() => {
-      this.#lists = withStoredLists(this.#lists, lists)
+      this.#lists = replaceStoredListsOfNode(this.#lists, lists)
     })
   }
 
@@ -94,17 +94,17 @@ export class FakeStore {
       if (this.#state === 'hung') this.#hanging.push(unlessCrashed)
       else this.#later(unlessCrashed)
     }
-    return new VirtualPromise(plan, () => {
+    return new VirtualTimePromise(plan, () => {
       if (this.#state === 'full') throw new Error('ENOSPC')
       change()
     })
   }
 }
 
-export function withStoredLists(
-  all: readonly StoredLists[],
-  { node, lists }: StoredLists,
-): StoredLists[] {
+export function replaceStoredListsOfNode(
+  all: readonly StoredContainerLists[],
+  { node, lists }: StoredContainerLists,
+): StoredContainerLists[] {
   const others = all.filter((each) => each.node !== node)
   return lists.length > 0 ? [...others, { node, lists }] : others
 }

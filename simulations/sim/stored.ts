@@ -4,16 +4,16 @@ import type { Lease } from '../../src/core/addresses/lease.ts'
 import { type Entry, isRecord, type NodeRecord } from '../../src/core/records/record.ts'
 import type { SimulatedHost } from './host.ts'
 
-export function storedOwnEntryOf(host: SimulatedHost): Entry<NodeRecord> | undefined {
+export function loadOwnSignedRecord(host: SimulatedHost): Entry<NodeRecord> | undefined {
   const { entry } = host.store.load().own
   return entry && isRecord(entry) ? entry : undefined
 }
 
-export const storedOwnRecordOf = (host: SimulatedHost): NodeRecord | undefined =>
-  storedOwnEntryOf(host)?.body
+export const loadOwnRecord = (host: SimulatedHost): NodeRecord | undefined =>
+  loadOwnSignedRecord(host)?.body
 
 /** Returns all records and tombstones on a host's disk, including its own. */
-export function storedEntriesOf({ store }: SimulatedHost): Entry[] {
+export function loadAllSignedEntries({ store }: SimulatedHost): Entry[] {
   const { known, own } = store.load()
   return [...known.map(({ entry }) => entry), ...(own.entry ? [own.entry] : [])]
 }

@@ -11,10 +11,10 @@ import type { SimulatedHost } from './host.ts'
 import { Random } from './random.ts'
 import { defaultScenarioPool, firstHostAsSeed, type Scenario } from './scenario.ts'
 import {
-  forbidPlaintext,
   natSiteFaults,
-  placeBehindOneRouter,
-  spreadOverNatSites,
+  placeHostsBehindOneRouter,
+  spreadHostsOverNatSites,
+  startPlaintextLeakChecks,
 } from './sites.ts'
 import { hostMoveFaults, networkFaults } from './travels.ts'
 import { randomUnderlayConditions } from './underlay.ts'
@@ -46,7 +46,7 @@ const harmless =
   /^(crash|freeze|slow-|hung-|full-|failing-|clock-|mass-|overrun|upgrade|restored-|containers)/
 
 /** True if the run for this random seed puts most hosts behind NAT and makes all hosts require encryption. */
-export const stormUsesNat = (seed: number): boolean => seed % 13 >= 10
+export const isNatStormSeed = (seed: number): boolean => seed % 13 >= 10
 
 /**
  * Generates the faults for a random seed. Network faults are picked separately, because there are so few kinds that
@@ -64,7 +64,7 @@ export function pickRandomFaults(seed: number): RandomFault[] {
       share: random.next() ** 2,
     })).sort(byTime)
   }
-  return stormUsesNat(seed)
+  return isNatStormSeed(seed)
     ? [
         ...draw({ ...faults, ...natSiteFaults }, 1 + random.below(12)),
         ...draw({ ...networkFaults, ...hostMoveFaults }, 1 + random.below(4)),
@@ -107,12 +107,12 @@ export const faultStormScenario = (
     ...(seed % 3 === 0 && { tenureMs: 3_000, reclaimMs: 6_000, tombstoneMs: 18_000 }),
   },
   play: (swarm) => {
-    if (stormUsesNat(seed) && seed % 5 === 1) placeBehindOneRouter(swarm)
-    else if (stormUsesNat(seed)) spreadOverNatSites(swarm, 13 - (seed % 13))
+    if (isNatStormSeed(seed) && seed % 5 === 1) placeHostsBehindOneRouter(swarm)
+    else if (isNatStormSeed(seed)) spreadHostsOverNatSites(swarm, 13 - (seed % 13))
     else if (seed % 7 < 2) roughen(swarm)
     play(
       swarm,
-      stormUsesNat(seed) ? 1 : 1 + ((seed % 5) % 3),
+      isNatStormSeed(seed) ? 1 : 1 + ((seed % 5) % 3),
       pickRandomFaults(seed)
         .filter((_, place) => only === undefined || only.has(place))
         .sort(byTime),
@@ -149,7 +149,7 @@ function play(
   // Half of the runs start with containers, whose addresses and names must survive the faults.
   if (world.random.chance(0.5)) for (const host of swarm.hosts) swarm.tryAllocate(host)
   world.runFor(5_000)
-  if (swarm.host(0).encryption) forbidPlaintext(swarm)
+  if (swarm.host(0).encryption) startPlaintextLeakChecks(swarm)
   swarm.referee.keepTraffic(() => {
     const endsAt = world.now + stormMs + faultMsMax
     story?.duringHarmlessFaults()

@@ -17,7 +17,7 @@ export interface TrafficEndpoint extends Socket {
 }
 
 /** Checks that the containers of `host` exchange packets with those of `others`, and with the outside. */
-export function checkTraffic(
+export function checkContainerConnectivity(
   host: TrafficEndpoint,
   others: Iterable<TrafficEndpoint>,
 ): Violation[] {

@@ -6,9 +6,9 @@
 import { defaultTiming } from '../../src/core/config.ts'
 import { addressOf, prefixOf } from '../literal.ts'
 import type { SimulatedCluster } from './cluster.ts'
-import { type Fault, faults, noRepair, startStoppedHosts } from './faults.ts'
+import { type Fault, faults, noopRepair, startStoppedHosts } from './faults.ts'
 import type { SimulatedHost } from './host.ts'
-import { uplinkIndex } from './kernel.ts'
+import { uplinkIfindex } from './kernel.ts'
 import { locationBehindNat, type NetworkLocation } from './location.ts'
 
 const home = locationBehindNat(addressOf('203.0.113.77'))
@@ -21,7 +21,11 @@ const visitMsMin = 10_000
 export const networkFaults = {
   // Diverts all traffic with a policy rule, as another VPN does when it uses an exit node.
   'policy-rule': (_swarm, hosts) => {
-    const target = { type: 'via', nextHop: addressOf('100.64.0.1'), ifindex: uplinkIndex } as const
+    const target = {
+      type: 'via',
+      nextHop: addressOf('100.64.0.1'),
+      ifindex: uplinkIfindex,
+    } as const
     const route = { prefix: prefixOf('0.0.0.0/0'), metric: 0, otherTable: 52, target, owned: false }
     for (const { kernel } of hosts) {
       kernel.putRoute(route)
@@ -48,7 +52,7 @@ export const networkFaults = {
   'late-seed': (swarm, hosts) => {
     const { network, world } = swarm
     const host = hosts.at(-1)
-    if (!host?.isRunning || host === swarm.host(0)) return noRepair
+    if (!host?.isRunning || host === swarm.host(0)) return noopRepair
     const { self } = host.config
     swarm.crash(host)
     network.mute(
@@ -62,7 +66,7 @@ export const networkFaults = {
     host.connectNow(swarm.host(0))
     world.runFor(1_000)
     network.clog(self, 0)
-    return noRepair
+    return noopRepair
   },
 } as const satisfies Record<string, Fault>
 
@@ -72,7 +76,7 @@ export const hostMoveFaults = {
   // network until the operator evicts it.
   'return-set-up-anew': (swarm, hosts) => {
     const host = hosts.findLast(({ location }) => location.outside)
-    if (!host) return noRepair
+    if (!host) return noopRepair
     const { location, place } = host
     swarm.relocate(host, home)
     swarm.world.runFor(visitMsMin)
@@ -120,7 +124,7 @@ function visit(
   const { random } = swarm.world
   const host = hosts.findLast(({ location }) => location.outside)
   const to = host && destination(host.location)
-  if (!host || !to) return noRepair
+  if (!host || !to) return noopRepair
   const { location: from, place } = host
   swarm.relocate(host, to)
   swarm.world.runFor(visitMsMin)

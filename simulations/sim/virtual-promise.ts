@@ -2,7 +2,7 @@
 
 import type { AsyncResult } from '../../src/ports/async-result.ts'
 
-export class VirtualPromise<T> implements AsyncResult<T> {
+export class VirtualTimePromise<T> implements AsyncResult<T> {
   readonly #plan: (callback: () => void) => void
   readonly #value: () => T
 

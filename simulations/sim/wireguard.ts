@@ -4,14 +4,14 @@ import type { Address } from '../../src/core/ip/address.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
 import { hostPrefix } from '../../src/core/ip/prefix.ts'
 import { PrefixTrie } from '../../src/core/ip/prefix-trie.ts'
-import type { ResourceOutcome, WireguardState } from '../../src/core/kernel/resources.ts'
+import type { ResourceReconcileResult, WireguardState } from '../../src/core/kernel/resources.ts'
 import type {
   PeerEndpoint,
   WireguardDevicePeer,
   WireguardPeerChange,
 } from '../../src/core/paths/encryption/wireguard-peers.ts'
 import {
-  countersOfKeepalivePeers,
+  rxBytesOfKeepalivePeers,
   WireguardPeerPlanner,
 } from '../../src/core/paths/encryption/wireguard-peers.ts'
 import { isEqual } from '../../src/core/step/equal.ts'
@@ -53,7 +53,7 @@ export class FakeWireguard {
   }
 
   /** Creates the function with which one agent process configures the device. */
-  adapter(publicKey: string): (wanted: WireguardState | undefined) => ResourceOutcome {
+  adapter(publicKey: string): (wanted: WireguardState | undefined) => ResourceReconcileResult {
     const changes = new WireguardPeerPlanner()
     return (wanted) => {
       if (this.kernel.linkIndex(wireguardDeviceName) === undefined) {
@@ -69,7 +69,7 @@ export class FakeWireguard {
         allowed: byKey.get(key)?.map(({ prefix }) => prefix) ?? [],
       }))
       for (const change of changes.take(wanted?.peers ?? [], found)) this.#apply(change)
-      return { counters: countersOfKeepalivePeers(wanted?.peers ?? [], found) }
+      return { counters: rxBytesOfKeepalivePeers(wanted?.peers ?? [], found) }
     }
   }
 

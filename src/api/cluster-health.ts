@@ -1,6 +1,6 @@
 /** Asks all nodes for their health, and lists them, worst first. */
 
-import type { MissingReportReason, NodeHealth } from '../core/health.ts'
+import type { MissingHealthReportReason, NodeHealth } from '../core/health.ts'
 import type { ConvergenceStatus } from '../core/view.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 import type { ClusterHealthResponse, HostHealthMessage } from '../wire/proto/starling.ts'
@@ -10,10 +10,10 @@ const worstFirst = ['unknown', 'not-converged', 'problems', 'ok']
 
 export async function queryClusterHealth(operator: AgentControl): Promise<ClusterHealthResponse> {
   const { health = [] } = unwrapCommandResult(await operator.command({ type: 'survey' }))
-  return healthMessage(health)
+  return toClusterHealthResponse(health)
 }
 
-export function healthMessage(health: readonly NodeHealth[]): ClusterHealthResponse {
+export function toClusterHealthResponse(health: readonly NodeHealth[]): ClusterHealthResponse {
   const byName = new Intl.Collator('en', { numeric: true }).compare
   const hasError = ({ problems }: HostHealthMessage) =>
     problems.some(({ level }) => level === 'error')
@@ -43,7 +43,7 @@ function hostMessage({ report, ...host }: NodeHealth): HostHealthMessage {
   return { ...rest, state: problemCount > 0 ? 'problems' : 'ok', reason: '' }
 }
 
-const reasons: Readonly<Record<MissingReportReason, string>> = {
+const reasons: Readonly<Record<MissingHealthReportReason, string>> = {
   'agent-down': 'its agent does not answer',
   'host-down': 'the host does not answer',
   displaced: 'another node has its address',

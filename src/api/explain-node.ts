@@ -9,7 +9,7 @@ import type { AgentView, ClaimView, NodeView } from '../core/view.ts'
 import type * as api from '../wire/proto/starling.ts'
 import { CallRefusedError } from './grpc-handlers.ts'
 import { formatTimestamp } from './lease-views.ts'
-import { claimMessage, type LinkNames, peerMessage, routeMessage } from './views.ts'
+import { claimMessage, type LinkNamesByIndex, peerMessage, routeMessage } from './views.ts'
 
 /**
  * The maximum length of each list in a response. A broad prefix could otherwise match every subnet and route in the
@@ -21,12 +21,12 @@ const idsMax = 8
 export function explainPrefix(
   live: AgentView,
   prefix: Prefix,
-  links: LinkNames,
+  links: LinkNamesByIndex,
 ): api.ExplainPrefixResponse {
   const view = { ...live }
   const claims = view.claims
     .filter(({ claim }) => overlaps(claim.prefix, prefix))
-    .sort(compareWinnerFirst)
+    .sort(compareClaimsWinnerFirst)
   const of = (those: (record: NodeRecord) => readonly Prefix[]): api.AnnouncerMessage[] =>
     allNodeRecords(view).flatMap((record) =>
       those(record)
@@ -52,7 +52,7 @@ export function explainPrefix(
 export function explainNode(
   live: AgentView,
   named: string,
-  links: LinkNames,
+  links: LinkNamesByIndex,
 ): api.ExplainNodeResponse {
   const view = { ...live }
   const node = nodeNamed(view, named)
@@ -116,6 +116,6 @@ function differences({ record, self, digestEqual }: NodeView, { own }: AgentView
 const poolText = ({ prefix, subnetLength }: NodeRecord['pools'][number]): string =>
   `${prefix.text} in subnets of /${subnetLength}`
 
-export const compareWinnerFirst = (a: ClaimView, b: ClaimView): number =>
+export const compareClaimsWinnerFirst = (a: ClaimView, b: ClaimView): number =>
   Number(b.standing === 'winner') - Number(a.standing === 'winner') ||
   b.claim.prefix.length - a.claim.prefix.length

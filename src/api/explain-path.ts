@@ -14,7 +14,7 @@ import { CallRefusedError, toCallRefusedError } from './grpc-handlers.ts'
  * Asks a node's agent, possibly the local one, how its host would handle a flow's packets and their replies. Rejects
  * with a `CallRefusedError`.
  */
-export type InspectFlowOnHost = (node: NodeRecord, ends: InspectedFlow) => Promise<InspectResponse>
+export type FlowInspector = (node: NodeRecord, ends: InspectedFlow) => Promise<InspectResponse>
 
 /**
  * How many backends are traced when the destination is a service address. Each backend costs a rate-limited query to
@@ -29,7 +29,7 @@ const targetsMax = 4
 export async function explainPath(
   view: AgentView,
   ends: InspectedFlow,
-  ask: InspectFlowOnHost,
+  ask: FlowInspector,
 ): Promise<ExplainPathResponse> {
   const translation = view.translationOf?.(ends.to)
   if (!translation) return follow(view, ends, ask)
@@ -50,7 +50,7 @@ export async function explainPath(
 async function follow(
   view: AgentView,
   ends: InspectedFlow,
-  ask: InspectFlowOnHost,
+  ask: FlowInspector,
 ): Promise<ExplainPathResponse> {
   const { from, to } = ends
   const near = findAddressOwner(view, from)

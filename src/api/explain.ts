@@ -11,8 +11,8 @@ import type { AgentControl } from '../ports/agent-control.ts'
 import { errorMessageOf } from '../ports/errors.ts'
 import type { HostInspector } from '../ports/inspection.ts'
 import type { ExplainResponse, LeaseMessage } from '../wire/proto/starling.ts'
-import { compareWinnerFirst } from './explain-node.ts'
-import { describeKernelLookup } from './inspect.ts'
+import { compareClaimsWinnerFirst } from './explain-node.ts'
+import { describeKernelRouteLookup } from './inspect.ts'
 import { formatTimestamp, leaseMessages } from './lease-views.ts'
 import { readLinkNames } from './link-names.ts'
 import { claimMessage, peerMessage, routeMessage } from './views.ts'
@@ -21,7 +21,7 @@ import { claimMessage, peerMessage, routeMessage } from './views.ts'
  * Asks another node which container has leased one of that node's addresses. Rejects with a message that can be shown
  * to the user.
  */
-export type FetchLeaseFromNode = (node: NodeRecord, address: Address) => Promise<ExplainResponse>
+export type LeaseFetcher = (node: NodeRecord, address: Address) => Promise<ExplainResponse>
 
 type Holding = Pick<ExplainResponse, 'state' | 'lease' | 'last' | 'released' | 'unanswered'>
 
@@ -32,13 +32,13 @@ export async function explainAddress(
    * The means of querying peers and the kernel. Undefined if another agent forwarded this call, which is then answered
    * without those queries.
    */
-  asks: { readonly askLease: FetchLeaseFromNode; readonly inspection: HostInspector } | undefined,
+  asks: { readonly askLease: LeaseFetcher; readonly inspection: HostInspector } | undefined,
 ): Promise<ExplainResponse> {
   const links = await readLinkNames()
   const view = { ...operator.view() }
   const claims = view.claims
     .filter(({ claim }) => containsAddress(claim.prefix, address))
-    .sort(compareWinnerFirst)
+    .sort(compareClaimsWinnerFirst)
   const [winner] = claims
   const route = routeTo(view.routes, address)
   const held = await findLeaseState(view, {
@@ -56,7 +56,7 @@ export async function explainAddress(
   // which would take seconds and find nothing.
   const kernel =
     asks && translation === ''
-      ? await describeKernelLookup(
+      ? await describeKernelRouteLookup(
           asks.inspection,
           address,
           ({ isLink }) => !isLink || held.lease !== null,
@@ -83,7 +83,7 @@ interface HoldingRequest {
   readonly address: Address
   readonly winner: ClaimView | undefined
   readonly keeper: NodeId | undefined
-  readonly askLease: FetchLeaseFromNode | undefined
+  readonly askLease: LeaseFetcher | undefined
 }
 
 async function findLeaseState(

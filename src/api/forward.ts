@@ -10,14 +10,14 @@ import { type HostInspector, type InspectedFlow, transportProtocols } from '../p
 import type { PeerRpc } from '../ports/peer-rpc.ts'
 import type * as api from '../wire/proto/starling.ts'
 import { createRateLimiter } from './call-limits.ts'
-import { explainAddress, type FetchLeaseFromNode } from './explain.ts'
-import { type InspectFlowOnHost, sanitizeTraceSteps } from './explain-path.ts'
+import { explainAddress, type LeaseFetcher } from './explain.ts'
+import { type FlowInspector, sanitizeTraceSteps } from './explain-path.ts'
 import { CallRefusedError, toCallRefusedError } from './grpc-handlers.ts'
-import { inspectHost } from './inspect.ts'
+import { traceFlowOnThisHost } from './inspect.ts'
 import { parseRequestAddress } from './leases.ts'
 import {
   buildOperatorService,
-  type FeatureService,
+  type FeatureGrpcService,
   serviceMethod,
   type UnaryHandler,
 } from './service.ts'
@@ -28,14 +28,14 @@ import {
 const operatorService = buildOperatorService([])
 
 export const createLeaseFetcher =
-  (remote: PeerRpc): FetchLeaseFromNode =>
+  (remote: PeerRpc): LeaseFetcher =>
   async (node, { text: address }) => {
     const call = { service: operatorService, method: 'Explain', request: { address } }
     return (await forwardCall(remote, node, call)) as api.ExplainResponse
   }
 
 export const createFlowInspector =
-  (remote: PeerRpc): InspectFlowOnHost =>
+  (remote: PeerRpc): FlowInspector =>
   async (node, { from, to, port }) => {
     const request: api.ExplainPathRequest = {
       from: from.text,
@@ -64,7 +64,7 @@ export async function forwardCall(
 /** Answers calls from other nodes. A forwarded call is not forwarded again. */
 export function serveForwardedCalls(
   remote: PeerRpc,
-  services: readonly FeatureService[],
+  services: readonly FeatureGrpcService[],
   {
     operator,
     inspection,
@@ -76,7 +76,7 @@ export function serveForwardedCalls(
     explainAddress(operator, parseRequestAddress(address), undefined)
   const inspect = async (request: api.ExplainPathRequest) => {
     await turn()
-    return inspectHost(operator.view(), inspection, parseFlow(request))
+    return traceFlowOnThisHost(operator.view(), inspection, parseFlow(request))
   }
   const calls = new Map<string, readonly [ServiceDefinition, UnaryHandler]>([
     ...services.flatMap(({ definition, forwarded }) =>

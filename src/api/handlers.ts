@@ -4,19 +4,19 @@ import grpc, { type ServerWritableStream, type UntypedServiceImplementation } fr
 import type { Keyring } from '../core/admission/keyring.ts'
 import type { Command } from '../core/event.ts'
 import { type Prefix, parseInterfaceAddress, parsePrefix } from '../core/ip/prefix.ts'
-import type { DescribeNote } from '../messages/catalogue.ts'
+import type { LogEventDescriber } from '../messages/catalogue.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 import type { Clock } from '../ports/clock.ts'
 import type { HostInspector } from '../ports/inspection.ts'
 import type { SharedFeatureServices } from '../ports/offers.ts'
 import type { PeerRpc } from '../ports/peer-rpc.ts'
-import type { TimestampedNote } from '../ports/telemetry.ts'
+import type { TimestampedLogEvent } from '../ports/telemetry.ts'
 import type * as api from '../wire/proto/starling.ts'
 import { createRateLimiter, type LongRunningCalls } from './call-limits.ts'
 import { queryClusterHealth } from './cluster-health.ts'
 import { explainAddress } from './explain.ts'
 import { explainNode, explainPrefix } from './explain-node.ts'
-import { explainPath, type InspectFlowOnHost } from './explain-path.ts'
+import { explainPath, type FlowInspector } from './explain-path.ts'
 import type { FeatureApi } from './feature.ts'
 import { createFlowInspector, createLeaseFetcher, parseFlow } from './forward.ts'
 import {
@@ -25,20 +25,20 @@ import {
   toGrpcHandlers,
   unwrapCommandResult,
 } from './grpc-handlers.ts'
-import { inspectHost } from './inspect.ts'
+import { traceFlowOnThisHost } from './inspect.ts'
 import { leaseHandlers, parseRequestAddress } from './leases.ts'
 import { readLinkNames } from './link-names.ts'
 import {
   claimMessage,
   eventMessage,
-  type LinkNames,
+  type LinkNamesByIndex,
   peerMessage,
   routeMessage,
   snapshotForStatus,
   statusMessage,
 } from './views.ts'
 import { createConvergenceWaiter } from './wait.ts'
-import { streamNotes } from './watchers.ts'
+import { streamLogEvents } from './watchers.ts'
 
 export interface HandlerDeps {
   readonly operator: AgentControl
@@ -49,15 +49,15 @@ export interface HandlerDeps {
   /** The agent's settings, with secrets masked. */
   readonly settings: readonly api.SettingMessage[]
   /** Returns up to `count` of the agent's latest log events ("notes"), oldest first. */
-  readonly recent: (count: number) => readonly TimestampedNote[]
+  readonly recent: (count: number) => readonly TimestampedLogEvent[]
   /** Reloads the cluster key file. Returns an error message on failure. */
   readonly readKeyring: () => Keyring | string
-  readonly describe: DescribeNote
+  readonly describe: LogEventDescriber
   readonly features: readonly FeatureApi[]
   readonly offers: SharedFeatureServices
 }
 
-export function operatorHandlers(
+export function operatorServiceHandlers(
   deps: HandlerDeps,
   lasting: LongRunningCalls,
   access: 'all' | 'read-only',
@@ -74,7 +74,7 @@ export function operatorHandlers(
     const [links, lacks] = await Promise.all([
       // Skip reading interface names if the kernel's routes are as desired. The status uses the names only to describe
       // routes that differ.
-      view.convergence.kernelEqual ? (new Map() as LinkNames) : readLinkNames(),
+      view.convergence.kernelEqual ? (new Map() as LinkNamesByIndex) : readLinkNames(),
       inabilities(),
     ])
     const base = {
@@ -92,7 +92,7 @@ export function operatorHandlers(
     (call: ServerWritableStream<api.WatchRequest, api.EventMessage>, { signal }) => {
       // Send the headers immediately, so the caller knows that the subscription is active and no later event is missed.
       call.sendMetadata(new grpc.Metadata())
-      signal.addEventListener('abort', streamNotes(deps, call, recent(call.request.last)))
+      signal.addEventListener('abort', streamLogEvents(deps, call, recent(call.request.last)))
     },
   )
 
@@ -154,9 +154,11 @@ function explainHandlers({ operator, remote, inspection, clock }: HandlerDeps) {
   const askLease = createLeaseFetcher(remote)
   const askHost = createFlowInspector(remote)
   const turn = createRateLimiter(explainRateLimit, clock)
-  const ask: InspectFlowOnHost = (node, ends) => {
+  const ask: FlowInspector = (node, ends) => {
     const view = operator.view()
-    return node.origin === view.self ? inspectHost(view, inspection, ends) : askHost(node, ends)
+    return node.origin === view.self
+      ? traceFlowOnThisHost(view, inspection, ends)
+      : askHost(node, ends)
   }
   return {
     Explain: async ({ address }) => {
@@ -172,7 +174,7 @@ function explainHandlers({ operator, remote, inspection, clock }: HandlerDeps) {
     },
     Inspect: async (request) => {
       await turn()
-      return inspectHost(operator.view(), inspection, parseFlow(request))
+      return traceFlowOnThisHost(operator.view(), inspection, parseFlow(request))
     },
   } satisfies Partial<CallHandlers>
 }

@@ -18,12 +18,12 @@ import { findAddressOwner, routeTo } from '../core/paths/explain/owner.ts'
 import type { TraceStep } from '../core/paths/explain/step.ts'
 import {
   type ContainerProbeResult,
-  type HostPacketFacts,
+  type PacketTraceContext,
   tracePacketOnHost,
 } from '../core/paths/explain/trace-host.ts'
 import type { NodeId } from '../core/records/record.ts'
 import type { AgentView } from '../core/view.ts'
-import { describeBaseNote } from '../messages/catalogue.ts'
+import { describeNonFeatureLogEvent } from '../messages/catalogue.ts'
 import type { HostInspector, InspectedFlow } from '../ports/inspection.ts'
 import { readLinkNames } from './link-names.ts'
 import { routeMessage } from './views.ts'
@@ -33,7 +33,7 @@ type Ends = Pick<InspectedFlow, 'from' | 'to'>
 /**
  * Traces a flow through this host. Returns the steps checked for its packets (`there`) and for their replies (`back`).
  */
-export async function inspectHost(
+export async function traceFlowOnThisHost(
   live: AgentView,
   inspection: HostInspector,
   flow: InspectedFlow,
@@ -158,7 +158,10 @@ async function probeReply(
   return answersGateway ? { type: 'gateway-only', asker: hop, gateway, missing } : undefined
 }
 
-const placeholderFacts: Pick<HostPacketFacts, 'input' | 'forwarding' | 'firewall' | 'neighbour'> = {
+const placeholderFacts: Pick<
+  PacketTraceContext,
+  'input' | 'forwarding' | 'firewall' | 'neighbour'
+> = {
   input: undefined,
   forwarding: 'unknown',
   firewall: { verdict: 'unknown', by: '' } satisfies FirewallVerdict,
@@ -175,14 +178,14 @@ function leaseText(view: AgentView, address: Address): string {
  * Returns why the agent's route to `to` does not work, and a fix. If the agent deliberately made the route
  * `unreachable`, this describes the cause, such as a host that is down.
  */
-async function routingOf(view: AgentView, to: Address): Promise<HostPacketFacts['routing']> {
+async function routingOf(view: AgentView, to: Address): Promise<PacketTraceContext['routing']> {
   const route = routeTo(view.routes, to)
   if (!route) return { reason: '', mend: '' }
   const cause =
     route.wanted?.type === 'unreachable' &&
     view.problems.find((problem) => blocksRouteTo(problem, route.origin))
   if (cause) {
-    const { message: reason, fix } = describeBaseNote(cause)
+    const { message: reason, fix } = describeNonFeatureLogEvent(cause)
     return { reason, mend: fix }
   }
   const { reason, mend: fix } = routeMessage(route, view.phase, await readLinkNames())
@@ -205,7 +208,7 @@ function blocksRouteTo(problem: Problem, node: NodeId | undefined): boolean {
  * Describes how the kernel routes packets to an address. If `asks` returns true, also tests whether the next hop
  * answers ARP/NDP.
  */
-export async function describeKernelLookup(
+export async function describeKernelRouteLookup(
   inspection: HostInspector,
   address: Address,
   asks: (lookup: { isLink: boolean }) => boolean,

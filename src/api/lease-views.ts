@@ -31,7 +31,7 @@ const leaseMessage = (lease: Lease, lostTo: string | undefined): LeaseMessage =>
   names: lease.naming?.names ?? [],
 })
 
-export function lostSubnetMessages({
+export function lostSubnetUsageMessages({
   kept,
   claims,
 }: Keeping & Pick<AgentView, 'claims'>): KeptUseMessage[] {

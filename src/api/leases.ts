@@ -1,6 +1,6 @@
 /** Handles calls about containers' addresses: listing, granting and releasing them. */
 
-import type { AddressInUse, Attachment, LeaseSource } from '../core/addresses/lease.ts'
+import type { AddressInUse, ContainerAttachment, LeaseSource } from '../core/addresses/lease.ts'
 import { toDnsNames } from '../core/addresses/naming.ts'
 import type { CommandResult } from '../core/effect.ts'
 import { type Address, type Family, parseAddress } from '../core/ip/address.ts'
@@ -48,7 +48,7 @@ export function leaseHandlers(operator: AgentControl) {
 
 const unwitnessed = { witness: { bootId: '', path: '', inode: '' }, mac: '' } as const
 
-function manual(id: string): Attachment {
+function manual(id: string): ContainerAttachment {
   if (id === '')
     throw new CallRefusedError(
       'invalid-id',
@@ -62,7 +62,7 @@ function manual(id: string): Attachment {
 function released(
   { id, address }: ReleaseLeaseRequest,
   operator: AgentControl,
-): { attachment: Attachment; address: Address | undefined } {
+): { attachment: ContainerAttachment; address: Address | undefined } {
   if (address === '') return { attachment: manual(id), address: undefined }
   const requested = parseRequestAddress(address)
   const lease = operator.view().ipam.at(requested)

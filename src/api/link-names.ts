@@ -1,13 +1,13 @@
 /** Maps interface indexes to names, by reading /proc for the current network namespace. */
 
 import { readFile } from 'node:fs/promises'
-import type { LinkNames } from './views.ts'
+import type { LinkNamesByIndex } from './views.ts'
 
 /**
  * Combines `igmp`, which lists the IPv4 interfaces, with `if_inet6`, which lists the IPv6 interfaces. An interface in
  * neither file carries none of our routes.
  */
-export async function readLinkNames(): Promise<LinkNames> {
+export async function readLinkNames(): Promise<LinkNamesByIndex> {
   const [ipv4, ipv6] = await Promise.all([
     readLines('/proc/self/net/igmp'),
     readLines('/proc/self/net/if_inet6'),

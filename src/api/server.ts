@@ -10,13 +10,13 @@ import { LongRunningCalls } from './call-limits.ts'
 import { explainAddress } from './explain.ts'
 import { createLeaseFetcher, serveForwardedCalls } from './forward.ts'
 import { toGrpcHandlers } from './grpc-handlers.ts'
-import { type HandlerDeps, operatorHandlers } from './handlers.ts'
+import { type HandlerDeps, operatorServiceHandlers } from './handlers.ts'
 import { healthHandlers } from './health.ts'
 import { readProto } from './read-proto.ts'
 import { reflectionHandlers } from './reflection.ts'
 import {
   buildOperatorService,
-  type FeatureService,
+  type FeatureGrpcService,
   loadService,
   type ProtoFile,
   serviceNames,
@@ -43,7 +43,7 @@ export interface ApiOptions extends HandlerDeps {
   readonly group?: string | undefined
   /** The group that may use a separate, read-only socket. If undefined, that socket is not created. */
   readonly readGroup?: string | undefined
-  readonly services?: readonly FeatureService[]
+  readonly services?: readonly FeatureGrpcService[]
 }
 
 type Offer = readonly [
@@ -67,7 +67,7 @@ export async function serveApi(options: ApiOptions): Promise<AgentApiServer> {
   const operatorOffer = (calls: LongRunningCalls, access: 'all' | 'read-only'): Offer => [
     serviceNames.operator,
     buildOperatorService(protos),
-    operatorHandlers(options, calls, access),
+    operatorServiceHandlers(options, calls, access),
   ]
   const files = [
     ...baseFiles,
@@ -157,7 +157,7 @@ function serverOf(
   return server
 }
 
-const offerOf = ({ name, definition, calls }: FeatureService): Offer => [
+const offerOf = ({ name, definition, calls }: FeatureGrpcService): Offer => [
   name,
   definition,
   toGrpcHandlers(calls),

@@ -9,7 +9,7 @@ import { readProto } from './read-proto.ts'
 const descriptor = readProto(new URL('../wire/proto/starling.proto', import.meta.url))
 
 /** A gRPC service that a feature serves in addition to the Operator service. All its calls are unary. */
-export interface FeatureService {
+export interface FeatureGrpcService {
   readonly name: string
   readonly definition: ServiceDefinition
   /** The service's .proto file and its imports. */

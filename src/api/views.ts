@@ -1,7 +1,7 @@
 /** Converts the agent's read-only state (`AgentView`) to API messages. */
 
 import { findProblemCauses } from '../core/codes/causes.ts'
-import { type CodeDescription, levelsBySeverity } from '../core/codes/code.ts'
+import { type DiagnosticMessage, levelsBySeverity } from '../core/codes/code.ts'
 import type { Address } from '../core/ip/address.ts'
 import { gatewayOf } from '../core/ip/pool.ts'
 import { contains } from '../core/ip/prefix.ts'
@@ -10,13 +10,13 @@ import type { PathView } from '../core/paths/findings.ts'
 import type { NodeRecord } from '../core/records/record.ts'
 import { unreachable } from '../core/step/invariant.ts'
 import type { AgentView, ClaimView, NodeView, RouteState, RouteView } from '../core/view.ts'
-import { type DescribeNote, describeBaseNote } from '../messages/catalogue.ts'
-import type { TimestampedNote } from '../ports/telemetry.ts'
+import { describeNonFeatureLogEvent, type LogEventDescriber } from '../messages/catalogue.ts'
+import type { TimestampedLogEvent } from '../ports/telemetry.ts'
 import type * as api from '../wire/proto/starling.ts'
 import { collectInBatches } from './collect-in-batches.ts'
-import { formatTimestamp, lostSubnetMessages, subnetUsageMessage } from './lease-views.ts'
+import { formatTimestamp, lostSubnetUsageMessages, subnetUsageMessage } from './lease-views.ts'
 
-export type LinkNames = ReadonlyMap<number, string>
+export type LinkNamesByIndex = ReadonlyMap<number, string>
 
 /**
  * Takes a snapshot of the agent's live state for a status response. Routes and nodes are copied in batches. Everything
@@ -40,8 +40,8 @@ export async function snapshotForStatus(view: AgentView): Promise<AgentView> {
 export function statusMessage(
   view: AgentView,
   uptimeMs: number,
-  links: LinkNames,
-  describe: DescribeNote,
+  links: LinkNamesByIndex,
+  describe: LogEventDescriber,
 ): Omit<api.StatusResponse, 'inabilities'> {
   // Read once, because each property is computed when it is read and there may be thousands of nodes.
   const { own, nodes, problems, routes, convergence } = view
@@ -75,7 +75,7 @@ export function statusMessage(
     bridge: view.bridge,
     uplink: view.uplink,
     missed: missedMessage(nodes),
-    kept: lostSubnetMessages(view),
+    kept: lostSubnetUsageMessages(view),
     discovery: view.discovery ?? null,
     looksForNobody: view.looksForNobody,
     ...disagreement(nodes),
@@ -171,7 +171,7 @@ export const claimMessage = ({ claim, origin, lost, ...view }: ClaimView): api.C
 export function routeMessage(
   route: RouteView,
   phase: AgentView['phase'],
-  links: LinkNames,
+  links: LinkNamesByIndex,
 ): api.RouteMessage {
   const { message, fix } = explain(route, phase)
   return {
@@ -233,8 +233,8 @@ export const peerMessage = ({ record, self, liveness, ...view }: NodeView): api.
 })
 
 export function eventMessage(
-  { note, timeMs }: TimestampedNote,
-  describe: DescribeNote,
+  { note, timeMs }: TimestampedLogEvent,
+  describe: LogEventDescriber,
   dropped = 0,
 ): api.EventMessage {
   const { code, ...facts } = note
@@ -256,7 +256,7 @@ export function eventMessage(
  */
 function problemMessages(
   { problems: unordered, nodes }: Pick<AgentView, 'problems' | 'nodes'>,
-  describe: DescribeNote,
+  describe: LogEventDescriber,
 ): api.ProblemMessage[] {
   const problems = unordered
     .map((problem) => ({ problem, text: describe(problem) }))
@@ -291,7 +291,7 @@ function routeCounts(routes: readonly RouteView[]): api.RouteCountsMessage {
   }
 }
 
-type Explanation = Pick<CodeDescription, 'message' | 'fix'>
+type Explanation = Pick<DiagnosticMessage, 'message' | 'fix'>
 
 const nothingWrong: Explanation = { message: '', fix: '' }
 
@@ -312,22 +312,31 @@ function explain(route: RouteView, phase: AgentView['phase']): Explanation {
         fix: '',
       }
     case 'alien':
-      return origin ? describeBaseNote({ code: 'route-alien', prefix, origin }) : nothingWrong
+      return origin
+        ? describeNonFeatureLogEvent({ code: 'route-alien', prefix, origin })
+        : nothingWrong
     case 'not-on-link': {
       const { offLink } = route
       return origin && offLink
-        ? describeBaseNote({ code: 'route-off-link', prefix, origin, ...offLink })
+        ? describeNonFeatureLogEvent({ code: 'route-off-link', prefix, origin, ...offLink })
         : nothingWrong
     }
     case 'refused':
       return origin && refusal && kind !== 'leftover'
-        ? describeBaseNote({ code: 'route-refused', prefix, origin, kind, why: refusal, by })
+        ? describeNonFeatureLogEvent({
+            code: 'route-refused',
+            prefix,
+            origin,
+            kind,
+            why: refusal,
+            by,
+          })
         : nothingWrong
     case 'shadowed':
     case 'dead':
       return bypassText(route)
     case 'failed':
-      return describeBaseNote({ code: 'route-failed', prefix, error: route.error })
+      return describeNonFeatureLogEvent({ code: 'route-failed', prefix, error: route.error })
     default:
       return unreachable(route.state)
   }
@@ -335,18 +344,18 @@ function explain(route: RouteView, phase: AgentView['phase']): Explanation {
 
 function bypassText({ prefix, shadow }: RouteView): Explanation {
   if (shadow?.type !== 'shadowed')
-    return describeBaseNote({ code: 'route-dead', prefix: prefix.text })
+    return describeNonFeatureLogEvent({ code: 'route-dead', prefix: prefix.text })
   const { type: _, ...facts } = shadow
-  return describeBaseNote({ code: 'route-shadowed', prefix: prefix.text, ...facts })
+  return describeNonFeatureLogEvent({ code: 'route-shadowed', prefix: prefix.text, ...facts })
 }
 
-const kernelMessage = (route: KernelRoute, links: LinkNames): api.KernelRouteMessage => ({
+const kernelMessage = (route: KernelRoute, links: LinkNamesByIndex): api.KernelRouteMessage => ({
   target: targetMessage(route.target, links),
   owned: route.owned,
   metric: route.metric,
 })
 
-function targetMessage(target: RouteTarget, links: LinkNames): api.TargetMessage {
+function targetMessage(target: RouteTarget, links: LinkNamesByIndex): api.TargetMessage {
   const ifindex = target.type === 'unreachable' ? undefined : target.ifindex
   return {
     type: target.type,
@@ -362,5 +371,5 @@ const nextHopOf = (target: RouteTarget): Address | undefined =>
  * Returns an interface's name. Returns an empty string for index 0, which in a route means that the kernel chooses the
  * interface.
  */
-const linkName = (ifindex: number, links: LinkNames): string =>
+const linkName = (ifindex: number, links: LinkNamesByIndex): string =>
   ifindex === 0 ? '' : (links.get(ifindex) ?? `if${ifindex}`)

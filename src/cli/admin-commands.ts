@@ -6,11 +6,15 @@
 import { homedir } from 'node:os'
 import { join } from 'node:path'
 import { type Command, Option } from 'commander'
-import { type CommandRunner, countParser, withAgentOptions } from './command-runner.ts'
+import {
+  type CommandRegistrationContext,
+  countOptionParser,
+  withSocketAndJsonOptions,
+} from './command-runner.ts'
 
 const operator = () => import('./admin.ts')
 
-export function addAdminCommands({ program, run }: CommandRunner): void {
+export function addAdminCommands({ program, run }: CommandRegistrationContext): void {
   const admin = program
     .command('admin')
     .description("Admit nodes by name. Run this on the operator's machine, outside the cluster.")
@@ -39,7 +43,7 @@ export function addAdminCommands({ program, run }: CommandRunner): void {
     .argument('<id>', 'id of a node or of a join token')
     .action(run(operator, 'revokeCredential'))
   signing('token', 'Create join tokens. Each admits one node.')
-    .option('--count <number>', 'how many', countParser(1), 1)
+    .option('--count <number>', 'how many', countOptionParser(1), 1)
     .option(
       '--until <time>',
       'how long their nodes are admitted: until a date, or for a time such as 90d',
@@ -49,7 +53,7 @@ export function addAdminCommands({ program, run }: CommandRunner): void {
   offline('show', 'Print the certificates, revocations and tokens in a file.')
     .argument('<file>', '- means standard input')
     .action(run(operator, 'showCredentials'))
-  withAgentOptions(
+  withSocketAndJsonOptions(
     admin.command('install'),
     'Install a certificate on the running agent, or pass a revocation to the cluster.',
   )

@@ -13,13 +13,13 @@ import { type Prefix, parsePrefix } from '../core/ip/prefix.ts'
 import { toPrintable } from '../core/text/printable.ts'
 import {
   createCredentialVerifier,
+  createJoinToken,
   formatCredential,
+  formatJoinToken,
   formatOperatorKey,
-  formatToken,
   type JoinToken,
-  makeToken,
   parseCredentials,
-  parseToken,
+  parseJoinToken,
   signCertificate,
   signRevocation,
 } from '../wire/credential.ts'
@@ -31,7 +31,7 @@ import {
   type CommonOptions,
   callAndPrint,
   exitCode,
-  formatMessage,
+  formatMessageResponse,
   printJson,
   reportFailure,
 } from './session.ts'
@@ -172,15 +172,15 @@ export async function createJoinTokens(options: TokenOptions): Promise<number> {
     throw usage(`${names} is not a name pattern: use letters, digits, . _ - and *`)
   return signing(options, ({ cluster, keys }, serial, notAfterMs) => {
     const grant = { cluster, serial, names, notAfterMs }
-    const made = Array.from({ length: count }, () => makeToken(grant, keys, randomBytes(32)))
+    const made = Array.from({ length: count }, () => createJoinToken(grant, keys, randomBytes(32)))
     const json = made.map((each) => ({
       /** Id of the token, for `starling admin revoke`. */
       id: nodeIdOf(each.keys.publicKey),
       /** The token itself, which is secret. */
-      token: formatToken(each),
+      token: formatJoinToken(each),
     }))
     return {
-      lines: made.map(formatToken),
+      lines: made.map(formatJoinToken),
       json: {
         /** Always `tokens`. */
         kind: 'tokens',
@@ -200,7 +200,7 @@ export async function showCredentials(file: string, options: Offline): Promise<n
   const read = createCredentialVerifier([])
   for (const line of lines) {
     if (line.startsWith('#')) continue
-    const made = parseToken(line)
+    const made = parseJoinToken(line)
     const [bytes] = parseCredentials(line) ?? []
     const credential = bytes && read(bytes)
     if (made) shown.push(shownToken(made))
@@ -227,7 +227,7 @@ export async function installCredentials(file: string, shared: CommonOptions): P
     throw usage(
       `${file} holds neither a certificate nor a revocation: give it what starling admin admit or revoke printed`,
     )
-  return callAndPrint(shared, 'InstallCertificate', { papers: credentials }, formatMessage)
+  return callAndPrint(shared, 'InstallCertificate', { papers: credentials }, formatMessageResponse)
 }
 
 interface Shown {

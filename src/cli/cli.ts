@@ -4,16 +4,16 @@ import { Command, CommanderError } from 'commander'
 import { version } from '../config/version.ts'
 import { CodedError } from '../ports/errors.ts'
 import { addAdminCommands } from './admin-commands.ts'
-import { type CommandRunner, commandsWithOwnFlagParsing } from './command-runner.ts'
+import { type CommandRegistrationContext, commandsWithOwnFlagParsing } from './command-runner.ts'
 import {
-  addChangeCommands,
   addHelpCommands,
-  addInspectCommands,
   addIpCommands,
+  addMutatingCommands,
+  addReadOnlyCommands,
 } from './commands.ts'
 import { addExamples, parseExamples } from './examples.ts'
 import { type CliFeatures, loadFeatureCommands } from './feature.ts'
-import { helpLayout, helpParagraph } from './help-layout.ts'
+import { helpLayout, wrapHelpParagraph } from './help-layout.ts'
 import { exitCode, parseOutputFlags, reportFailure } from './session.ts'
 
 export async function runCli(args: readonly string[], features: CliFeatures): Promise<number> {
@@ -27,7 +27,7 @@ export async function runCli(args: readonly string[], features: CliFeatures): Pr
 }
 
 async function runCommand(args: readonly string[], features: CliFeatures): Promise<number> {
-  if (args.length === 0) return (await import('./first-steps.ts')).printFirstSteps()
+  if (args.length === 0) return (await import('./first-steps.ts')).printGettingStarted()
   const [command, ...rest] = args
   const asksForHelp = rest.includes('--help') || rest.includes('-h')
   if (command === 'up' && !asksForHelp)
@@ -42,11 +42,11 @@ async function runCommand(args: readonly string[], features: CliFeatures): Promi
   const program = await createProgram(features, outcome)
   const [subject = ''] = command === 'help' ? rest : args
   if (commandsWithOwnFlagParsing.includes(subject)) {
-    const [{ addSettingsHelp }, { schemaOf }] = await Promise.all([
+    const [{ addSettingsHelp }, { settingsSchemaOf }] = await Promise.all([
       import('./settings-help.ts'),
       import('../config/schema.ts'),
     ])
-    addSettingsHelp(program, schemaOf(features))
+    addSettingsHelp(program, settingsSchemaOf(features))
   }
   try {
     await program.parseAsync([...args], { from: 'user' })
@@ -78,7 +78,7 @@ export async function createProgram(
     .helpCommand(false)
     .configureHelp(helpLayout)
     .configureOutput({ outputError: (text, write) => write(text.replace(/^error:/, 'starling:')) })
-    .addHelpText('after', () => `\n${helpParagraph(exitCodesText)}`)
+    .addHelpText('after', () => `\n${wrapHelpParagraph(exitCodesText)}`)
   program
     .command('up')
     .description('Set this host up: settings, key, service and container runtimes.')
@@ -120,7 +120,7 @@ export async function createProgram(
     .option('--anonymize', 'in the bundle, replace names and addresses')
     .helpGroup('See:')
 
-  const run: CommandRunner['run'] =
+  const run: CommandRegistrationContext['run'] =
     (load, name) =>
     async (...given) => {
       const module = await load()
@@ -128,8 +128,8 @@ export async function createProgram(
     }
   const means = { program, features, run }
   const featureCommands = await loadFeatureCommands(features)
-  addInspectCommands(means)
-  addChangeCommands(means)
+  addReadOnlyCommands(means)
+  addMutatingCommands(means)
   addIpCommands(means)
   for (const { addCommands } of featureCommands) addCommands(means)
   addAdminCommands(means)

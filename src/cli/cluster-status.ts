@@ -1,7 +1,7 @@
 /** Implements `starling status --cluster`: one line for each host, worst first, and then what to do. */
 
 import { toPrintable } from '../core/text/printable.ts'
-import { clusterVerdictOf, hostStateDisplayOf } from '../messages/status/cluster.ts'
+import { summarizeClusterHealth, toneAndLabelForHostState } from '../messages/status/cluster.ts'
 import type { ClusterHealthResponse, HostHealthMessage } from '../wire/proto/starling.ts'
 import {
   formatStatusSummary,
@@ -10,11 +10,17 @@ import {
   type TableColumn,
   wrapText,
 } from './layout.ts'
-import { actionTimeoutMs, type CommonOptions, exitCode, printResult, withAgent } from './session.ts'
+import {
+  type CommonOptions,
+  exitCode,
+  mutatingCallTimeoutMs,
+  printResult,
+  withAgentClient,
+} from './session.ts'
 
 export const clusterStatusCommand = (options: CommonOptions): Promise<number> =>
-  withAgent(options, async (agent) => {
-    const health = await agent.call('ClusterHealth', {}, actionTimeoutMs)
+  withAgentClient(options, async (agent) => {
+    const health = await agent.call('ClusterHealth', {}, mutatingCallTimeoutMs)
     printResult(options, health, () => clusterText(health).join('\n'))
     return health.well ? exitCode.fine : exitCode.failed
   })
@@ -22,7 +28,7 @@ export const clusterStatusCommand = (options: CommonOptions): Promise<number> =>
 function clusterText(health: ClusterHealthResponse): string[] {
   const [titles = '', ...rows] = formatTable(health.hosts, columns)
   return [
-    ...formatStatusSummary(clusterVerdictOf(health)),
+    ...formatStatusSummary(summarizeClusterHealth(health)),
     '',
     titles,
     ...rows,
@@ -34,8 +40,8 @@ const columns: readonly TableColumn<HostHealthMessage>[] = [
   { title: 'HOST', text: ({ name }) => name, shorten: { to: 24, keep: 'start' } },
   {
     title: 'STATE',
-    text: ({ state }) => hostStateDisplayOf(state).word,
-    format: ({ state }) => severityColours[hostStateDisplayOf(state).tone],
+    text: ({ state }) => toneAndLabelForHostState(state).word,
+    format: ({ state }) => severityColours[toneAndLabelForHostState(state).tone],
   },
   { title: 'VERSION', text: ({ software }) => software, shorten: { to: 12, keep: 'start' } },
   { title: 'PROBLEMS', text: problemsText, shorten: { to: 30, keep: 'start' } },

@@ -3,7 +3,7 @@
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import { socketFromEnvironment } from '../config/socket-path.ts'
 
-export type { CommandRunner } from './feature.ts'
+export type { CommandRegistrationContext } from './feature.ts'
 
 /**
  * These commands parse their flags themselves, so that they can report all errors at once. Commander only prints their
@@ -18,7 +18,7 @@ export const commandsWithOwnFlagParsing: readonly string[] = [
 ]
 
 /** Adds the description, `--socket` and `--json` to a command that calls the agent. */
-export const withAgentOptions = (command: Command, about: string): Command =>
+export const withSocketAndJsonOptions = (command: Command, about: string): Command =>
   withSocketOption(command.option('--json', 'print JSON'), about)
 
 /** Adds only the description and `--socket`, for commands without JSON output. */
@@ -31,7 +31,7 @@ export const withSocketOption = (command: Command, about: string): Command =>
       ),
     )
 
-export const countParser = (least: number) => (text: string) => {
+export const countOptionParser = (least: number) => (text: string) => {
   if (/^[0-9]{1,4}$/.test(text) && Number(text) >= least && Number(text) <= 1_000)
     return Number(text)
   throw new InvalidArgumentError(`Give a whole number from ${least} to 1000.`)

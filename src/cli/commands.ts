@@ -2,17 +2,17 @@
 
 import { Argument, type Command, InvalidArgumentError, Option } from 'commander'
 import {
-  type CommandRunner,
-  countParser,
-  withAgentOptions,
+  type CommandRegistrationContext,
+  countOptionParser,
+  withSocketAndJsonOptions,
   withSocketOption,
 } from './command-runner.ts'
 
 const lists = () => import('./lists.ts')
 
-export function addInspectCommands({ program, run }: CommandRunner): void {
+export function addReadOnlyCommands({ program, run }: CommandRegistrationContext): void {
   const see = (name: string, about: string): Command =>
-    withAgentOptions(program.command(name), about).helpGroup('See:')
+    withSocketAndJsonOptions(program.command(name), about).helpGroup('See:')
 
   see('status', 'Show whether all is well, and what to do if it is not. Exits with 0 if it is.')
     .option(
@@ -46,7 +46,12 @@ export function addInspectCommands({ program, run }: CommandRunner): void {
     )
     .action(run(() => import('./explain.ts'), 'explainCommand'))
   see('watch', 'Print events as they happen.')
-    .option('--last <count>', 'start with this many past events, at most 1000', countParser(0), 0)
+    .option(
+      '--last <count>',
+      'start with this many past events, at most 1000',
+      countOptionParser(0),
+      0,
+    )
     .action(run(() => import('./watch.ts'), 'watchCommand'))
 }
 
@@ -66,9 +71,9 @@ function seconds(text: string): number {
 const actions = () => import('./actions.ts')
 
 /** Adds commands that change announcements, kernel routes and the membership of nodes. */
-export function addChangeCommands({ program, run }: CommandRunner): void {
+export function addMutatingCommands({ program, run }: CommandRegistrationContext): void {
   const change = (name: string, about: string): Command =>
-    withAgentOptions(program.command(name), about).helpGroup('Change:')
+    withSocketAndJsonOptions(program.command(name), about).helpGroup('Change:')
 
   change('set', 'Change settings of this host, and restart its agent.')
     .argument('[setting=value...]', 'commas separate the values of a list')
@@ -115,32 +120,43 @@ const collect = (value: string, before: readonly string[] = []): string[] => [..
 
 const keys = () => import('./key/key.ts')
 
-function addKey({ program, run }: Pick<CommandRunner, 'program' | 'run'>): void {
+function addKey({ program, run }: Pick<CommandRegistrationContext, 'program' | 'run'>): void {
   const key = program.command('key').description('Change the cluster key.').helpGroup('Change:')
-  withAgentOptions(key.command('rotate'), 'Make a new key, and print the line for the other hosts.')
+  withSocketAndJsonOptions(
+    key.command('rotate'),
+    'Make a new key, and print the line for the other hosts.',
+  )
     .option('--without <node...>', 'lock these nodes out: names, addresses or ids')
     .option('--dry-run', dryRunText)
     .action(run(keys, 'rotateKey'))
-  withAgentOptions(key.command('switch'), 'Switch this host to the key that another host has made.')
+  withSocketAndJsonOptions(
+    key.command('switch'),
+    'Switch this host to the key that another host has made.',
+  )
     .argument('<key>', 'what starling key rotate printed, or - for standard input')
     .option('--dry-run', dryRunText)
     .action(run(keys, 'switchKey'))
-  withAgentOptions(key.command('show'), 'Print the line of the last rotation again.').action(
-    run(keys, 'showKeySwitchCommand'),
-  )
+  withSocketAndJsonOptions(
+    key.command('show'),
+    'Print the line of the last rotation again.',
+  ).action(run(keys, 'printCommandToSwitchKey'))
 }
 
 const leases = () => import('./ip.ts')
 
-export function addIpCommands({ program, run }: CommandRunner): void {
+export function addIpCommands({ program, run }: CommandRegistrationContext): void {
   const ip = program
     .command('ip')
     .description("Manage the addresses of this host's containers.")
     .helpGroup('Containers:')
-  withAgentOptions(ip.command('list'), 'List who has which address, and how many are free.').action(
-    run(leases, 'listLeases'),
+  withSocketAndJsonOptions(
+    ip.command('list'),
+    'List who has which address, and how many are free.',
+  ).action(run(leases, 'listLeases'))
+  withSocketAndJsonOptions(
+    ip.command('allocate'),
+    'Grant addresses to something that no runtime manages.',
   )
-  withAgentOptions(ip.command('allocate'), 'Grant addresses to something that no runtime manages.')
     .argument('<id>', 'any name; the same id gets the same addresses')
     .option('--address <address...>', 'grant exactly these addresses')
     .option(
@@ -148,16 +164,19 @@ export function addIpCommands({ program, run }: CommandRunner): void {
       'its DNS name; a later request by this name gets the same addresses while they are free',
     )
     .action(run(leases, 'allocateLease'))
-  withAgentOptions(ip.command('release'), 'Release one address, or all addresses of an id.')
+  withSocketAndJsonOptions(ip.command('release'), 'Release one address, or all addresses of an id.')
     .argument('<address|id>')
     .action(run(leases, 'releaseLease'))
-  withAgentOptions(ip.command('adopt'), 'Rebuild lost leases from what CNI runtimes remember.')
+  withSocketAndJsonOptions(
+    ip.command('adopt'),
+    'Rebuild lost leases from what CNI runtimes remember.',
+  )
     .option('--from <directory>', 'cache of the CNI runtime', '/var/lib/cni/results')
     .action(run(leases, 'adoptCniLeases'))
 }
 
 /** Adds help and shell completion. */
-export function addHelpCommands(runner: CommandRunner): void {
+export function addHelpCommands(runner: CommandRegistrationContext): void {
   const { program, run } = runner
   program
     .command('help')

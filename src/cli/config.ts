@@ -5,7 +5,7 @@
 
 import { readStoredPools } from '../adapters/store/store.ts'
 import { formatConfigProblems, loadConfig } from '../config/config.ts'
-import { schemaOf } from '../config/schema.ts'
+import { settingsSchemaOf } from '../config/schema.ts'
 import type { EffectiveSetting, LoadedConfig } from '../config/source.ts'
 import type { CliFeatures } from './feature.ts'
 import { formatTable, type TableColumn } from './layout.ts'
@@ -47,7 +47,7 @@ export function loadConfigOrReport(
   others: readonly string[],
   features: CliFeatures,
 ): LoadedConfig | undefined {
-  const schema = schemaOf(features)
+  const schema = settingsSchemaOf(features)
   const result = loadConfig({
     schema,
     args,

@@ -1,7 +1,7 @@
 /** Examples for the help. Each example runs as written once the host names and addresses are adapted. */
 
 import type { Command } from 'commander'
-import { helpCommandLine, helpParagraph } from './help-layout.ts'
+import { wrapHelpCommandLine, wrapHelpParagraph } from './help-layout.ts'
 
 export interface HelpExample {
   readonly about: string
@@ -196,4 +196,4 @@ export function addExamples(command: Command, examples: Examples, above = ''): v
 }
 
 const helpText = (own: readonly HelpExample[]): string =>
-  `\nExamples:\n${own.map(({ about, line }) => `${helpParagraph(about, '  # ')}\n${helpCommandLine(line)}`).join('\n')}`
+  `\nExamples:\n${own.map(({ about, line }) => `${wrapHelpParagraph(about, '  # ')}\n${wrapHelpCommandLine(line)}`).join('\n')}`

@@ -21,13 +21,13 @@ import { colourize, formatLabelledRows, wrapText } from './layout.ts'
 import { formatLeaseHolder } from './lease-text.ts'
 import { resolveNodeOrContainer } from './resolve-name.ts'
 import {
-  actionTimeoutMs,
   type CommonOptions,
   callAndPrint,
   exitCode,
+  mutatingCallTimeoutMs,
   printResult,
   reportFailure,
-  withAgent,
+  withAgentClient,
 } from './session.ts'
 
 type Rows = readonly (readonly [label: string, text: string])[]
@@ -67,13 +67,13 @@ export async function explainCommand(
     const text = `${JSON.stringify(target)} is not an address, prefix or name`
     return reportFailure(shared, 'usage', `${text}: starling peers lists the nodes`)
   }
-  return withAgent(shared, async (agent) => {
+  return withAgentClient(shared, async (agent) => {
     const named = await resolveNodeOrContainer(agent, target, shared.features)
     if ('code' in named) return reportFailure(shared, named.code, named.message)
     if (named.node) return printResult(shared, named.node, (answer) => textOf(nodeRows(answer)))
     const [address = ''] = named.addresses
     const row = ['name', `${target} has ${named.addresses.join(' and ')}`] as const
-    const answer = await agent.call('Explain', { address }, actionTimeoutMs)
+    const answer = await agent.call('Explain', { address }, mutatingCallTimeoutMs)
     return printResult(shared, answer, () => textOf([row, ...addressRows(answer)]))
   })
 }
@@ -88,7 +88,7 @@ async function explainEnds(ends: readonly string[], shared: Options): Promise<nu
     const message = `${JSON.stringify(wrong)} is not an address or name: a path needs one at each end`
     return reportFailure(shared, 'usage', message)
   }
-  return withAgent(shared, async (agent) => {
+  return withAgentClient(shared, async (agent) => {
     const found: (readonly string[])[] = []
     for (const end of ends) {
       const address = parseAddress(end)
@@ -246,7 +246,7 @@ async function explainPath(
   request: api.ExplainPathRequest,
   shared: CommonOptions,
 ): Promise<number> {
-  const answer = await agent.call('ExplainPath', request, actionTimeoutMs)
+  const answer = await agent.call('ExplainPath', request, mutatingCallTimeoutMs)
   printResult(shared, answer, () => pathText(answer).join('\n'))
   return answer.verdict === 'ok' ? exitCode.fine : exitCode.failed
 }

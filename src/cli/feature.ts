@@ -7,14 +7,14 @@ import type { FeatureProtoDefinition } from '../api/service.ts'
 import type { SettingFields } from '../config/field.ts'
 import type { FeatureSettings } from '../config/schema.ts'
 import type { FailureCode } from '../core/note.ts'
-import type { FeatureCodeGroup } from '../messages/catalogue.ts'
+import type { FeatureMessageCodeGroup } from '../messages/catalogue.ts'
 import type { ExplainNodeResponse, StatusResponse } from '../wire/proto/starling.ts'
 import type { FeatureChecks } from './doctor/check.ts'
 import type { ContainerRuntime } from './runtime.ts'
 
 export interface CliFeature<FeatureFields extends SettingFields = Record<never, never>>
   extends FeatureSettings<FeatureFields>,
-    FeatureCodeGroup,
+    FeatureMessageCodeGroup,
     FeatureWithNftTables {
   api?(): Promise<{ readonly proto: FeatureProtoDefinition }>
   commands?(): Promise<FeatureCommands>
@@ -24,7 +24,7 @@ export interface CliFeature<FeatureFields extends SettingFields = Record<never, 
 }
 
 export interface FeatureCommands {
-  addCommands(runner: CommandRunner): void
+  addCommands(runner: CommandRegistrationContext): void
   readonly examples: string
   /** The feature's rows in `starling status`. Rows with an empty string are omitted. */
   statusRows?(status: StatusResponse): readonly (readonly [label: string, text: string])[]
@@ -32,15 +32,15 @@ export interface FeatureCommands {
    * Resolves a name to a virtual address, such as a service's. A match takes precedence over a container with the same
    * name.
    */
-  findServiceAddress?(search: NameSearchRequest): Promise<NameSearchResult | undefined>
+  findServiceAddress?(search: NameLookupRequest): Promise<NameLookupResult | undefined>
   /**
    * Resolves a container name for `starling explain`. Returns undefined if the feature has neither a match nor an error
    * to report.
    */
-  findContainer?(search: NameSearchRequest): Promise<NameSearchResult | undefined>
+  findContainer?(search: NameLookupRequest): Promise<NameLookupResult | undefined>
 }
 
-export interface CommandRunner {
+export interface CommandRegistrationContext {
   readonly program: Command
   readonly features: CliFeatures
   /** Creates a command action that loads a module, calls its export `name`, and records the result as the exit code. */
@@ -52,15 +52,15 @@ export interface CommandRunner {
 
 type Perform = (...given: never[]) => number | Promise<number>
 
-export interface NameSearchRequest {
+export interface NameLookupRequest {
   readonly agent: ApiClient
   readonly status: StatusResponse
   readonly name: string
   /** The "not found" result of the previous feature that tried this name, if any. */
-  readonly miss: NameSearchResult | undefined
+  readonly miss: NameLookupResult | undefined
 }
 
-export type NameSearchResult =
+export type NameLookupResult =
   /** A match. `node` is set only if the name belongs to a node rather than a container. */
   | { readonly addresses: readonly string[]; readonly node?: ExplainNodeResponse }
   | { readonly code: FailureCode; readonly message: string }
@@ -73,7 +73,7 @@ export const loadFeatureCommands = (features: CliFeatures): Promise<FeatureComma
 export const loadFeatureProtos = (features: CliFeatures): Promise<FeatureProtoDefinition[]> =>
   Promise.all(features.flatMap((feature) => feature.api?.().then(({ proto }) => proto) ?? []))
 
-export const loadRuntimes = (features: CliFeatures): Promise<ContainerRuntime[]> =>
+export const loadContainerRuntimes = (features: CliFeatures): Promise<ContainerRuntime[]> =>
   Promise.all(
     features.flatMap((feature) => feature.runtime?.().then(({ runtime }) => runtime) ?? []),
   )

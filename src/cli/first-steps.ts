@@ -5,7 +5,7 @@ import { socketFromEnvironment } from '../config/socket-path.ts'
 import { toPrintable } from '../core/text/printable.ts'
 import { exitCode } from './session.ts'
 
-export async function printFirstSteps(): Promise<number> {
+export async function printGettingStarted(): Promise<number> {
   const socket = socketFromEnvironment()
   const isThere = await hasListener(socket)
   const message =

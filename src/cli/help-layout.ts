@@ -21,7 +21,7 @@ export const helpLayout: HelpConfiguration = {
 }
 
 /** Wraps text to the help width, starting each line with `prefix`. */
-export const helpParagraph = (text: string, prefix = ''): string =>
+export const wrapHelpParagraph = (text: string, prefix = ''): string =>
   fill(text.split(' '), helpWidth() - prefix.length)
     .map((line) => prefix + line)
     .join('\n')
@@ -30,7 +30,7 @@ export const helpParagraph = (text: string, prefix = ''): string =>
  * Wraps a command line with backslashes, so that it can be pasted into a shell. Never breaks inside quotes or between a
  * flag and its value.
  */
-export function helpCommandLine(line: string): string {
+export function wrapHelpCommandLine(line: string): string {
   if (line.length + 2 <= helpWidth()) return `  ${line}`
   const parts = line.match(/(?:--\S+ (?![-|>]))?(?:'[^']*'|"[^"]*"|\S)+/g) ?? []
   const continuation = ' \\\n    '

@@ -11,7 +11,7 @@ import {
   logLevelsOf,
   type MessageCatalogue,
 } from '../messages/catalogue.ts'
-import type { CommandRunner } from './command-runner.ts'
+import type { CommandRegistrationContext } from './command-runner.ts'
 import { isVisibleCommand } from './completion/grammar.ts'
 import { colourize, wrapText } from './layout.ts'
 import { exitCode } from './session.ts'
@@ -20,7 +20,7 @@ export const allMessageCodes = ({ messages, failures }: MessageCatalogue): strin
   [...new Set([...messages.keys(), ...failures.keys()])].sort()
 
 export function helpCommand(
-  { program, features }: Pick<CommandRunner, 'program' | 'features'>,
+  { program, features }: Pick<CommandRegistrationContext, 'program' | 'features'>,
   topic: readonly string[],
 ): number {
   const catalogue = catalogueOf(features)

@@ -6,7 +6,12 @@ import type { LeaseMessage } from '../wire/proto/starling.ts'
 import { readCniResults } from './adopt.ts'
 import { formatTable, type TableColumn } from './layout.ts'
 import { formatSubnetUsage } from './lease-text.ts'
-import { type CommonOptions, callAndPrint, formatMessage, reportFailure } from './session.ts'
+import {
+  type CommonOptions,
+  callAndPrint,
+  formatMessageResponse,
+  reportFailure,
+} from './session.ts'
 
 export interface AllocateOptions extends CommonOptions {
   readonly address?: readonly string[]
@@ -38,7 +43,7 @@ export async function allocateLease(id: string, options: AllocateOptions): Promi
 
 export function releaseLease(what: string, shared: CommonOptions): Promise<number> {
   const request = parseAddress(what) ? { id: '', address: what } : { id: what, address: '' }
-  return callAndPrint(shared, 'ReleaseLease', request, formatMessage)
+  return callAndPrint(shared, 'ReleaseLease', request, formatMessageResponse)
 }
 
 /** Reads the cache of CNI runtimes and reports to the agent which addresses are in use. */
@@ -46,7 +51,7 @@ export async function adoptCniLeases(options: AdoptOptions): Promise<number> {
   const found = await readCniResults(options.from)
   if (typeof found === 'string') return reportFailure(options, 'unreadable', found)
   const leases = found.map((each) => ({ ...unknownFields, ...each }))
-  return callAndPrint(options, 'AdoptLeases', { leases }, formatMessage)
+  return callAndPrint(options, 'AdoptLeases', { leases }, formatMessageResponse)
 }
 
 /** Empty values for the lease fields that the CNI cache lacks. The agent does not need them to adopt a lease. */

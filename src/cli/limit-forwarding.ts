@@ -5,14 +5,14 @@
 
 import { ProgramError } from '../adapters/firewall/program.ts'
 import {
-  ForwardPolicyRules,
-  recordForwardingEnabledByOldVersion,
+  ForwardPolicyInstaller,
+  markForwardingEnabledByOldAgent,
 } from '../adapters/firewall/transit/transit.ts'
 import { readIdentity } from '../adapters/store/identity.ts'
 import { readStoredState } from '../adapters/store/store.ts'
 import { loadConfig } from '../config/config.ts'
 import type { Config } from '../config/derived.ts'
-import { schemaOf } from '../config/schema.ts'
+import { settingsSchemaOf } from '../config/schema.ts'
 import { clusterPrefixes } from '../core/host/transit.ts'
 import { contains } from '../core/ip/prefix.ts'
 import type { ForwardPolicyState } from '../core/kernel/resources.ts'
@@ -28,8 +28,8 @@ export async function limitForwarding(
   occasion: Occasion,
   { features }: { readonly features: CliFeatures },
 ): Promise<number> {
-  if (occasion === 'after-upgrade') recordForwardingEnabledByOldVersion()
-  const schema = schemaOf(features)
+  if (occasion === 'after-upgrade') markForwardingEnabledByOldAgent()
+  const schema = settingsSchemaOf(features)
   const ofService = loadConfig({
     schema,
     args: [],
@@ -40,7 +40,7 @@ export async function limitForwarding(
   if (!loaded.ok)
     throw new CommandError('usage', 'the settings cannot be read: starling config says why')
   const transit = await storedTransit(loaded.config)
-  const rules = new ForwardPolicyRules({
+  const rules = new ForwardPolicyInstaller({
     name: firewallTableName(loaded.config.protocol),
     isGuess: !ofService.ok || !transit.traffic,
     expectsDocker: occasion === 'before-docker',

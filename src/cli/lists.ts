@@ -2,7 +2,7 @@
 
 import { describePath } from '../core/text/path.ts'
 import { formatMultiaddr, truncateToSeconds } from '../messages/status/facts.ts'
-import { formatLastReply, formatPathState, formatRtt } from '../messages/status/path.ts'
+import { formatPathState, formatRtt, formatTimeSinceLastReply } from '../messages/status/path.ts'
 import { formatPeerStateInDetail, isUnresponsive } from '../messages/status/peer.ts'
 import { formatKernelRoute, formatRouteState, formatWantedRoute } from '../messages/status/route.ts'
 import type {
@@ -125,7 +125,7 @@ const pathColumns: readonly TableColumn<PathMessage & { readonly name: string }>
   { title: 'PATH', text: describePath, shorten: { to: 16, keep: 'start' } },
   { title: 'MTU', text: ({ mtu }) => String(mtu) },
   { title: 'RTT', text: (path) => formatRtt(path) || '-' },
-  { title: 'LAST ANSWER', text: (path) => formatLastReply(path, Date.now()) || '-' },
+  { title: 'LAST ANSWER', text: (path) => formatTimeSinceLastReply(path, Date.now()) || '-' },
   {
     title: 'STATE',
     text: formatPathState,

@@ -8,7 +8,7 @@ import {
   fetchStatus,
   printResult,
   reportFailure,
-  withAgent,
+  withAgentClient,
 } from './session.ts'
 
 export interface NetworkParameters {
@@ -32,7 +32,7 @@ export async function withNetworkParameters(
     const message = `${JSON.stringify(name)} is not a network name: write letters, digits, dots, dashes, underscores`
     return reportFailure(options, 'usage', message)
   }
-  return withAgent(options, async (agent) => {
+  return withAgentClient(options, async (agent) => {
     const { bridge, uplink, claims } = await fetchStatus(agent)
     const subnets = claims.filter(({ state }) => state === 'confirmed').map(({ prefix }) => prefix)
     if (subnets.length === 0) {
@@ -56,7 +56,7 @@ export type NetworkPropertyComparison = readonly [
 ]
 
 /** Validates an existing network. Throws a CommandError that names the first property with a wrong value. */
-export function checkNetwork(
+export function assertNetworkMatches(
   runtime: string,
   { name }: NetworkParameters,
   properties: readonly NetworkPropertyComparison[],
@@ -69,7 +69,7 @@ export function checkNetwork(
 }
 
 /** Prints the outcome. `command` is the equivalent Docker or podman command. */
-export function printNetwork(
+export function printNetworkOutcome(
   options: CommonOptions,
   { name, subnets }: NetworkParameters,
   command: string,

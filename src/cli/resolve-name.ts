@@ -2,23 +2,23 @@
 
 import type { ApiClient } from '../api/client.ts'
 import { errorCodeOf } from '../ports/errors.ts'
-import { type CliFeatures, loadFeatureCommands, type NameSearchResult } from './feature.ts'
-import { actionTimeoutMs, fetchStatus } from './session.ts'
+import { type CliFeatures, loadFeatureCommands, type NameLookupResult } from './feature.ts'
+import { fetchStatus, mutatingCallTimeoutMs } from './session.ts'
 
 /** Node names take precedence. A container with the same name as a node can be selected by its fully qualified name. */
 export async function resolveNodeOrContainer(
   agent: ApiClient,
   name: string,
   features: CliFeatures,
-): Promise<NameSearchResult> {
+): Promise<NameLookupResult> {
   try {
-    const node = await agent.call('ExplainNode', { node: name }, actionTimeoutMs)
+    const node = await agent.call('ExplainNode', { node: name }, mutatingCallTimeoutMs)
     return { node, addresses: node.peer.nextHops }
   } catch (thrown) {
     if (errorCodeOf(thrown) !== 'unknown-node') throw thrown
   }
   const status = await fetchStatus(agent)
-  let miss: NameSearchResult | undefined
+  let miss: NameLookupResult | undefined
   const commands = await loadFeatureCommands(features)
   const finders = [
     ...commands.map(({ findServiceAddress }) => findServiceAddress),

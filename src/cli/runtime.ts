@@ -10,12 +10,12 @@ import type { StepReporter } from './steps.ts'
 export interface ContainerRuntime<FeatureFields extends SettingFields = Record<never, never>> {
   readonly name: string
   /** Detects the runtime and returns how to set it up for starling. Returns false if it is not installed. */
-  find(config: Config & SettingValuesOf<FeatureFields>): Promise<RuntimeSetup | false>
+  find(config: Config & SettingValuesOf<FeatureFields>): Promise<RuntimeSetupPlan | false>
   /**
    * Checks whether starling's plugin or network in this runtime still matches the settings. Returns how to update it,
    * or false if no update is needed.
    */
-  refresh?(config: Config & SettingValuesOf<FeatureFields>): Promise<RuntimeSetup | false>
+  refresh?(config: Config & SettingValuesOf<FeatureFields>): Promise<RuntimeSetupPlan | false>
   /** Instructions for the steps that the operator must do by hand. */
   advice?(status: StatusResponse): string[]
   /** Adds runtime-specific details to a problem's message. */
@@ -30,7 +30,9 @@ export interface ContainerRuntime<FeatureFields extends SettingFields = Record<n
 /**
  * The starling subcommand that sets a container runtime up to use starling, or the reason for skipping that runtime.
  */
-export type RuntimeSetup = { readonly command: readonly string[] } | { readonly skipped: string }
+export type RuntimeSetupPlan =
+  | { readonly command: readonly string[] }
+  | { readonly skipped: string }
 
 export interface InstalledAgent<FeatureFields extends SettingFields = Record<never, never>> {
   readonly config: Config & SettingValuesOf<FeatureFields>

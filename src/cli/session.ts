@@ -36,7 +36,7 @@ export const parseOutputFlags = (args: readonly string[]): Pick<CommonOptions, '
  * Connects to the agent and calls `talk`, printing any failure as one line or as JSON. If no agent is running, retries
  * for up to `waitMs`. `talk` receives the remaining time.
  */
-export async function withAgent(
+export async function withAgentClient(
   shared: CommonOptions,
   talk: (agent: ApiClient, leftMs: number) => Promise<number>,
   waitMs = 0,
@@ -69,10 +69,14 @@ export const callAndPrint = <Name extends keyof Calls>(
   request: Calls[Name][0],
   text: (answer: Calls[Name][1]) => string,
 ): Promise<number> =>
-  withAgent(shared, async (agent) =>
+  withAgentClient(shared, async (agent) =>
     printResult(
       shared,
-      await agent.call(name, request, quickCalls.has(name) ? queryTimeoutMs : actionTimeoutMs),
+      await agent.call(
+        name,
+        request,
+        quickCalls.has(name) ? queryTimeoutMs : mutatingCallTimeoutMs,
+      ),
       text,
     ),
   )
@@ -118,13 +122,13 @@ export function printResult<Answer>(
 }
 
 /** Formats a response that consists of a single message. */
-export const formatMessage = ({ message }: { readonly message: string }): string =>
+export const formatMessageResponse = ({ message }: { readonly message: string }): string =>
   toPrintable(message)
 
 export const printJson = (value: unknown): void => console.log(JSON.stringify(value, null, 2))
 
 /** Timeouts for queries and for calls that change state. */
 export const queryTimeoutMs = 5_000
-export const actionTimeoutMs = 20_000
+export const mutatingCallTimeoutMs = 20_000
 /** Interval between attempts to reach an agent. */
 const retryIntervalMs = 100

@@ -11,7 +11,7 @@ import { listenOnSocket, SocketError } from '../api/socket.ts'
 import { kubernetesSettingsFile, loadConfig } from '../config/config.ts'
 import { type Environment, readEnvironment } from '../config/environment.ts'
 import { configFileVariable, environmentVariableOf, flagNameOf } from '../config/names.ts'
-import { type SettingsSchema, schemaOf } from '../config/schema.ts'
+import { type SettingsSchema, settingsSchemaOf } from '../config/schema.ts'
 import { formatConfigProblem, type LoadedConfig } from '../config/source.ts'
 import { errorCodeOf } from '../ports/errors.ts'
 import { normalizeEnvironment } from '../wire/files/text.ts'
@@ -48,7 +48,7 @@ export async function findSettingsFile(
   subject: string,
   more = '',
 ): Promise<SettingsFile> {
-  const schema = schemaOf(features)
+  const schema = settingsSchemaOf(features)
   const refusal = (cause: string, fix: string) =>
     settingNotInFileError(cause, more ? `${fix}; ${more}` : fix)
   const [running, service] = await Promise.all([runningSettings(socket), readServiceEnvironment()])
@@ -148,7 +148,7 @@ export async function withSettingsLock<T>(socket: string, change: () => Promise<
  * Returns the temporary path for an atomic write. The name is fixed, so that repeated crashes cannot leave many copies
  * of a secret key behind.
  */
-export const draftFilePathOf = (path: string): string => `${path}.draft`
+export const temporaryFilePathOf = (path: string): string => `${path}.draft`
 
 /**
  * Replaces a file atomically, with the mode and owner of `model`. If `path` is a symbolic link, replaces its target.
@@ -161,7 +161,7 @@ export async function rewriteFile(
   try {
     const target = existsSync(path) ? await realpath(path) : path
     const { mode, uid, gid } = await stat(model)
-    await replaceFile(target, contents, mode & 0o777, draftFilePathOf(target), { uid, gid })
+    await replaceFile(target, contents, mode & 0o777, temporaryFilePathOf(target), { uid, gid })
   } catch (thrown) {
     const fix = process.getuid?.() === 0 ? 'check its disk and directory' : 'run it as root'
     throw new CommandError('unwritable', `cannot write ${path} (${errorCodeOf(thrown)}): ${fix}`)

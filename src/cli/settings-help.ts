@@ -5,7 +5,7 @@ import { defaultValuesOf } from '../config/field.ts'
 import { configFileFlag, configFileVariable, flagNameOf } from '../config/names.ts'
 import type { SettingsSchema } from '../config/schema.ts'
 import { commandsWithOwnFlagParsing } from './command-runner.ts'
-import { helpParagraph } from './help-layout.ts'
+import { wrapHelpParagraph } from './help-layout.ts'
 
 /** The settings that each command's help shows. The other settings are hidden, but still accepted. */
 const usualSettings: ReadonlyMap<string, readonly string[]> = new Map([
@@ -53,7 +53,7 @@ function describe(command: Command, { keys, fieldOf }: SettingsSchema): void {
     ? 'It accepts all settings of the agent, which starling agent --help lists.'
     : 'Flags override variables (STARLING_SETTLE_MS), which override the file (settleMs: 600). ' +
       'docs/reference/configuration.md explains each setting.'
-  command.addHelpText('after', () => `\n${helpParagraph(ending)}`)
+  command.addHelpText('after', () => `\n${wrapHelpParagraph(ending)}`)
 }
 
 const switchText = (flag: string, value: string): string =>

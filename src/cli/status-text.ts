@@ -7,7 +7,7 @@ import { formatCountedNoun } from '../core/text/listed.ts'
 import { encryptionStatusRows } from '../messages/status/encryption.ts'
 import { formatDuration } from '../messages/status/facts.ts'
 import { unresponsiveNodeCounts } from '../messages/status/peer.ts'
-import { type NestedProblem, nestedProblems } from '../messages/status/problems.ts'
+import { type NestedProblem, nestProblemsUnderCauses } from '../messages/status/problems.ts'
 import { formatRouteTarget } from '../messages/status/route.ts'
 import { summarizeStatus } from '../messages/status/verdict.ts'
 import type { ProblemMessage, StatusResponse } from '../wire/proto/starling.ts'
@@ -15,12 +15,18 @@ import { clusterStatusCommand } from './cluster-status.ts'
 import {
   type CliFeatures,
   type FeatureCommands,
+  loadContainerRuntimes,
   loadFeatureCommands,
-  loadRuntimes,
 } from './feature.ts'
 import { colourize, formatLabelledRows, formatStatusSummary, wrapText } from './layout.ts'
 import { formatLostSubnetUsage, formatSubnetUsage } from './lease-text.ts'
-import { type CommonOptions, exitCode, printResult, queryTimeoutMs, withAgent } from './session.ts'
+import {
+  type CommonOptions,
+  exitCode,
+  printResult,
+  queryTimeoutMs,
+  withAgentClient,
+} from './session.ts'
 
 export function formatStatus(
   state: StatusResponse,
@@ -50,7 +56,7 @@ function openRoutes({ openRoutes: open, routes }: StatusResponse): string[] {
 }
 
 function problemLines(problems: readonly ProblemMessage[]): string[] {
-  const shown = nestedProblems(problems, shownMax)
+  const shown = nestProblemsUnderCauses(problems, shownMax)
   const lines = shown.flatMap(problemText)
   const more = problems.length - shown.length
   if (more > 0) lines.push(`  and ${more} more: starling status --json shows all`)
@@ -175,7 +181,7 @@ export function statusCommand(options: StatusOptions): Promise<number> {
   if (options.cluster) return clusterStatusCommand(options)
   const { wait = false } = options
   const waitMs = wait ? Math.max(1, Math.round(options.timeout * 1_000)) : 0
-  return withAgent(
+  return withAgentClient(
     options,
     async (agent, leftMs) => {
       const timeoutMs = Math.max(1, Math.round(leftMs))
@@ -197,7 +203,7 @@ async function reworded(
 ): Promise<readonly ProblemMessage[]> {
   if (problems.length === 0) return problems
   let all = problems
-  for (const { reword } of await loadRuntimes(features))
+  for (const { reword } of await loadContainerRuntimes(features))
     if (reword) all = await Promise.all(all.map(reword))
   return all
 }

@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { ApiClient } from '../api/client.ts'
 import { loadFeatureCommands } from './feature.ts'
 import { colourize } from './layout.ts'
-import { type CommonOptions, exitCode, fetchStatus, withAgent } from './session.ts'
+import { type CommonOptions, exitCode, fetchStatus, withAgentClient } from './session.ts'
 import { formatStatus } from './status-text.ts'
 import { formatEventAsLines } from './watch.ts'
 
@@ -19,7 +19,7 @@ const drawMsMax = 2_000
 const eventsMax = 200
 
 export const topCommand = (options: TopOptions): Promise<number> =>
-  withAgent(options, async (agent) => {
+  withAgentClient(options, async (agent) => {
     const commands = await loadFeatureCommands(options.features)
     const read = async () => formatStatus(await fetchStatus(agent), commands)
     if (options.once || !process.stdout.isTTY) {

@@ -3,14 +3,14 @@
 import { toPrintable } from '../core/text/printable.ts'
 import type { EventMessage } from '../wire/proto/starling.ts'
 import { colourize, wrapText } from './layout.ts'
-import { type CommonOptions, exitCode, withAgent } from './session.ts'
+import { type CommonOptions, exitCode, withAgentClient } from './session.ts'
 
 export interface WatchOptions extends CommonOptions {
   readonly last: number
 }
 
 export const watchCommand = (shared: WatchOptions): Promise<number> =>
-  withAgent(shared, async (agent) => {
+  withAgentClient(shared, async (agent) => {
     const stopped = new AbortController()
     for (const signal of ['SIGINT', 'SIGTERM'] as const) {
       process.once(signal, () => stopped.abort())

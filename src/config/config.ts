@@ -10,7 +10,7 @@ import { effectiveSettings, stringifySetting } from './effective.ts'
 import { type Environment, readEnvironment } from './environment.ts'
 import { defaultValuesOf, type SettingDefaultsContext } from './field.ts'
 import type { BaseSettings } from './fields.ts'
-import { readKeysFile, readSettingsFile, readYaml, worldReadableWarnings } from './file.ts'
+import { readKeyListFile, readSettingsFile, readYaml, worldReadableWarnings } from './file.ts'
 import { readFlags } from './flags.ts'
 import { readKeyHistory } from './key-changes.ts'
 import { configFileFlag, configFileVariable } from './names.ts'
@@ -71,7 +71,7 @@ export function loadConfig(input: {
     ? readKeyHistory(settings.clusterKeyFile, whereOf('clusterKeyFile'))
     : { key: settings.clusterKey, changes: [] }
   const accepted = settings.clusterKeyAcceptFile
-    ? readKeysFile(settings.clusterKeyAcceptFile, whereOf('clusterKeyAcceptFile'))
+    ? readKeyListFile(settings.clusterKeyAcceptFile, whereOf('clusterKeyAcceptFile'))
     : (settings.clusterKeyAccept ?? [])
   if (isProblem(history)) problems.push(history)
   if (isProblem(accepted)) problems.push(accepted)

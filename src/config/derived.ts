@@ -100,7 +100,7 @@ export const pairPoolsWithSubnetLengths = (
   }))
 
 /** True if the pool's subnets have at most 16 addresses, which is more likely a typo than intended. */
-export const hasSmallSubnets = ({ prefix, subnetLength }: Pool): boolean =>
+export const hasUndersizedSubnets = ({ prefix, subnetLength }: Pool): boolean =>
   addressBits(prefix.family) - subnetLength <= 4
 
 /**
@@ -111,7 +111,8 @@ export const poolsWithUndersizedSubnets = ({ pools, prefixLength }: Config): Poo
   pools
     .slice(prefixLength.length)
     .filter(
-      (pool) => hasSmallSubnets(pool) && pool.subnetLength >= defaultSubnetLength(pool.prefix) + 3,
+      (pool) =>
+        hasUndersizedSubnets(pool) && pool.subnetLength >= defaultSubnetLength(pool.prefix) + 3,
     )
 
 function defaultSubnetLength({ family, length }: Prefix): number {

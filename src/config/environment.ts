@@ -4,8 +4,8 @@ import {
   configFileVariable,
   didYouMean,
   environmentVariableOf,
+  environmentVariablePrefix,
   invitationVariable,
-  variablePrefix,
 } from './names.ts'
 import type { SettingsSchema } from './schema.ts'
 import {
@@ -30,7 +30,7 @@ export function readEnvironment(
   const problems: ConfigProblem[] = []
   for (const variable of Object.keys(env).sort()) {
     const value = env[variable]
-    if (!variable.startsWith(variablePrefix) || !value) continue
+    if (!variable.startsWith(environmentVariablePrefix) || !value) continue
     if (variable === configFileVariable || variable === invitationVariable) continue
     const key = keyByVariable.get(variable)
     if (key === undefined || value.startsWith('tcp://')) {

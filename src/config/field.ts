@@ -9,9 +9,9 @@ import {
   durationParser,
   endpointParser,
   type ListenEndpoint,
+  makeParseError,
   type ParseError,
   type ParserHelp,
-  parseError,
   type SettingParser,
 } from './parsers.ts'
 
@@ -98,12 +98,12 @@ export const defaultValuesOf = (
 ): readonly string[] => (typeof written === 'function' ? written(host) : written)
 
 /** Puts settings under a common heading. */
-export function groupSettings<Declared extends Record<string, Ungrouped<unknown>>>(
+export function withSettingGroup<Declared extends Record<string, Ungrouped<unknown>>>(
   group: Group,
   ungrouped: Declared,
 ): { readonly [Key in keyof Declared]: Declared[Key] & { readonly group: Group } } {
   const all = Object.entries(ungrouped).map(([key, field]) => [key, { ...field, group }])
-  return Object.fromEntries(all) as ReturnType<typeof groupSettings<Declared>>
+  return Object.fromEntries(all) as ReturnType<typeof withSettingGroup<Declared>>
 }
 
 export const listSetting = <T>(
@@ -120,13 +120,13 @@ export const listSetting = <T>(
     const mistakes: PlacedMistake[] = results.flatMap((each, at) =>
       'value' in each ? [] : { ...each, at },
     )
-    if (written.length > most) mistakes.push(parseError(`has more than ${most} values`, ''))
+    if (written.length > most) mistakes.push(makeParseError(`has more than ${most} values`, ''))
     if (mistakes.length > 0) return mistakes
     return { value: results.flatMap((each) => ('value' in each ? [each.value] : [])) }
   },
 })
 
-const otherEncoding = parseError('is not valid UTF-8', 'save it as UTF-8')
+const otherEncoding = makeParseError('is not valid UTF-8', 'save it as UTF-8')
 
 export function optionalSetting<T>(parser: SettingParser<T>, spec: Spec): Ungrouped<T | undefined> {
   // Parse the value as a list and take its first item. The list needs no length limit, because a second value is

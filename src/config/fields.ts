@@ -5,29 +5,29 @@ import { recordLimits } from '../core/records/record.ts'
 import {
   booleanSetting,
   durationSetting,
-  groupSettings,
   listSetting,
   optionalSetting,
   pathSetting,
   type SettingValuesOf,
   scalarSetting,
+  withSettingGroup,
 } from './field.ts'
 import {
   absolutePathParser,
-  alsoAcceptingNone,
   boundedPrefixParser,
   hexKeyParser,
   integerParser,
   interfaceNameParser,
   joinTokenParser,
-  labelParser,
   listenAddressParser,
   nextHopParser,
   nodeNameParser,
   oneOf,
   operatorKeyParser,
+  orNoneParser,
   prefixParser,
   reservedRangeParser,
+  safeNameParser,
   seedParser,
 } from './parsers.ts'
 import { defaultSocket } from './socket-path.ts'
@@ -35,8 +35,8 @@ import { defaultSocket } from './socket-path.ts'
 const hour = 3_600_000
 const day = 24 * hour
 
-const cluster = groupSettings('Cluster', {
-  cluster: scalarSetting(labelParser(64), {
+const cluster = withSettingGroup('Cluster', {
+  cluster: scalarSetting(safeNameParser(64), {
     value: 'name',
     default: ['starling'],
     about: 'Name of the cluster. Nodes ignore other clusters.',
@@ -120,7 +120,7 @@ const cluster = groupSettings('Cluster', {
   }),
 })
 
-const subnets = groupSettings('Subnets', {
+const subnets = withSettingGroup('Subnets', {
   pool: listSetting(boundedPrefixParser({ 4: [8, 29], 6: [16, 125] }), 2, {
     value: 'prefix',
     default: ['172.16.0.0/12'],
@@ -155,8 +155,8 @@ const subnets = groupSettings('Subnets', {
   }),
 })
 
-const hostNetwork = groupSettings('Host network', {
-  bridge: scalarSetting(alsoAcceptingNone(interfaceNameParser), {
+const hostNetwork = withSettingGroup('Host network', {
+  bridge: scalarSetting(orNoneParser(interfaceNameParser), {
     value: 'name',
     default: ['starling0'],
     about:
@@ -209,7 +209,7 @@ const hostNetwork = groupSettings('Host network', {
     stagedValue: 'required',
     shared: 'optional',
   }),
-  staged: listSetting(labelParser(64), recordLimits.staged, {
+  staged: listSetting(safeNameParser(64), recordLimits.staged, {
     value: 'setting',
     about:
       'Settings whose full effect waits until all hosts can follow: encrypt for required, and isolate for projects. `starling set` writes this list.',
@@ -277,7 +277,7 @@ const hostNetwork = groupSettings('Host network', {
   }),
 })
 
-const processes = groupSettings('Process', {
+const processes = withSettingGroup('Process', {
   listen: listSetting(listenAddressParser, 16, {
     value: 'address',
     default: ['0.0.0.0', '::'],
@@ -301,21 +301,21 @@ const processes = groupSettings('Process', {
     about: 'Unix socket of the operator API.',
     bounds: 'absolute path of at most 107 bytes',
   }),
-  socketGroup: optionalSetting(labelParser(32), {
+  socketGroup: optionalSetting(safeNameParser(32), {
     value: 'group',
     about: 'Group that may use the unix socket.',
     defaultText: 'the group that the agent runs as',
     trade: 'Its members can do all that starling can do.',
     bounds: 'a group of /etc/group, or a number',
   }),
-  socketReadGroup: optionalSetting(labelParser(32), {
+  socketReadGroup: optionalSetting(safeNameParser(32), {
     value: 'group',
     about: 'Group that may only read, through a second socket, such as starling-read.sock.',
     defaultText: 'no second socket',
     trade: 'Its members see names, addresses and leases of the whole cluster.',
     bounds: 'as socketGroup, but another group',
   }),
-  webName: listSetting(labelParser(253), 16, {
+  webName: listSetting(safeNameParser(253), 16, {
     value: 'name',
     about:
       'Host names in URLs that metricsListen and uiListen answer to, besides localhost and addresses.',
@@ -350,7 +350,7 @@ const processes = groupSettings('Process', {
   }),
 })
 
-const limits = groupSettings('Limits', {
+const limits = withSettingGroup('Limits', {
   nodesMax: scalarSetting(integerParser(16, 16_384), {
     default: [`${defaultLimits.nodes}`],
     about: 'Maximum number of nodes that this one knows. It remembers twice as many that are gone.',
@@ -365,7 +365,7 @@ const limits = groupSettings('Limits', {
   }),
 })
 
-const timing = groupSettings('Timing', {
+const timing = withSettingGroup('Timing', {
   settleMs: durationSetting([10, hour], defaultTiming.settleMs, {
     about:
       'How long a claim must stand without objection before this node uses it, unless all agree sooner.',
@@ -429,7 +429,7 @@ const timing = groupSettings('Timing', {
   }),
 })
 
-export const baseFields = {
+export const baseSettingFields = {
   ...cluster,
   ...subnets,
   ...hostNetwork,
@@ -438,4 +438,4 @@ export const baseFields = {
   ...timing,
 } as const
 
-export type BaseSettings = SettingValuesOf<typeof baseFields>
+export type BaseSettings = SettingValuesOf<typeof baseSettingFields>

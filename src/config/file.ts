@@ -54,7 +54,7 @@ export function readKeyFile(path: string, where: string): string | ConfigProblem
  * Reads a file with one key per line, or returns the problem with it. An empty file is valid, and is normal after a key
  * change.
  */
-export function readKeysFile(path: string, where: string): readonly string[] | ConfigProblem {
+export function readKeyListFile(path: string, where: string): readonly string[] | ConfigProblem {
   const bytes = readBytesOrProblem(path, where)
   if ('mend' in bytes) return bytes
   const results = decodeLines(bytes).map(clusterKey)

@@ -9,10 +9,10 @@ import { unquote } from '../wire/files/text.ts'
 import type { SettingsSchema } from './schema.ts'
 import type { RawSettingValues } from './source.ts'
 
-export const mustMatchSettingKeys = ({ keysWhere }: SettingsSchema): string[] =>
+export const settingKeysThatMustMatch = ({ keysWhere }: SettingsSchema): string[] =>
   keysWhere(({ shared }) => shared === 'essential')
 
-export const sharedSettingKeys = ({ keysWhere }: SettingsSchema): string[] =>
+export const clusterWideSettingKeys = ({ keysWhere }: SettingsSchema): string[] =>
   keysWhere(({ shared }) => shared)
 
 /**
@@ -51,7 +51,7 @@ export function parseInvitation(
   if (word.slice(-8) !== checksumOf(body)) return refuse('the invitation is damaged or cut off')
   const json = parseJson(Buffer.from(body, 'base64url').toString())
   const data = 'value' in json && json.value
-  if (!isShared(data, sharedSettingKeys(schema)))
+  if (!isShared(data, clusterWideSettingKeys(schema)))
     return refuse(
       'the invitation has settings that this version does not share',
       'upgrade starling on this host',

@@ -5,9 +5,9 @@ import { closest, distance } from 'fastest-levenshtein'
 export const flagNameOf = (key: string): string => `--${key.replace(/[A-Z]/g, '-$&').toLowerCase()}`
 
 export const environmentVariableOf = (key: string): string =>
-  `${variablePrefix}${key.replace(/[A-Z]/g, '_$&').toUpperCase()}`
+  `${environmentVariablePrefix}${key.replace(/[A-Z]/g, '_$&').toUpperCase()}`
 
-export const variablePrefix = 'STARLING_'
+export const environmentVariablePrefix = 'STARLING_'
 
 /** The flag and the variable that select the settings file. They have no equivalent key in the file. */
 export const configFileFlag = '--config'

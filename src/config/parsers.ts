@@ -36,7 +36,7 @@ export const integerParser = (min: number, max: number): SettingParser<number> =
   accepting({ value: 'number', bounds: `${min} to ${max}` }, (written) => {
     const value = /^[0-9]{1,15}$/.test(written) ? Number(written) : Number.NaN
     if (value >= min && value <= max) return { value }
-    return parseError(
+    return makeParseError(
       'is out of bounds or not a whole number',
       `write a number from ${min} to ${max}`,
     )
@@ -47,14 +47,14 @@ export const durationParser = (minMs: number, maxMs: number): SettingParser<numb
   accepting({ value: 'duration', bounds: `${printMs(minMs)} to ${printMs(maxMs)}` }, (written) => {
     const [, amount, unit] = /^([0-9]{1,15})(ms|s|m|h|d)?$/.exec(written) ?? []
     if (amount === undefined) {
-      return parseError(
+      return makeParseError(
         'is not a duration',
         'write milliseconds (600) or a unit: 250ms, 30s, 5m, 12h, 7d',
       )
     }
     const value = Number(amount) * unitsMs[(unit ?? 'ms') as keyof typeof unitsMs]
     if (value >= minMs && value <= maxMs) return { value }
-    return parseError('is out of bounds', `write ${printMs(minMs)} to ${printMs(maxMs)}`)
+    return makeParseError('is out of bounds', `write ${printMs(minMs)} to ${printMs(maxMs)}`)
   })
 
 /** Accepts one of `words`, ignoring case. `words` must be lower case. */
@@ -63,13 +63,13 @@ export function oneOf<const T extends string>(...words: readonly T[]): SettingPa
   return accepting({ value: words.join('|'), bounds }, (written) => {
     const value = words.find((word) => word === written.toLowerCase())
     return value === undefined
-      ? parseError('is not known here', `write one of ${words.join(', ')}`)
+      ? makeParseError('is not known here', `write one of ${words.join(', ')}`)
       : { value }
   })
 }
 
 /** Also accepts `none` in any letter case, and returns it in lower case. */
-export const alsoAcceptingNone =
+export const orNoneParser =
   <T>(parser: SettingParser<T>): SettingParser<T | 'none'> =>
   (written) =>
     written.toLowerCase() === 'none' ? { value: 'none' } : parser(written)
@@ -78,16 +78,16 @@ export const alsoAcceptingNone =
 export const booleanParser: SettingParser<boolean> = (written) =>
   /^(true|false)$/i.test(written)
     ? { value: written.toLowerCase() === 'true' }
-    : parseError('is neither true nor false', 'write true or false')
+    : makeParseError('is neither true nor false', 'write true or false')
 
 /** Accepts a string that matches `pattern`, and returns it unchanged. */
 const matching =
   (pattern: RegExp, message: string, fix: string): SettingParser<string> =>
   (written) =>
-    pattern.test(written) ? { value: written } : parseError(message, fix)
+    pattern.test(written) ? { value: written } : makeParseError(message, fix)
 
 /** Accepts names that are safe in logs, tables and file names. */
-export const labelParser = (lengthMax: number): SettingParser<string> =>
+export const safeNameParser = (lengthMax: number): SettingParser<string> =>
   matching(
     new RegExp(`^[A-Za-z0-9][A-Za-z0-9._-]{0,${lengthMax - 1}}$`),
     'is not a usable name',
@@ -95,7 +95,7 @@ export const labelParser = (lengthMax: number): SettingParser<string> =>
   )
 
 export const nodeNameParser: SettingParser<string> = (written) => {
-  const result = labelParser(253)(written)
+  const result = safeNameParser(253)(written)
   return 'value' in result ? { value: shortenNodeName(result.value) } : result
 }
 
@@ -109,11 +109,11 @@ export const interfaceNameParser: SettingParser<string> = matching(
 export const absolutePathParser = (bytesMax: number): SettingParser<string> =>
   accepting({ value: 'path', bounds: 'absolute path' }, (written) => {
     if (!written.startsWith('/'))
-      return parseError('is not absolute', 'write a path that starts with /')
-    if (written.includes('\0')) return parseError('contains a NUL byte', 'remove it')
+      return makeParseError('is not absolute', 'write a path that starts with /')
+    if (written.includes('\0')) return makeParseError('contains a NUL byte', 'remove it')
     const bytes = Buffer.byteLength(written)
     if (bytes <= bytesMax) return { value: written }
-    return parseError(`has ${bytes} bytes`, `write a path of at most ${bytesMax} bytes`)
+    return makeParseError(`has ${bytes} bytes`, `write a path of at most ${bytesMax} bytes`)
   })
 
 /** Accepts an operator's key as printed by `starling admin init`. */
@@ -134,7 +134,7 @@ export const joinTokenParser: SettingParser<string> = matching(
 export const hexKeyParser: SettingParser<string> = (written) =>
   /^[0-9a-fA-F]{64}$/.test(written)
     ? { value: written.toLowerCase() }
-    : parseError(
+    : makeParseError(
         'is not 64 hex digits',
         "write the cluster's key; openssl rand -hex 32 makes one for a new cluster",
       )
@@ -143,8 +143,11 @@ export const prefixParser: SettingParser<Prefix> = accepting({ value: 'prefix' }
   const value = parsePrefix(written)
   if (value) return { value }
   const canonical = parseInterfaceAddress(written)?.prefix
-  if (canonical) return parseError('has host bits set', `write ${canonical.text}`)
-  return parseError('is not a prefix', 'write address/length, such as 10.0.0.0/8 or fd00:10::/40')
+  if (canonical) return makeParseError('has host bits set', `write ${canonical.text}`)
+  return makeParseError(
+    'is not a prefix',
+    'write address/length, such as 10.0.0.0/8 or fd00:10::/40',
+  )
 })
 
 export const boundedPrefixParser =
@@ -156,7 +159,7 @@ export const boundedPrefixParser =
     const { family, length } = result.value
     if (length >= min && length <= max) return result
     const fault = length < min ? 'is too broad' : 'is too narrow'
-    return parseError(fault, `IPv${family} may have /${min} to /${max} here`)
+    return makeParseError(fault, `IPv${family} may have /${min} to /${max} here`)
   }
 
 /**
@@ -169,7 +172,7 @@ export const reservedRangeParser: SettingParser<ReservedRangeSetting> = (written
   const reserve = parseReservedRange(written)
   return reserve
     ? { value: { ...reserve, text: written } }
-    : parseError(
+    : makeParseError(
         'is not a range of addresses',
         'write an address, a prefix, first-last, or offsets into the subnet: +10, +10-+20',
       )
@@ -188,16 +191,16 @@ export const endpointParser: SettingParser<ListenEndpoint> = (written) => {
   const port = Number(portText)
   return host && port >= 1 && port <= 65_535
     ? { value: { host, port, text: written } }
-    : parseError('is not an address with a port', 'write 127.0.0.1:9000 or [::1]:9000')
+    : makeParseError('is not an address with a port', 'write 127.0.0.1:9000 or [::1]:9000')
 }
 
 /** Accepts an address of this host, or 0.0.0.0 or :: for all. */
 export const listenAddressParser: SettingParser<Address> = (written) => {
   const value = parseAddress(written)
   if (!value)
-    return parseError('is not an IP address', 'write 0.0.0.0, :: or an address of this host')
+    return makeParseError('is not an IP address', 'write 0.0.0.0, :: or an address of this host')
   return value.value !== 0n && isUnroutable(value) && !isLoopback(value)
-    ? parseError('cannot be listened on', 'write 0.0.0.0, :: or an address of this host')
+    ? makeParseError('cannot be listened on', 'write 0.0.0.0, :: or an address of this host')
     : { value }
 }
 
@@ -205,9 +208,9 @@ export const listenAddressParser: SettingParser<Address> = (written) => {
 export const nextHopParser: SettingParser<Address> = (written) => {
   const value = parseAddress(written)
   if (!value)
-    return parseError('is not an IP address', 'write an address of this host, without a length')
+    return makeParseError('is not an IP address', 'write an address of this host, without a length')
   return isUnroutable(value)
-    ? parseError(
+    ? makeParseError(
         'is not reachable from other hosts',
         'write an address of this host on the shared link',
       )
@@ -218,12 +221,12 @@ export const nextHopParser: SettingParser<Address> = (written) => {
 export const seedParser: SettingParser<string> = (written) =>
   parseSeedEndpoint(written)
     ? { value: written }
-    : parseError(
+    : makeParseError(
         'is not a seed',
         'write host, host:port, [v6 address]:port or a multiaddr such as /ip4/10.0.1.70/tcp/7871',
       )
 
-export const parseError = (message: string, fix: string) => ({ message, fix })
+export const makeParseError = (message: string, fix: string) => ({ message, fix })
 
 const unitsMs = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 } as const
 

@@ -5,7 +5,7 @@ import type { Prefix } from '../core/ip/prefix.ts'
 import { pairPoolsWithSubnetLengths, subnetLengthMax } from './derived.ts'
 import type { BaseSettings } from './fields.ts'
 import type { ListenEndpoint } from './parsers.ts'
-import type { ReportInvalidSetting, SettingsSchema } from './schema.ts'
+import type { InvalidSettingReporter, SettingsSchema } from './schema.ts'
 import type { ConfigProblem } from './source.ts'
 
 /** The settings that parsed successfully. Invalid settings are absent, so that they cause no follow-on errors. */
@@ -17,7 +17,7 @@ export function validateSettings(
   whereOf: (key: string) => string,
 ): ConfigProblem[] {
   const problems: ConfigProblem[] = []
-  const refuse: ReportInvalidSetting = (key, message, fix) => {
+  const refuse: InvalidSettingReporter = (key, message, fix) => {
     problems.push({ where: whereOf(key), message, mend: fix })
   }
   const { settleMs, joinTimeoutMs, tombstoneMs, antiEntropyMs } = parsed
@@ -114,7 +114,7 @@ const isSet = (value: string | readonly string[] | undefined): boolean =>
 function checkWeb(
   { keysWhere }: SettingsSchema,
   parsed: ParsedSettings,
-  refuse: ReportInvalidSetting,
+  refuse: InvalidSettingReporter,
 ): void {
   const { webCertFile, webKeyFile, webClientCaFile, insecure } = parsed
   const keys = keysWhere(({ isWeb }) => isWeb)
@@ -153,7 +153,7 @@ function checkWeb(
 function checkLengths(
   prefixes: readonly Prefix[],
   lengths: readonly number[],
-  refuse: ReportInvalidSetting,
+  refuse: InvalidSettingReporter,
 ): void {
   if (lengths.length > prefixes.length) {
     refuse(

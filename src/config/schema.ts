@@ -7,19 +7,19 @@ import {
   type SettingValuesOf,
   settingGroups,
 } from './field.ts'
-import { type BaseSettings, baseFields } from './fields.ts'
+import { type BaseSettings, baseSettingFields } from './fields.ts'
 
 export interface FeatureSettings<FeatureFields extends SettingFields = Record<never, never>> {
   readonly settings?: FeatureFields
   /** Validates combinations of settings. Settings that failed to parse are absent from `parsed`. */
   check?(
     parsed: Partial<BaseSettings & SettingValuesOf<FeatureFields>>,
-    refuse: ReportInvalidSetting,
+    refuse: InvalidSettingReporter,
   ): void
 }
 
 /** Reports an invalid setting. */
-export type ReportInvalidSetting = (key: string, message: string, fix: string) => void
+export type InvalidSettingReporter = (key: string, message: string, fix: string) => void
 
 export interface SettingsSchema {
   /** The keys of all settings, in the order of the help and the documentation. */
@@ -29,9 +29,9 @@ export interface SettingsSchema {
   keysWhere(holds: (field: SettingField) => unknown): string[]
 }
 
-export function schemaOf(features: readonly FeatureSettings[]): SettingsSchema {
+export function settingsSchemaOf(features: readonly FeatureSettings[]): SettingsSchema {
   const fields = new Map(
-    [baseFields, ...features.map(({ settings = {} }) => settings)]
+    [baseSettingFields, ...features.map(({ settings = {} }) => settings)]
       .flatMap((declared): [string, SettingField][] => Object.entries(declared))
       .sort(([, a], [, b]) => settingGroups.indexOf(a.group) - settingGroups.indexOf(b.group)),
   )

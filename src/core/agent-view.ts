@@ -1,7 +1,7 @@
 /** Builds the read-only view of the agent's state, which the operator's API and the simulator's checks read. */
 
 import type { ClusterState } from './claims/cluster.ts'
-import { formatPrefixOwner, validateExtraPrefix } from './claims/extras.ts'
+import { formatPrefixOwner, validateAnnouncedPrefix } from './claims/extras.ts'
 import { earliestValidClockMs } from './claims/ownership.ts'
 import type { Problem } from './note.ts'
 import type { AgentComponents } from './parts.ts'
@@ -148,7 +148,7 @@ function refusedAnnouncements(
   { cluster, publisher }: AgentComponents,
 ): Problem[] {
   return publisher.own.extras.flatMap((extra) => {
-    const fault = validateExtraPrefix(extra, config.self, config, cluster)
+    const fault = validateAnnouncedPrefix(extra, config.self, config, cluster)
     if (!fault) return []
     const by = formatPrefixOwner(fault, (node) => cluster.records.record(node)?.name)
     return [{ code: 'announcement-refused', prefix: extra.text, why: fault.why, by }]

@@ -10,20 +10,20 @@ import type { Uplink } from './kernel/uplink.ts'
 import { type AgentComponents, type AgentConfig, createAgentComponents } from './parts.ts'
 import {
   hasUnderlayChanged,
-  haveOnlyListsChanged,
+  isContainerListChangeOnly,
   type NodeId,
   recordOfEntry,
 } from './records/record.ts'
-import { affectsSubnetChoice, type RecordChange } from './records/record-map.ts'
+import { canAffectSubnetChoice, type RecordChange } from './records/record-map.ts'
 import {
-  type AgentPartName,
+  type AgentComponentName,
   Context,
+  componentsInRunOrder,
   type ProblemsByTopic,
-  partsInRunOrder,
 } from './step/context.ts'
 import { invariant, unreachable } from './step/invariant.ts'
 import type { Millis, Rng } from './step/rng.ts'
-import { type TransportView, transportViewOf } from './transport-view.ts'
+import { type AgentViewForTransport, agentViewForTransport } from './transport-view.ts'
 import type { AgentView } from './view.ts'
 
 /**
@@ -37,7 +37,7 @@ const flushesMax = 100
  * they run.
  */
 export class Agent {
-  readonly forTransport: TransportView
+  readonly forTransport: AgentViewForTransport
   readonly #context: Context
   readonly #parts: AgentComponents
   readonly #view: AgentView
@@ -57,7 +57,7 @@ export class Agent {
         ),
     })
     this.#view = createAgentView(this.#parts, problems)
-    this.forTransport = transportViewOf(this.#parts)
+    this.forTransport = agentViewForTransport(this.#parts)
     this.#restore(restored)
   }
 
@@ -197,13 +197,13 @@ export class Agent {
     cluster.changed(change)
     cache.changed(change)
     if (before === after) return
-    comparison.changed(haveOnlyListsChanged(change) ? 'lists' : 'more')
+    comparison.changed(isContainerListChangeOnly(change) ? 'lists' : 'more')
     this.#parts.lists.changed(change)
     rotation.changed(change)
     liveness.changed(change)
     for (const part of features) part.changed(change)
     sponsor.changed(change)
-    if (affectsSubnetChoice(recordOfEntry(before)) || affectsSubnetChoice(recordOfEntry(after)))
+    if (canAffectSubnetChoice(recordOfEntry(before)) || canAffectSubnetChoice(recordOfEntry(after)))
       this.#context.wake('claims')
     finder.changed(change)
     kernel.changed(change)
@@ -318,7 +318,7 @@ export class Agent {
     }
   }
 
-  #flushPart(part: AgentPartName): void {
+  #flushPart(part: AgentComponentName): void {
     const { publisher, claimant, liveness, comparison, finder, addresses } = this.#parts
     const { isReady } = this.#context
     switch (part) {
@@ -411,6 +411,6 @@ export class Agent {
     overlay.recomputeIn(0)
     comparison.start()
     identity.start()
-    this.#context.wake(...partsInRunOrder)
+    this.#context.wake(...componentsInRunOrder)
   }
 }

@@ -7,12 +7,16 @@ import type { KeyRotation } from './admission/key-rotation.ts'
 import type { TrustStore } from './admission/trust.ts'
 import type { SubnetClaimant } from './claims/claimant.ts'
 import type { ClusterState } from './claims/cluster.ts'
-import { formatPrefixOwner, isPrefixAccepted, validateExtraPrefix } from './claims/extras.ts'
+import {
+  formatPrefixOwner,
+  isPrefixOnAcceptList,
+  validateAnnouncedPrefix,
+} from './claims/extras.ts'
 import { describeRouteRefusal } from './codes/refusal.ts'
 import { type CommandResult, refusalResult, successResult } from './effect.ts'
 import type { Command } from './event.ts'
 import type { AntiEntropy } from './gossip/anti-entropy.ts'
-import type { HealthSurvey } from './gossip/health-survey.ts'
+import type { ClusterHealthCollector } from './gossip/health-survey.ts'
 import type { ClusterJoiner } from './gossip/joining.ts'
 import type { LeaveAnnouncer } from './gossip/leave-announcer.ts'
 import type { RecordPublisher } from './gossip/publisher.ts'
@@ -38,7 +42,7 @@ export interface CommandHandlerDeps {
   readonly trust: TrustStore
   readonly admission: AdmissionControl
   readonly rotation: KeyRotation
-  readonly survey: HealthSurvey
+  readonly survey: ClusterHealthCollector
   readonly endings: EvictionTracker
   readonly liveness: LivenessTracker
   readonly comparison: AntiEntropy
@@ -196,7 +200,7 @@ export class CommandHandler {
   #announce(prefix: Prefix): CommandResult {
     const { cluster, trust, publisher } = this.#deps
     const { config } = this.#context
-    const fault = validateExtraPrefix(prefix, config.self, config, cluster)
+    const fault = validateAnnouncedPrefix(prefix, config.self, config, cluster)
     if (fault) {
       const by = formatPrefixOwner(fault, (node) => cluster.records.record(node)?.name)
       return refusalResult(
@@ -216,7 +220,7 @@ export class CommandHandler {
         'this node announces as many extra prefixes as a record holds: withdraw one first',
       )
     }
-    return isPrefixAccepted(prefix, config.accept)
+    return isPrefixOnAcceptList(prefix, config.accept)
       ? successResult(`announced ${prefix.text}`)
       : successResult(
           `announced ${prefix.text}; nodes refuse it unless their acceptPrefixes allows it`,

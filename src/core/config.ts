@@ -7,13 +7,13 @@ import type { HealthCodec } from './health.ts'
 import type { Address } from './ip/address.ts'
 import type { Pool } from './ip/pool.ts'
 import type { Prefix } from './ip/prefix.ts'
-import type { TableDefinition } from './kernel/tables/table.ts'
+import type { NftTableDefinition } from './kernel/tables/table.ts'
 import type { StringHasher } from './lists/pages.ts'
 import type {
   AdvertisedWireguard,
+  EntrySigner,
   NodeId,
   PublicKeyWithProof,
-  SignEntry,
 } from './records/record.ts'
 
 export interface CoreConfig {
@@ -21,7 +21,7 @@ export interface CoreConfig {
   readonly name: string
   readonly cluster: string
   readonly software: string
-  readonly seal: SignEntry
+  readonly seal: EntrySigner
   readonly hash: StringHasher
   /** Identifies the host's present boot. Empty if unknown. */
   readonly bootId: string
@@ -68,7 +68,7 @@ export interface CoreConfig {
   readonly seeded: boolean
   readonly discovers?: boolean
   /** The nftables tables of all features, whether enabled or not. */
-  readonly tables?: readonly TableDefinition[]
+  readonly tables?: readonly NftTableDefinition[]
   /** True if an orchestrator supplies the list of hosts, through `hosts-listed` events. */
   readonly hasInventory?: boolean
   readonly timing: CoreTiming

@@ -4,12 +4,12 @@
  */
 
 import type { ContainerLivenessQuery, Lease, LeaseChange, StoredLeases } from './addresses/lease.ts'
-import type { RotationProgress } from './admission/keyring.ts'
+import type { KeyRotationProgress } from './admission/keyring.ts'
 import type { DiscoveredHost } from './event.ts'
 import type { NodeHealth } from './health.ts'
 import type { Address, Family } from './ip/address.ts'
 import type { Prefix } from './ip/prefix.ts'
-import type { ResourceRequest } from './kernel/resources.ts'
+import type { ResourceReconcileRequest } from './kernel/resources.ts'
 import type {
   EffectiveRouteQuery,
   LinkAddress,
@@ -43,13 +43,13 @@ export interface OwnNodeState {
   readonly certificate?: Uint8Array
   /** The operator's revocations, and the uses of join tokens. */
   readonly credentials?: readonly Uint8Array[]
-  readonly rotation?: RotationProgress
+  readonly rotation?: KeyRotationProgress
   /** The settings that were waiting for all nodes to be ready and have since taken full effect. */
   readonly inEffect?: readonly string[]
 }
 
 /** The container lists that one node publishes, each with its list name. */
-export interface StoredLists {
+export interface StoredContainerLists {
   readonly node: NodeId
   readonly lists: readonly (readonly [name: string, list: PagedList])[]
 }
@@ -57,7 +57,7 @@ export interface StoredLists {
 export interface StoredState {
   readonly own: OwnNodeState
   readonly known: readonly EntryWithTtl[]
-  readonly lists?: readonly StoredLists[]
+  readonly lists?: readonly StoredContainerLists[]
   /** The stored leases, or an error message that explains why they cannot be read and what to do. */
   readonly leases: StoredLeases | string
 }
@@ -76,10 +76,10 @@ export type CommandResult =
   /** A failure. `code` is a stable identifier for programs, and `message` tells the operator what to do. */
   | { readonly ok: false; readonly code: FailureCode; readonly message: string }
 
-export type RefusedCommand = Extract<CommandResult, { ok: false }>
+export type CommandRefusal = Extract<CommandResult, { ok: false }>
 
 export const successResult = (message: string): CommandResult => ({ ok: true, message })
-export const refusalResult = (code: FailureCode, message: string): RefusedCommand => ({
+export const refusalResult = (code: FailureCode, message: string): CommandRefusal => ({
   ok: false,
   code,
   message,
@@ -115,7 +115,7 @@ export type Effect =
   /** Writes the cache of known records. The write may be lost, but must be atomic. Nothing waits for it. */
   | { readonly type: 'persist-known'; readonly known: readonly EntryWithTtl[] }
   /** Replaces the stored lists of one node. The next write is issued only after `lists-persisted`. */
-  | ({ readonly type: 'persist-lists' } & StoredLists)
+  | ({ readonly type: 'persist-lists' } & StoredContainerLists)
   /**
    * Stores the changes atomically. The next write is issued only after `leases-persisted`. Other effects do not wait
    * for it.
@@ -177,7 +177,7 @@ export type Effect =
    */
   | { readonly type: 'locate-uplink'; readonly subnets: readonly Prefix[] }
   /** Brings a kernel resource into its desired state, one request at a time per resource. Answered by `reconciled`. */
-  | ({ readonly type: 'reconcile' } & ResourceRequest)
+  | ({ readonly type: 'reconcile' } & ResourceReconcileRequest)
   /**
    * Sends path probes, and starts echoing other hosts' probes at the address `from`. Answered by `probe-echoed` for
    * each probe that returns, or by `probes-blocked`.

@@ -2,7 +2,7 @@
 
 import type {
   AddressInUse,
-  Attachment,
+  ContainerAttachment,
   ContainerLivenessResult,
   LeaseDetails,
   LeaseRequest,
@@ -11,20 +11,20 @@ import type { Keyring } from './admission/keyring.ts'
 import type { ReportedProblemFields } from './codes/code.ts'
 import type { Address } from './ip/address.ts'
 import type { Prefix } from './ip/prefix.ts'
-import type { ResourceOutcome } from './kernel/resources.ts'
+import type { ResourceReconcileResult } from './kernel/resources.ts'
 import type {
-  BridgeScan,
+  BridgeNeighbourScan,
   EffectiveRouteResult,
   KernelChange,
   KernelDump,
   NextHopAnswer,
   RouteResult,
 } from './kernel/route.ts'
-import type { PrefixActivity } from './kernel/tables/activity.ts'
+import type { RecentlyActivePrefixes } from './kernel/tables/activity.ts'
 import type { Uplink } from './kernel/uplink.ts'
 import type { PeerProbeResult } from './liveness/watch.ts'
 import type { Problem } from './note.ts'
-import type { ProbeBatch, ProbeEcho } from './paths/probe.ts'
+import type { ProbeBatch, ProbeReply } from './paths/probe.ts'
 import type { Entry, NodeId } from './records/record.ts'
 import type { SyncMessage } from './sync-message.ts'
 
@@ -58,14 +58,14 @@ export type Command =
   /** Releases an attachment's leases. Once that is stored, the reply lists the released leases, if any. */
   | {
       readonly type: 'release'
-      readonly attachment: Attachment
+      readonly attachment: ContainerAttachment
       /** If set, only this address is released, and the command fails if the attachment holds a different address. */
       readonly address: Address | undefined
     }
   /** Updates a lease with details that the container runtime did not supply when it requested the address. */
   | {
       readonly type: 'describe'
-      readonly attachment: Attachment
+      readonly attachment: ContainerAttachment
       readonly address: Address
       readonly details: LeaseDetails
     }
@@ -145,9 +145,9 @@ export type Event =
   | {
       readonly type: 'reconciled'
       readonly resource: string
-      readonly outcome: ResourceOutcome
+      readonly outcome: ResourceReconcileResult
     }
-  | ({ readonly type: 'probe-echoed' } & ProbeEcho)
+  | ({ readonly type: 'probe-echoed' } & ProbeReply)
   /**
    * Sending a probe failed on this host, before it reached the network. A dry run sends no probes, and reports this
    * event with an empty `error`.
@@ -155,7 +155,7 @@ export type Event =
   | { readonly type: 'probes-blocked'; readonly probes: ProbeBatch; readonly error: string }
   /** Datagrams arrive faster than the agent reads them, so the kernel may have dropped probes and echoes. */
   | { readonly type: 'probes-overrun' }
-  | ({ readonly type: 'activity-read'; readonly error?: string } & PrefixActivity)
+  | ({ readonly type: 'activity-read'; readonly error?: string } & RecentlyActivePrefixes)
   /** Another program changed the host's firewall and may have removed our rules. */
   | { readonly type: 'firewall-changed' }
   /** The last `persist-own` is stored, unless there is an `error`. */
@@ -170,7 +170,7 @@ export type Event =
   /** The result of `probe-addresses`. `silent` holds the addresses that gave no ARP or NDP reply. */
   | { readonly type: 'addresses-probed'; readonly silent: readonly Address[] }
   /** `scan` is absent if the scan failed. */
-  | { readonly type: 'bridge-scanned'; readonly scan?: BridgeScan }
+  | { readonly type: 'bridge-scanned'; readonly scan?: BridgeNeighbourScan }
   /** An adapter reports that a problem has begun or ended. */
   | { readonly type: 'problem-reported'; readonly report: ProblemReport }
 

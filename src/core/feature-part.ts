@@ -8,7 +8,7 @@ import type { ClusterState } from './claims/cluster.ts'
 import type { FeatureEvent } from './event.ts'
 import type { FeatureKernelAccess } from './host/feature-kernel.ts'
 import type { Family } from './ip/address.ts'
-import type { ListReplication } from './lists/lists.ts'
+import type { ListReplicator } from './lists/lists.ts'
 import type { LivenessTracker } from './liveness/liveness.ts'
 import type { Problem } from './note.ts'
 import type { Path } from './paths/path.ts'
@@ -19,7 +19,7 @@ import type { StagedSettings } from './records/staged-settings.ts'
 import type { Context } from './step/context.ts'
 import type { AgentView } from './view.ts'
 
-export type FeaturePartFactory = (context: Context, base: Base) => FeaturePart
+export type FeatureComponentFactory = (context: Context, base: Base) => FeatureComponent
 
 /** Returns the problems caused by a feature being disabled. Runs only when the problems are queried. */
 export type DisabledFeatureCheck = (base: Base) => Problem[]
@@ -39,7 +39,7 @@ export interface Base {
     'containers' | 'view' | 'isUnreadable' | 'isReserved' | 'describe' | 'trackFormerHolders'
   >
   readonly kernel: FeatureKernelAccess
-  readonly lists: Narrow<ListReplication, 'own' | 'follow' | 'has' | 'isInSync' | 'stopDelayMsMax'>
+  readonly lists: Narrow<ListReplicator, 'own' | 'follow' | 'has' | 'isInSync' | 'stopDelayMsMax'>
   readonly own: Narrow<OwnRecord, 'uplink' | 'underlay' | 'extras' | 'state'>
   readonly paths: { get(node: NodeId, family: Family): Readonly<Path> | undefined }
   readonly staged: Narrow<StagedSettings, 'add' | 'isWaiting'>
@@ -47,7 +47,7 @@ export interface Base {
   readonly offered: Partial<AgentView>
 }
 
-export interface FeaturePart {
+export interface FeatureComponent {
   readonly view: Partial<AgentView>
   /** True while some of the feature's state is not in the kernel yet, so that the agent has not converged. */
   readonly isPending?: boolean

@@ -1,7 +1,7 @@
 /** The report in which a node tells other nodes about its own health. */
 
 import { findProblemCauses } from './codes/causes.ts'
-import { type CodeDescription, levelsBySeverity, type SeverityLevel } from './codes/code.ts'
+import { type DiagnosticMessage, levelsBySeverity, type SeverityLevel } from './codes/code.ts'
 import type { Problem } from './note.ts'
 import type { NodeFailureState, NodeId } from './records/record.ts'
 import type { AgentView, ConvergenceStatus } from './view.ts'
@@ -12,27 +12,27 @@ export interface HealthReport {
   readonly query: string
   readonly convergence: ConvergenceStatus
   /** The most severe problems. They travel as text, because the node that asks may not know their codes. */
-  readonly problems: readonly DescribedProblem[]
+  readonly problems: readonly ProblemWithMessage[]
   /** The total number of problems, including those left out of `problems`. */
   readonly problemCount: number
 }
 
-export interface DescribedProblem extends CodeDescription {
+export interface ProblemWithMessage extends DiagnosticMessage {
   readonly code: string
 }
 
 /** Why a node has sent no report. */
-export type MissingReportReason = NodeFailureState | 'too-old' | 'no-answer'
+export type MissingHealthReportReason = NodeFailureState | 'too-old' | 'no-answer'
 
 export interface NodeHealth {
   readonly node: NodeId
   readonly name: string
   readonly software: string
-  readonly report: HealthReport | MissingReportReason
+  readonly report: HealthReport | MissingHealthReportReason
 }
 
 export interface HealthCodec {
-  describe(problem: Problem): CodeDescription
+  describe(problem: Problem): DiagnosticMessage
   /** Signs this node's report, so that the nodes that pass it on cannot change it. */
   seal(report: HealthReport): Uint8Array
   /** Returns undefined if the report is malformed or forged. */
@@ -43,7 +43,7 @@ export interface HealthCodec {
  * Size limits of a report. A UTF-16 code unit takes at most three bytes in UTF-8, so the problems always fit into
  * `reportBytes`.
  */
-export const healthLimits = { problems: 3, textLength: 400, reportBytes: 8_192 } as const
+export const healthReportLimits = { problems: 3, textLength: 400, reportBytes: 8_192 } as const
 
 /**
  * Builds this node's health report. Omits `node-down` problems and the problems that they cause, because the
@@ -64,10 +64,12 @@ export function buildOwnHealthReport(
   const rank = (level: SeverityLevel) => levelsBySeverity.indexOf(level)
   const problems = own
     .sort((a, b) => Number(a.isEffect) - Number(b.isEffect) || rank(a.level) - rank(b.level))
-    .slice(0, healthLimits.problems)
+    .slice(0, healthReportLimits.problems)
     .map(({ code, level, message, fix }) => ({ code, level, message: cut(message), fix: cut(fix) }))
   return { convergence: view.convergence, problems, problemCount: own.length }
 }
 
 const cut = (text: string): string =>
-  text.length > healthLimits.textLength ? `${text.slice(0, healthLimits.textLength - 1)}…` : text
+  text.length > healthReportLimits.textLength
+    ? `${text.slice(0, healthReportLimits.textLength - 1)}…`
+    : text

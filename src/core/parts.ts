@@ -3,7 +3,7 @@
  * passed here.
  */
 
-import { ContainerAddresses } from './addresses/addresses.ts'
+import { ContainerAddressManager } from './addresses/addresses.ts'
 import { AdmissionControl } from './admission/admission.ts'
 import { KeyRotation } from './admission/key-rotation.ts'
 import { TrustStore } from './admission/trust.ts'
@@ -13,28 +13,28 @@ import { MembershipReporter } from './claims/membership-reporter.ts'
 import { CommandHandler } from './commands.ts'
 import type { CoreConfig } from './config.ts'
 import type { StoredState } from './effect.ts'
-import type { Base, DisabledFeatureCheck, FeaturePartFactory } from './feature-part.ts'
+import type { Base, DisabledFeatureCheck, FeatureComponentFactory } from './feature-part.ts'
 import { AntiEntropy } from './gossip/anti-entropy.ts'
-import { HealthSurvey, type HealthSurveyDeps } from './gossip/health-survey.ts'
+import { ClusterHealthCollector, type ClusterHealthCollectorDeps } from './gossip/health-survey.ts'
 import { DuplicateIdentityGuard } from './gossip/identity.ts'
 import { ClusterJoiner } from './gossip/joining.ts'
 import { LeaveAnnouncer } from './gossip/leave-announcer.ts'
 import { PeerOverlay } from './gossip/overlay.ts'
 import { RecordPublisher } from './gossip/publisher.ts'
 import { EntryReceiver } from './gossip/receiver.ts'
-import { JoinSponsor } from './gossip/sponsor.ts'
+import { JoiningNodeSponsor } from './gossip/sponsor.ts'
 import { FeatureKernelAccess } from './host/feature-kernel.ts'
 import { HostKernel } from './host/kernel.ts'
-import { isSubnet } from './ip/pool.ts'
+import { isSubnetOfPool } from './ip/pool.ts'
 import type { Prefix } from './ip/prefix.ts'
 import { HostInterfaces } from './kernel/networks.ts'
-import { ListReplication } from './lists/lists.ts'
+import { ListReplicator } from './lists/lists.ts'
 import { EvictionTracker } from './liveness/evictions.ts'
 import { HostInventory } from './liveness/inventory.ts'
 import { LivenessTracker } from './liveness/liveness.ts'
 import { registerStagedEncryption } from './paths/encryption/stage.ts'
 import { PathFinder } from './paths/path-finder.ts'
-import { OwnRecord, type RecordContents } from './records/own-record.ts'
+import { OwnRecord, type OwnRecordFields } from './records/own-record.ts'
 import { OwnStateStore } from './records/own-state.ts'
 import { Peers } from './records/peers.ts'
 import { recordOfEntry } from './records/record.ts'
@@ -46,7 +46,7 @@ import { ReportedProblems } from './step/reported-problems.ts'
 
 export interface AgentConfig extends CoreConfig {
   /** Factories for the components of the enabled features. */
-  readonly parts?: readonly FeaturePartFactory[]
+  readonly parts?: readonly FeatureComponentFactory[]
   /** For the disabled features, checks that report any problem caused by their being disabled. */
   readonly offChecks?: readonly DisabledFeatureCheck[]
 }
@@ -60,7 +60,7 @@ interface AgentCallbacks {
   entered(): void
   /** Applies pending changes that affect this node's record. */
   settle(): void
-  ownHealth: HealthSurveyDeps['ownHealth']
+  ownHealth: ClusterHealthCollectorDeps['ownHealth']
 }
 
 const spreadMs = 1_000
@@ -90,7 +90,7 @@ export function createAgentComponents(
   })
   const records = new RecordMap(config.timing.tombstoneMs, limitsOf(config), order.changed)
   const cache = new RecordCache(context, records)
-  const lists = new ListReplication(context, restored, {
+  const lists = new ListReplicator(context, restored, {
     records,
     peers,
     isRouting: (): boolean => !(kernel.router.settled && kernel.router.states.areInUse),
@@ -145,7 +145,7 @@ export function createAgentComponents(
     former?.claims ?? [],
   )
 
-  const contents = (): RecordContents => ({
+  const contents = (): OwnRecordFields => ({
     claims: claimant.claims,
     exclusions: claimant.exclusions,
     witnessed: cluster.tenure.witnessed,
@@ -171,7 +171,7 @@ export function createAgentComponents(
     order.entered,
   )
   const identity = new DuplicateIdentityGuard(context, { ...known, publisher, joining }, former)
-  const sponsor = new JoinSponsor(context, { ...membership, claimant })
+  const sponsor = new JoiningNodeSponsor(context, { ...membership, claimant })
   const overlay = new PeerOverlay(context, { ...membership, joining })
   const gossip = {
     ...membership,
@@ -185,7 +185,7 @@ export function createAgentComponents(
   }
   const receiver = new EntryReceiver(context, { ...gossip, spreadSoon })
   const comparison: AntiEntropy = new AntiEntropy(context, { ...gossip, receiver })
-  const survey = new HealthSurvey(context, { ...membership, ownHealth: order.ownHealth })
+  const survey = new ClusterHealthCollector(context, { ...membership, ownHealth: order.ownHealth })
 
   const finder: PathFinder = new PathFinder(context, {
     ...membership,
@@ -202,7 +202,7 @@ export function createAgentComponents(
     hasDevice: () => kernel.resources.hasWireguardDevice,
   })
   const kernel: HostKernel = new HostKernel(context, { ...gossip, host, finder })
-  const addresses: ContainerAddresses = new ContainerAddresses(
+  const addresses: ContainerAddressManager = new ContainerAddressManager(
     context,
     { ...gossip, kernel },
     restored.leases,
@@ -242,5 +242,5 @@ export function createAgentComponents(
 const limitsOf = ({ limits: { nodes }, pools }: CoreConfig): RecordMapLimits => ({
   nodes,
   remembered: 2 * nodes,
-  isOurs: (prefix) => pools.some((pool) => isSubnet(pool, prefix)),
+  isOurs: (prefix) => pools.some((pool) => isSubnetOfPool(pool, prefix)),
 })

@@ -84,9 +84,9 @@ export type SyncMessage =
   | { readonly type: 'nat'; readonly dialled: string; readonly outside: Address | undefined }
   | PathTestMessage
   | HealthMessage
-  | ListMessage
+  | ListSyncMessage
 
-export type ListMessage =
+export type ListSyncMessage =
   /**
    * Requests pages of nodes' container lists. `hashes` identifies the pages that the sender already has, so that only
    * differing pages are returned. The answer is `pages`, with the same `id`.

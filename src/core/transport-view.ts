@@ -4,7 +4,7 @@ import type { AgentComponents } from './parts.ts'
 import { fullMeshNodeLimit } from './records/peers.ts'
 import type { NodeId } from './records/record.ts'
 
-export interface TransportView {
+export interface AgentViewForTransport {
   /**
    * True if this node has a record or tombstone for `node`. When the transport reaches a limit, it drops unknown nodes
    * first.
@@ -33,7 +33,7 @@ export interface TransportView {
   refusal(peer: NodeId, certificate: Uint8Array): string | undefined
 }
 
-export function transportViewOf(parts: AgentComponents): TransportView {
+export function agentViewForTransport(parts: AgentComponents): AgentViewForTransport {
   const { context, records, liveness, inventory, admission, rotation } = parts
   const addressesOf = (node: NodeId) => records.record(node)?.addresses ?? []
   const hasMember = (node: NodeId) =>

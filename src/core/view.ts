@@ -1,9 +1,9 @@
 /** The state that an agent shows to the API and to the simulator's checkers. */
 
-import type { Attachment, Lease, ReleasedAddress } from './addresses/lease.ts'
+import type { ContainerAttachment, Lease, ReleasedAddress } from './addresses/lease.ts'
 import type { AdmissionMode } from './admission/credential.ts'
-import type { PrecedenceRule } from './claims/ownership.ts'
-import type { RouteRefusal } from './codes/refusal.ts'
+import type { ClaimPrecedenceRule } from './claims/ownership.ts'
+import type { RouteRefusalReason } from './codes/refusal.ts'
 import type { RouteBypassReason } from './host/usage.ts'
 import type { Address } from './ip/address.ts'
 import type { Prefix } from './ip/prefix.ts'
@@ -11,7 +11,7 @@ import type { EncapsulationReason, KernelRoute, RouteTarget } from './kernel/rou
 import type { Liveness } from './liveness/failure-reports.ts'
 import type { Problem } from './note.ts'
 import type { OffLinkNextHop, PathView } from './paths/findings.ts'
-import type { Claim, NodeId, NodeRecord } from './records/record.ts'
+import type { NodeId, NodeRecord, SubnetClaim } from './records/record.ts'
 
 /** A read-only view of the agent's state. Each property is computed when it is read. */
 export interface AgentView {
@@ -48,7 +48,7 @@ export interface AgentView {
   readonly convergence: ConvergenceStatus
   readonly ipam: IpamView
   /** The leases that containers still hold in subnets that this node no longer owns. */
-  readonly kept: readonly LostSubnetLeaseView[]
+  readonly kept: readonly LeaseInLostSubnetView[]
   /** Returns why a feature is preventing containers from starting, or undefined. */
   readonly unready?: () => string | undefined
   /** Returns where a feature redirects packets for this address, or undefined if none does. */
@@ -70,7 +70,7 @@ export interface DiscoveryView {
   readonly heard: number
 }
 
-export interface LostSubnetLeaseView {
+export interface LeaseInLostSubnetView {
   readonly lease: Lease
   /** The node whose container has taken over this address. Empty if the address remains ours. */
   readonly lostTo: string
@@ -83,7 +83,7 @@ export interface IpamView {
   leases(): readonly Lease[]
   resting(): readonly ReleasedAddress[]
   /** Returns the attachment's leases, IPv4 first. */
-  of(attachment: Attachment): readonly Lease[]
+  of(attachment: ContainerAttachment): readonly Lease[]
   at(address: Address): Lease | undefined
   /** Returns the last lease of a released address. */
   lastAt(address: Address): ReleasedAddress | undefined
@@ -117,7 +117,7 @@ export interface ConvergenceStatus {
 }
 
 export interface ClaimView {
-  readonly claim: Claim
+  readonly claim: SubnetClaim
   readonly origin: NodeId
   readonly name: string
   /**
@@ -126,7 +126,7 @@ export interface ClaimView {
    */
   readonly standing: 'winner' | 'yielding' | 'fenced'
   /** The winner's name and the rule that decided. Undefined if this claim won. */
-  readonly lost: { readonly to: string; readonly by: PrecedenceRule } | undefined
+  readonly lost: { readonly to: string; readonly by: ClaimPrecedenceRule } | undefined
   readonly own: boolean
 }
 
@@ -139,7 +139,7 @@ export interface RouteView {
   readonly wanted: RouteTarget | undefined
   readonly kernel: KernelRoute | undefined
   readonly state: RouteState
-  readonly refusal: RouteRefusal | undefined
+  readonly refusal: RouteRefusalReason | undefined
   /** What a refused route conflicts with, if another node is involved. */
   readonly refusedFor: string
   /** Why the route uses a tunnel. Undefined if it uses none. */

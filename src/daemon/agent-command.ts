@@ -2,7 +2,7 @@
 
 import { readStoredPools } from '../adapters/store/store.ts'
 import { formatConfigProblems, loadConfig } from '../config/config.ts'
-import { schemaOf } from '../config/schema.ts'
+import { settingsSchemaOf } from '../config/schema.ts'
 import { runAgent } from './daemon.ts'
 import { type DaemonFeature, loadFeatures } from './feature.ts'
 import type { AgentExit } from './hooks.ts'
@@ -13,7 +13,7 @@ export async function agentCommand(
   loadList: () => Promise<{ readonly features: readonly DaemonFeature[] }>,
 ): Promise<AgentExit> {
   const { features } = await loadList()
-  const schema = schemaOf(features)
+  const schema = settingsSchemaOf(features)
   const isDry = args.includes('--dry-run')
   const options = isDry && args.includes('--json') ? ({ json: true } as const) : {}
   const others = isDry ? ['--dry-run', '--json'] : []

@@ -7,11 +7,11 @@ import { createFirewall } from '../adapters/firewall/firewall.ts'
 import { evaluateForwardedPacket } from '../adapters/firewall/forwarded.ts'
 import { readBootId } from '../adapters/host/boot.ts'
 import { hostContainerInspector } from '../adapters/host/containers.ts'
-import { hasNetAdmin, readLimitations } from '../adapters/host/limitations.ts'
+import { hasNetAdmin, readMissingPrivileges } from '../adapters/host/limitations.ts'
 import { isHostResponding } from '../adapters/host/probe.ts'
-import { UdpProbes } from '../adapters/host/udp-probes.ts'
+import { UdpProbeSender } from '../adapters/host/udp-probes.ts'
 import { libp2pTransport } from '../adapters/libp2p/transport.ts'
-import { createKernelInspector, type KernelInspection } from '../adapters/netlink/inspection.ts'
+import { createKernelInspector, type KernelInspector } from '../adapters/netlink/inspection.ts'
 import { NetlinkKernel } from '../adapters/netlink/kernel.ts'
 import { NftablesListener } from '../adapters/netlink/nftables-listener.ts'
 import { loadAdmissionConfig } from '../adapters/store/admission.ts'
@@ -21,10 +21,10 @@ import { openStore } from '../adapters/store/store.ts'
 import { loadOrCreateWireguardSecret } from '../adapters/store/wireguard-secret.ts'
 import { createLogger, type Log } from '../adapters/telemetry/log.ts'
 import {
-  createNoteFanOut,
-  createNoteHistory,
-  type NoteFanOut,
-  type NoteHistory,
+  createLogEventFanOut,
+  createLogEventHistory,
+  type LogEventFanOut,
+  type LogEventHistory,
 } from '../adapters/telemetry/notes.ts'
 import { serveApi } from '../api/server.ts'
 import { listenOnSocket, removeStaleSocket } from '../api/socket.ts'
@@ -133,12 +133,12 @@ interface DaemonDeps extends CoreDeps {
 
 class Daemon {
   readonly #deps: DaemonDeps
-  readonly #history: NoteHistory = createNoteHistory(Date.now)
-  readonly #telemetry: NoteFanOut
+  readonly #history: LogEventHistory = createLogEventHistory(Date.now)
+  readonly #telemetry: LogEventFanOut
   readonly #kernel: NetlinkKernel
-  readonly #inspection: KernelInspection
+  readonly #inspection: KernelInspector
   readonly #firewall: Firewall
-  readonly #probes: UdpProbes
+  readonly #probes: UdpProbeSender
   readonly #transport: Transport & PeerRpc
   readonly #discovery: Discovery | undefined
   readonly #featureEffects: FeatureEffectDispatcher
@@ -155,7 +155,7 @@ class Daemon {
   constructor(deps: DaemonDeps) {
     this.#deps = deps
     const { config, keys, store, leases, snapshot, log } = deps
-    this.#telemetry = createNoteFanOut([log, this.#history], (thrown) =>
+    this.#telemetry = createLogEventFanOut([log, this.#history], (thrown) =>
       log.warn(`a watcher failed: ${String(thrown)}`),
     )
     const netlink = netlinkOptions(config, keys.id)
@@ -167,7 +167,7 @@ class Daemon {
       clock: systemClock,
       listen: (handlers) => new NftablesListener(handlers),
     })
-    this.#probes = new UdpProbes(config.port, this.#deliver)
+    this.#probes = new UdpProbeSender(config.port, this.#deliver)
     const agent = new Agent(coreConfig(deps), snapshot, Math.random, systemClock.now())
     const options = transportOptions(deps, agent, this.#traffic)
     this.#transport = libp2pTransport(options)
@@ -221,7 +221,7 @@ class Daemon {
       clock: systemClock,
       operator: this.#operator,
       remote: this.#transport,
-      inabilities: () => readLimitations(this.#operator.view().ipam.leases()),
+      inabilities: () => readMissingPrivileges(this.#operator.view().ipam.leases()),
       recent: this.#history.last,
       describe,
       offers,

@@ -5,15 +5,15 @@ import type { FeatureApi } from '../api/feature.ts'
 import type { Config } from '../config/derived.ts'
 import type { SettingFields, SettingValuesOf } from '../config/field.ts'
 import type { FeatureSettings } from '../config/schema.ts'
-import type { DisabledFeatureCheck, FeaturePartFactory } from '../core/feature-part.ts'
-import type { TableDefinition } from '../core/kernel/tables/table.ts'
-import type { DescribeNote, FeatureCodeGroup } from '../messages/catalogue.ts'
+import type { DisabledFeatureCheck, FeatureComponentFactory } from '../core/feature-part.ts'
+import type { NftTableDefinition } from '../core/kernel/tables/table.ts'
+import type { FeatureMessageCodeGroup, LogEventDescriber } from '../messages/catalogue.ts'
 import { catalogueOf } from '../messages/catalogue.ts'
 import type { AgentHooks } from './hooks.ts'
 
 export interface DaemonFeature<FeatureFields extends SettingFields = Record<never, never>>
   extends FeatureSettings<FeatureFields>,
-    FeatureCodeGroup,
+    FeatureMessageCodeGroup,
     FeatureWithNftTables {
   /**
    * Whether the feature is enabled. The `part` and `agent` hooks below are called only if it is. If absent, the feature
@@ -24,7 +24,7 @@ export interface DaemonFeature<FeatureFields extends SettingFields = Record<neve
   /** Loads the feature's decision logic, which runs in the core. */
   part?(
     config: SettingValuesOf<FeatureFields>,
-  ): Promise<{ readonly createPart: FeaturePartFactory }>
+  ): Promise<{ readonly createPart: FeatureComponentFactory }>
   /** Loads the feature's I/O code. */
   agent?(): Promise<AgentHooks<FeatureFields>>
   /**
@@ -35,12 +35,12 @@ export interface DaemonFeature<FeatureFields extends SettingFields = Record<neve
 }
 
 export interface LoadedFeatures {
-  readonly parts: readonly FeaturePartFactory[]
+  readonly parts: readonly FeatureComponentFactory[]
   readonly offChecks: readonly DisabledFeatureCheck[]
   readonly hooks: readonly AgentHooks[]
   readonly apis: readonly FeatureApi[]
-  readonly ownTables: readonly TableDefinition[]
-  readonly describe: DescribeNote
+  readonly ownTables: readonly NftTableDefinition[]
+  readonly describe: LogEventDescriber
 }
 
 export async function loadFeatures(

@@ -1,26 +1,26 @@
 /** The hooks that the daemon calls on each feature, and the context that it passes to them. */
 
 import type { Log } from '../adapters/telemetry/log.ts'
-import type { FeatureService } from '../api/service.ts'
+import type { FeatureGrpcService } from '../api/service.ts'
 import type { Config } from '../config/derived.ts'
 import type { SettingFields, SettingValuesOf } from '../config/field.ts'
 import type { EffectiveSetting, LoadedConfig } from '../config/source.ts'
 import type { CoreConfig } from '../core/config.ts'
 import type { Event, ProblemReport } from '../core/event.ts'
 import type { Address } from '../core/ip/address.ts'
-import type { DescribeNote } from '../messages/catalogue.ts'
+import type { LogEventDescriber } from '../messages/catalogue.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 import type { Clock } from '../ports/clock.ts'
 import type { Discovery, DiscoveryOptions } from '../ports/discovery.ts'
 import type { DurationHistogram } from '../ports/durations.ts'
 import type { FeatureEffectSource } from '../ports/feature-effects.ts'
-import type { FlowEvaluator } from '../ports/inspection.ts'
+import type { FlowTraceHook } from '../ports/inspection.ts'
 import type { Kernel } from '../ports/kernel.ts'
 import type { LinkCache } from '../ports/links.ts'
 import type { ClosableListener } from '../ports/listener.ts'
 import type { SharedFeatureServices } from '../ports/offers.ts'
 import type { PeerRpc } from '../ports/peer-rpc.ts'
-import type { TimestampedNote } from '../ports/telemetry.ts'
+import type { TimestampedLogEvent } from '../ports/telemetry.ts'
 import type { TrafficCounters } from '../ports/traffic.ts'
 import type * as api from '../wire/proto/starling.ts'
 
@@ -36,12 +36,12 @@ export interface AgentHooks<FeatureFields extends SettingFields = Record<never, 
   discovery?(options: DiscoveryOptions): Discovery
   service?(
     context: Pick<DaemonContext<FeatureFields>, 'config' | 'operator' | 'remote'>,
-  ): FeatureService
+  ): FeatureGrpcService
   /** Opens listeners. Runs before the agent changes the host, so that a port conflict aborts start-up early. */
   listen?(context: DaemonContext<FeatureFields>): Promise<RunningFeature | undefined>
   start?(context: DaemonContext<FeatureFields>): Promise<RunningFeature | undefined>
   /** Contributes the feature's steps to `starling explain`. */
-  readonly explain?: FlowEvaluator
+  readonly explain?: FlowTraceHook
   readonly metrics?: readonly FeatureMetric[]
 }
 
@@ -84,14 +84,14 @@ export interface DaemonContext<FeatureFields extends SettingFields = Record<neve
   readonly offers: SharedFeatureServices
   /** The metrics of all features that are on. */
   readonly metrics: readonly FeatureMetric[]
-  readonly describe: DescribeNote
+  readonly describe: LogEventDescriber
   deliver(event: Event): void
   reportProblem(report: ProblemReport): void
   /** The wall-clock time, as used for lease timestamps. */
   wallMs(): number
   /** How long the current request to the kernel has been waiting for a reply. Undefined once the agent has stopped. */
   kernelWaitMs(): number | undefined
-  recent(count: number): readonly TimestampedNote[]
+  recent(count: number): readonly TimestampedLogEvent[]
   inabilities(): Promise<readonly api.InabilityMessage[]>
   explain(address: Address): Promise<api.ExplainResponse>
 }

@@ -19,7 +19,7 @@ declare module '../ports/offers.ts' {
 
 declare module '../core/view.ts' {
   interface AgentView {
-    readonly names?: NamesView
+    readonly names?: ContainerNamesView
     readonly services?: ServicesView
     /** The network policy mode, as given by the setting `isolate`. */
     readonly isolate?: string
@@ -36,7 +36,7 @@ declare module '../core/view.ts' {
 }
 
 /** The labels that each feature reads, so that a feature does not mistake the other feature's labels for typos. */
-export const labelKeys: Readonly<Record<'policy' | 'services', readonly string[]>> = {
+export const labelKeysByFeature: Readonly<Record<'policy' | 'services', readonly string[]>> = {
   policy: ['starling.allow', 'starling.routes'],
   services: ['starling.address', 'starling.check', 'starling.lan'],
 }
@@ -45,9 +45,12 @@ export const labelKeys: Readonly<Record<'policy' | 'services', readonly string[]
  * True if a container's labels may make it a service backend. The agent keeps `Workload.state` up to date for such
  * containers.
  */
-export const mayBeServiceBackend = ({ labels = [], imageLabels = [] }: Workload = {}): boolean =>
-  labels.some(([key]) => !labelKeys.policy.includes(key)) ||
-  imageLabels.some(([key]) => labelKeys.services.includes(key))
+export const isPossibleServiceBackend = ({
+  labels = [],
+  imageLabels = [],
+}: Workload = {}): boolean =>
+  labels.some(([key]) => !labelKeysByFeature.policy.includes(key)) ||
+  imageLabels.some(([key]) => labelKeysByFeature.services.includes(key))
 
 /**
  * Waits until the network policy rules are in place for the container with these new leases. Resolves with undefined if
@@ -66,7 +69,7 @@ export interface DnsServer {
 }
 
 /** Extracts the agent's DNS addresses from its status, preferred address first. Undefined if DNS is off. */
-export function dnsAddressesIn(status: object): readonly string[] | undefined {
+export function dnsServersFromStatus(status: object): readonly string[] | undefined {
   const { dns } = status as { dns?: Record<'nameservers' | 'addresses', readonly string[]> | null }
   // Older agents send no `nameservers`. They report only their bridge addresses, in `addresses`.
   return dns ? [...dns.nameservers, ...dns.addresses] : undefined
@@ -97,7 +100,7 @@ export interface DockerContainer {
  * The names of the cluster's reachable containers. Excludes containers whose host is down or that have lost their
  * address.
  */
-export interface NamesView {
+export interface ContainerNamesView {
   /** Changes whenever the result of any lookup may have changed. */
   readonly revision: number
   /** False from the agent's start until it has received the other hosts' container names. */
@@ -116,7 +119,7 @@ export interface NamesView {
   ownerOf(address: Address): NodeId | undefined
   /** True for the host's own addresses, and for addresses on a container runtime's bridge. */
   isLocalClient(address: Address): boolean
-  all(): Iterable<NameView>
+  all(): Iterable<ContainerNameView>
 }
 
 export interface NameQuery extends Readonly<Record<'name' | 'project', string>> {
@@ -169,7 +172,7 @@ export interface ServiceView {
   readonly lan: readonly { readonly address: string; readonly holders: readonly string[] }[]
 }
 
-export interface NameView {
+export interface ContainerNameView {
   readonly names: readonly string[]
   readonly addresses: readonly Address[]
   readonly node: NodeId

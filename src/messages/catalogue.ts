@@ -1,10 +1,10 @@
 /** The catalogue that maps every event and failure code to its message. */
 
 import type {
-  CodeDescription,
-  CodeTable,
+  DiagnosticMessage,
   EventDefinition,
   FailureDefinition,
+  MessageCodeTable,
   ProblemDefinition,
   SeverityLevel,
 } from '../core/codes/code.ts'
@@ -13,24 +13,24 @@ import { baseCodesByTopic } from '../core/codes/topics.ts'
 import type { Note } from '../core/note.ts'
 import { invariant } from '../core/step/invariant.ts'
 
-export interface FeatureCodeGroup {
+export interface FeatureMessageCodeGroup {
   /** The feature's heading in the manual. */
   readonly title: string
-  readonly codes?: CodeTable
+  readonly codes?: MessageCodeTable
 }
 
-export type DescribeNote = (note: Note) => CodeDescription
+export type LogEventDescriber = (note: Note) => DiagnosticMessage
 
 export interface MessageCatalogue {
   /** The messages grouped by heading, in the order of the manual. */
   readonly topics: ReadonlyMap<string, ReadonlyMap<string, EventDefinition>>
   readonly messages: ReadonlyMap<string, EventDefinition>
   readonly failures: ReadonlyMap<string, FailureDefinition>
-  readonly describe: DescribeNote
+  readonly describe: LogEventDescriber
 }
 
-export function catalogueOf(features: readonly FeatureCodeGroup[]): MessageCatalogue {
-  const tables: readonly (readonly [title: string, CodeTable])[] = [
+export function catalogueOf(features: readonly FeatureMessageCodeGroup[]): MessageCatalogue {
+  const tables: readonly (readonly [title: string, MessageCodeTable])[] = [
     ...Object.entries(baseCodesByTopic),
     ...features.map(({ title, codes = {} }) => [title, codes] as const),
   ]
@@ -45,7 +45,7 @@ export function catalogueOf(features: readonly FeatureCodeGroup[]): MessageCatal
       .flatMap((table): [string, EventDefinition | FailureDefinition][] => Object.entries(table))
       .filter((entry): entry is [string, FailureDefinition] => !isMessage(entry)),
   )
-  const describe: DescribeNote = (note) => {
+  const describe: LogEventDescriber = (note) => {
     const message = messages.get(note.code)
     invariant(message !== undefined, 'every code is declared')
     return message.describe(note)
@@ -58,7 +58,7 @@ const isMessage = (
 ): entry is [string, EventDefinition] => 'describe' in entry[1]
 
 /** Returns the message for a log event. Knows only the base codes, not those that features add. */
-export const describeBaseNote: DescribeNote = catalogueOf([]).describe
+export const describeNonFeatureLogEvent: LogEventDescriber = catalogueOf([]).describe
 
 export const isProblem = (message: EventDefinition): message is ProblemDefinition =>
   'check' in message

@@ -4,7 +4,7 @@ import type { Address, Family } from '../core/ip/address.ts'
 import type { OwnNftTableStates } from '../core/kernel/tables/tables.ts'
 import type {
   FirewallVerdict,
-  InboundRouteResult,
+  InboundRouteLookupResult,
   NeighbourState,
   Packet,
   RouteLookup,
@@ -25,7 +25,7 @@ export interface HostInspector {
     from: Address
     to: Address
     ifindex: number
-  }): Promise<InboundRouteResult | undefined>
+  }): Promise<InboundRouteLookupResult | undefined>
   /** Returns a neighbour's reachability. May probe the neighbour, which takes up to 3 s. */
   neighbour(address: Address, ifindex: number): Promise<NeighbourState>
   /** True if `to` accepts or actively refuses a connection from the local address `from`. Takes up to 1 s. */
@@ -36,14 +36,14 @@ export interface HostInspector {
    * Returns the state of starling's own nftables tables. An inspector that only queries the kernel lacks this method.
    */
   tables?(): OwnNftTableStates
-  readonly evaluators?: readonly FlowEvaluator[]
+  readonly evaluators?: readonly FlowTraceHook[]
 }
 
 /**
  * Lets a feature add its own steps to the packet trace of `starling explain`. The `leaving` step is shown before the
  * host's steps, and the `arriving` step after them.
  */
-export type FlowEvaluator = (
+export type FlowTraceHook = (
   flow: InspectedFlow,
   view: AgentView,
 ) => Partial<Record<'leaving' | 'arriving', TraceStep | undefined>>

@@ -7,12 +7,12 @@ import type { Address } from '../core/ip/address.ts'
 import type { Prefix } from '../core/ip/prefix.ts'
 import type {
   BridgeState,
-  ResourceOutcome,
+  ResourceReconcileResult,
   TunnelState,
   WireguardState,
 } from '../core/kernel/resources.ts'
 import type {
-  BridgeScan,
+  BridgeNeighbourScan,
   EffectiveRouteQuery,
   EffectiveRouteResult,
   ForwardingCheckResult,
@@ -24,7 +24,7 @@ import type {
   RouteChange,
   RouteResult,
 } from '../core/kernel/route.ts'
-import type { PrefixActivity } from '../core/kernel/tables/activity.ts'
+import type { RecentlyActivePrefixes } from '../core/kernel/tables/activity.ts'
 import type { Uplink } from '../core/kernel/uplink.ts'
 import type { AsyncResult } from './async-result.ts'
 
@@ -72,7 +72,7 @@ export interface Kernel {
   /** Creates or removes the tunnel interface idempotently. Returns an error message, or undefined on success. */
   configureTunnel(tunnel: TunnelState | undefined): AsyncResult<string | undefined>
   /** Idempotent. Creates or removes the WireGuard device, and writes the peers that differ. */
-  configureWireguard(wanted: WireguardState | undefined): AsyncResult<ResourceOutcome>
+  configureWireguard(wanted: WireguardState | undefined): AsyncResult<ResourceReconcileResult>
   /** Switches on forwarding where it is off, globally and for each existing link in `links`. */
   checkForwarding(
     families: readonly (4 | 6)[],
@@ -85,8 +85,8 @@ export interface Kernel {
    * Finds out which addresses respond on the bridge, and on which bridge ports. Finishes within milliseconds if every
    * port has a responding address.
    */
-  scanBridge(questions: readonly NeighbourQuery[]): AsyncResult<BridgeScan>
+  scanBridge(questions: readonly NeighbourQuery[]): AsyncResult<BridgeNeighbourScan>
   /** Reads which prefixes had recent traffic, from the nftables sets that record it. */
-  readActivity(families: readonly (4 | 6)[]): AsyncResult<PrefixActivity>
+  readActivity(families: readonly (4 | 6)[]): AsyncResult<RecentlyActivePrefixes>
   stop(): Promise<void>
 }

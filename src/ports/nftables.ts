@@ -21,4 +21,4 @@ export interface NftListener {
   stop(): Promise<void>
 }
 
-export type ListenToNftables = (handlers: NftHandlers) => NftListener
+export type NftListenerFactory = (handlers: NftHandlers) => NftListener

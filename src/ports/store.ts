@@ -1,7 +1,7 @@
 /** Stores what must survive a restart: the cluster's records and the leases. */
 
 import type { LeaseChange } from '../core/addresses/lease.ts'
-import type { OwnNodeState, StoredLists, StoredState } from '../core/effect.ts'
+import type { OwnNodeState, StoredContainerLists, StoredState } from '../core/effect.ts'
 import type { EntryWithTtl } from '../core/sync-message.ts'
 import type { AsyncResult } from './async-result.ts'
 
@@ -22,7 +22,7 @@ export interface Store {
    * Replaces the stored copy of the lists that one node publishes, such as its container list. Removes the copy if the
    * node has no lists. Calls must not overlap.
    */
-  persistLists(lists: StoredLists): AsyncResult<void>
+  persistLists(lists: StoredContainerLists): AsyncResult<void>
 }
 
 export interface LeaseStore {

@@ -2,7 +2,7 @@
 
 import type { CommandResult, Effect } from '../core/effect.ts'
 import type { Event } from '../core/event.ts'
-import type { ResourceOutcome, ResourceRequest } from '../core/kernel/resources.ts'
+import type { ResourceReconcileRequest, ResourceReconcileResult } from '../core/kernel/resources.ts'
 import type { RouteChange } from '../core/kernel/route.ts'
 import { unreachable } from '../core/step/invariant.ts'
 import type { Millis } from '../core/step/rng.ts'
@@ -177,10 +177,10 @@ export class EffectRunner {
     }
   }
 
-  #reconcile(request: ResourceRequest): void {
+  #reconcile(request: ResourceReconcileRequest): void {
     const { kernel, firewall } = this.#options
     const { resource } = request
-    const answered = (outcome: ResourceOutcome): Event => ({
+    const answered = (outcome: ResourceReconcileResult): Event => ({
       type: 'reconciled',
       resource,
       outcome,

@@ -5,17 +5,16 @@
 
 import { credentialLimits } from '../core/admission/credential.ts'
 import { addressBits } from '../core/ip/address.ts'
-import { type AddressList, isAddressListWellFormed } from '../core/ip/address-list.ts'
+import { isAddressListWellFormed, type PackedAddressList } from '../core/ip/address-list.ts'
 import type { Pool } from '../core/ip/pool.ts'
 import { listLimits } from '../core/lists/pages.ts'
 import {
-  type AddressAward,
-  type Claim,
-  type ClusterKeyProofs,
+  type AddressOwnershipAward,
+  type ClusterKeyPossessionProofs,
   type Entry,
   type EntryBody,
   type FailureReport,
-  type ListHead,
+  type ListVersionHeader,
   type NodeFailureState,
   type NodeId,
   type NodeRecord,
@@ -23,9 +22,10 @@ import {
   type RecordVersion,
   recordLimits,
   type StagedSetting,
+  type SubnetClaim,
   type Tombstone,
   tombstoneOf,
-  versionLimits,
+  versionNumberLimits,
 } from '../core/records/record.ts'
 import { decodeAdvertisedPaths, packAdvertisedPaths } from './offers.ts'
 import { pack, unpack } from './packing.ts'
@@ -74,11 +74,11 @@ export function decodeEnvelope(packed: Uint8Array): Envelope {
   }
 }
 
-export function encodeBody(body: EntryBody): Uint8Array {
+export function encodeEntryBody(body: EntryBody): Uint8Array {
   return pack(body.kind === 'record' ? packedRecord(body) : packedTombstone(body))
 }
 
-export interface BodyDecodingContext {
+export interface EntryDecodingContext {
   readonly parsed: AddressParseCache
   /** Decodes the signed record that a tombstone embeds and revokes. Throws on malformed input. */
   ended(envelope: Uint8Array): Entry<NodeRecord>
@@ -88,10 +88,10 @@ export interface BodyDecodingContext {
  * Decodes a record or tombstone that `author` signed. Returns undefined for an unknown kind, and throws on malformed
  * input.
  */
-export function decodeBody(
+export function decodeEntryBody(
   payload: Uint8Array,
   author: NodeId,
-  reader: BodyDecodingContext,
+  reader: EntryDecodingContext,
 ): EntryBody | undefined {
   const fields = expectMap(unpack(payload), 'the body')
   expectNonNegativeInteger(fields.protocol, 'protocol')
@@ -141,7 +141,12 @@ const packedRecord = (record: NodeRecord) => ({
   ...(record.certificate ? { certificate: record.certificate } : {}),
 })
 
-const packedHead = ({ name, root, added, removed }: ListHead) => [name, root, added, removed]
+const packedHead = ({ name, root, added, removed }: ListVersionHeader) => [
+  name,
+  root,
+  added,
+  removed,
+]
 
 const packedWitnessed = ({ prefix, holder }: PrefixWitnessReport) => [prefix.text, holder]
 
@@ -152,9 +157,9 @@ const packedObserved = ({ node, incarnation, observer, state }: FailureReport) =
   failings.indexOf(state),
 ]
 
-const packedList = ({ prefix, packed }: AddressList) => [prefix.text, packed]
+const packedList = ({ prefix, packed }: PackedAddressList) => [prefix.text, packed]
 
-const packedAward = (award: AddressAward) => [award.node, ...packedList(award)]
+const packedAward = (award: AddressOwnershipAward) => [award.node, ...packedList(award)]
 
 /** The failure states. Each is encoded on the wire as its index in this list. */
 const failings: readonly NodeFailureState[] = ['agent-down', 'host-down', 'displaced']
@@ -218,7 +223,7 @@ function recordFrom(
   }
 }
 
-function keysFrom(value: unknown): ClusterKeyProofs {
+function keysFrom(value: unknown): ClusterKeyPossessionProofs {
   const [serial, proofs] = expectTuple(value, 16, 'keys')
   return {
     serial: expectNonNegativeInteger(serial, 'a serial'),
@@ -236,7 +241,7 @@ function stagedFrom(value: unknown): StagedSetting {
   }
 }
 
-function headsFrom(value: unknown): ListHead[] {
+function headsFrom(value: unknown): ListVersionHeader[] {
   const heads = expectList(value, listLimits.lists, 'lists', (each) => {
     const [name, root, added, removed] = expectTuple(each, 16, 'a list')
     return {
@@ -282,7 +287,7 @@ function placesFrom(
 function tombstoneFrom(
   fields: Record<string, unknown>,
   author: NodeId,
-  reader: BodyDecodingContext,
+  reader: EntryDecodingContext,
 ): Tombstone {
   const reason = fields.reason
   if (reason !== 'left' && reason !== 'evicted')
@@ -306,7 +311,7 @@ const certificateFrom = ({ certificate }: Record<string, unknown>): { certificat
 
 function versionFrom(value: unknown): RecordVersion {
   const [incarnation, seqno] = expectList(value, 2, 'version', (part) =>
-    expectIntegerAtMost(part, versionLimits.version, 'a version number'),
+    expectIntegerAtMost(part, versionNumberLimits.version, 'a version number'),
   )
   return incarnation === undefined || seqno === undefined
     ? throwMalformed('version')
@@ -322,12 +327,12 @@ function poolFrom(value: unknown, parsed: AddressParseCache): Pool {
     : throwMalformed('a pool that cannot be divided so')
 }
 
-function claimFrom(value: unknown, parsed: AddressParseCache): Claim {
+function claimFrom(value: unknown, parsed: AddressParseCache): SubnetClaim {
   // Later versions may append fields, so only the known ones are read.
   const [packedPrefix, fence, confirmed, used, confirmedAtMs] = expectTuple(value, 16, 'a claim')
   return {
     prefix: parsed.prefix(packedPrefix, 'a claim'),
-    fence: expectIntegerAtMost(fence, versionLimits.fence, 'a fence'),
+    fence: expectIntegerAtMost(fence, versionNumberLimits.fence, 'a fence'),
     state: expectBoolean(confirmed, 'confirmed') ? 'confirmed' : 'tentative',
     used: expectBoolean(used, 'used'),
     confirmedAtMs: expectNonNegativeInteger(confirmedAtMs, 'confirmedAtMs'),
@@ -366,8 +371,8 @@ function observedFrom(value: unknown): FailureReport {
   const failing = failings[expectNonNegativeInteger(state, 'a state')]
   return {
     node: expectString(node, 64, 'an observed node') as NodeId,
-    incarnation: expectIntegerAtMost(incarnation, versionLimits.version, 'an incarnation'),
-    observer: expectIntegerAtMost(observer, versionLimits.version, 'an incarnation'),
+    incarnation: expectIntegerAtMost(incarnation, versionNumberLimits.version, 'an incarnation'),
+    observer: expectIntegerAtMost(observer, versionNumberLimits.version, 'an incarnation'),
     state: failing ?? throwMalformed('an unknown state'),
   }
 }
@@ -376,7 +381,7 @@ function observedFrom(value: unknown): FailureReport {
  * Decodes `kept`: the addresses that the node's containers still use in subnets that it has lost. The field is omitted
  * if there are none.
  */
-function allKeptFrom(value: unknown, parsed: AddressParseCache): AddressList[] {
+function allKeptFrom(value: unknown, parsed: AddressParseCache): PackedAddressList[] {
   const all = expectList(value ?? [], recordLimits.kept, 'kept', (each) => {
     const [packedPrefix, packed] = expectTuple(each, 16, 'a list of addresses')
     return addressListFrom(packedPrefix, packed, parsed)
@@ -390,7 +395,7 @@ function allKeptFrom(value: unknown, parsed: AddressParseCache): AddressList[] {
  * Decodes `awarded`: the node's decisions on who gets which addresses in its subnets. The field is present only while
  * other nodes still use addresses in those subnets.
  */
-function allAwardedFrom(value: unknown, parsed: AddressParseCache): AddressAward[] {
+function allAwardedFrom(value: unknown, parsed: AddressParseCache): AddressOwnershipAward[] {
   const all = expectList(value ?? [], recordLimits.awarded, 'awarded', (each) => {
     const [node, packedPrefix, packed] = expectTuple(each, 16, 'an award')
     return {
@@ -401,14 +406,18 @@ function allAwardedFrom(value: unknown, parsed: AddressParseCache): AddressAward
   return within(all, recordLimits.awardedBytes)
 }
 
-function within<T extends AddressList>(lists: T[], bytesMax: number): T[] {
+function within<T extends PackedAddressList>(lists: T[], bytesMax: number): T[] {
   const size = lists.reduce((sum, { packed }) => sum + packed.length, 0)
   return size <= bytesMax
     ? lists
     : throwMalformed(`lists of addresses are longer than ${bytesMax} bytes`)
 }
 
-function addressListFrom(prefix: unknown, packed: unknown, parsed: AddressParseCache): AddressList {
+function addressListFrom(
+  prefix: unknown,
+  packed: unknown,
+  parsed: AddressParseCache,
+): PackedAddressList {
   const found = {
     prefix: parsed.prefix(prefix, 'the prefix of a list'),
     packed: expectBytes(packed, recordLimits.keptBytes, 'a list of addresses'),

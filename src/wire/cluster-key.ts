@@ -7,8 +7,8 @@ import { createHmac } from 'node:crypto'
 import {
   type ClusterKey,
   type Keyring,
-  shortNodeTag,
-  shortNodeTagLength,
+  keyedNodeIdHash,
+  keyedNodeIdHashLength,
 } from '../core/admission/keyring.ts'
 import type { NodeId } from '../core/records/record.ts'
 
@@ -48,17 +48,17 @@ export const keyringOf = (key: string, changes: readonly AppliedKeyChange[]): Ke
   })),
 })
 
-export function shortNodeTagsOf(key: string, nodes: readonly NodeId[]): string[] {
+export function keyedNodeIdHashesOf(key: string, nodes: readonly NodeId[]): string[] {
   const clusterKey = clusterKeyOf(key)
-  return nodes.map((node) => shortNodeTag(clusterKey, node))
+  return nodes.map((node) => keyedNodeIdHash(clusterKey, node))
 }
 
-export const keyChangePrefix = 'starling-key:'
+export const encodedKeyChangePrefix = 'starling-key:'
 
 /** Encodes a key change as dot-separated fields, ending in a checksum. The result needs no shell quoting. */
 export function encodeKeyChange({ key, serial, replaces, roster, lockedOut }: KeyChange): string {
   const body = [1, key, serial, replaces.join(), roster.join(''), lockedOut.join()].join('.')
-  return `${keyChangePrefix}${body}.${checksumOf(body)}`
+  return `${encodedKeyChangePrefix}${body}.${checksumOf(body)}`
 }
 
 /**
@@ -66,8 +66,8 @@ export function encodeKeyChange({ key, serial, replaces, roster, lockedOut }: Ke
  * breaks added by email.
  */
 export function parseKeyChange(written: string): KeyChange | string {
-  const [, word] = written.replace(/[\s'"]/g, '').split(keyChangePrefix)
-  if (word === undefined) return `does not start with "${keyChangePrefix}"`
+  const [, word] = written.replace(/[\s'"]/g, '').split(encodedKeyChangePrefix)
+  if (word === undefined) return `does not start with "${encodedKeyChangePrefix}"`
   const body = word.slice(0, -9)
   if (word.slice(-9) !== `.${checksumOf(body)}`) return 'is damaged or cut off'
   const [format, key = '', serial = '', replaces = '', roster = '', lockedOut = ''] =
@@ -78,7 +78,7 @@ export function parseKeyChange(written: string): KeyChange | string {
     key,
     serial: Number(serial),
     replaces: replaces.split(','),
-    roster: roster.match(new RegExp(`.{${shortNodeTagLength}}`, 'g')) ?? [],
+    roster: roster.match(new RegExp(`.{${keyedNodeIdHashLength}}`, 'g')) ?? [],
     lockedOut: lockedOut.split(',').filter((node) => node !== '') as NodeId[],
   }
 }

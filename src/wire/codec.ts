@@ -1,9 +1,9 @@
 /** Converts between bytes and typed values. Decoding never throws and keeps no reference to its input. */
 
 import { credentialLimits } from '../core/admission/credential.ts'
-import { healthLimits } from '../core/health.ts'
+import { healthReportLimits } from '../core/health.ts'
 import type { Address } from '../core/ip/address.ts'
-import { type PathTestMessage, pathTestSteps } from '../core/paths/probe.ts'
+import { type PathTestMessage, pathTestMessageKinds } from '../core/paths/probe.ts'
 import { type Entry, isRecord, type NodeId, recordLimits } from '../core/records/record.ts'
 import { unreachable } from '../core/step/invariant.ts'
 import {
@@ -12,8 +12,8 @@ import {
   syncLimits,
   type VersionStamp,
 } from '../core/sync-message.ts'
-import { decodeBody, decodeEnvelope, encodeEnvelope } from './body.ts'
-import { decodeListMessage, packListMessage } from './lists.ts'
+import { decodeEntryBody, decodeEnvelope, encodeEnvelope } from './body.ts'
+import { decodeListSyncMessage, packListSyncMessage } from './lists.ts'
 import { pack, unpack } from './packing.ts'
 import {
   expectBoolean,
@@ -27,7 +27,7 @@ import {
   throwMalformed,
 } from './shape.ts'
 import { hashEnvelope, type SignerIdentity, verifySignature } from './signature.ts'
-import { type SignatureRateLimit, VerifiedEntryCache } from './verified.ts'
+import { type SignatureCheckRateLimit, VerifiedEntryCache } from './verified.ts'
 
 export type DecodeResult<T> =
   | { readonly ok: true; readonly value: T }
@@ -49,7 +49,7 @@ export type DecodeResult<T> =
 export function decodeEntry(
   packed: Uint8Array,
   verified = new VerifiedEntryCache(),
-  limit?: SignatureRateLimit,
+  limit?: SignatureCheckRateLimit,
 ): DecodeResult<Entry> {
   if (packed.length > recordLimits.envelopeBytes) return malformed('the envelope is too long')
   try {
@@ -102,7 +102,7 @@ function readEntry(
   }
   const author = verified.author(publicKey)
   let inside: readonly Unchecked[] = []
-  const body = decodeBody(payload, author.id, {
+  const body = decodeEntryBody(payload, author.id, {
     parsed: verified.parsed,
     ended: (bytes) => {
       const read = readEntry(bytes, verified)
@@ -136,13 +136,7 @@ export function encodeMessage(message: SyncMessage): Uint8Array {
       ])
     case 'delta': {
       const { type, carried, want, last, isSponsored } = message
-      return pack([
-        type,
-        carried.map(packEntryWithLifetime),
-        want,
-        last,
-        ...(isSponsored ? [true] : []),
-      ])
+      return pack([type, carried.map(packEntryWithTtl), want, last, ...(isSponsored ? [true] : [])])
     }
     case 'welcome':
       return pack([message.type, message.subnets.map(({ text }) => text)])
@@ -158,7 +152,7 @@ export function encodeMessage(message: SyncMessage): Uint8Array {
       return pack([message.type, message.query, message.reports])
     case 'want-pages':
     case 'pages':
-      return pack(packListMessage(message))
+      return pack(packListSyncMessage(message))
     case 'nat':
       return pack([message.type, message.dialled, message.outside?.text ?? null])
     case 'path': {
@@ -179,7 +173,7 @@ export function encodeMessage(message: SyncMessage): Uint8Array {
 export function decodeMessage(
   packed: Uint8Array,
   verified = new VerifiedEntryCache(),
-  limit?: SignatureRateLimit,
+  limit?: SignatureCheckRateLimit,
 ): DecodeResult<SyncMessage> {
   if (packed.length > syncLimits.messageBytes) return malformed('the message is too long')
   try {
@@ -197,7 +191,7 @@ export function decodeMessage(
  * Splits an encoded `delta` sync message into several, each with at most `entries` records or tombstones. Signatures
  * are not verified. Any other message is returned unchanged.
  */
-export function splitDelta(packed: Uint8Array, entries: number): Uint8Array[] {
+export function splitDeltaMessage(packed: Uint8Array, entries: number): Uint8Array[] {
   try {
     const [type, carried, want, last, ...rest] = expectTuple(unpack(packed), 16, 'the message')
     const all = type === 'delta' ? expectTuple(carried, syncLimits.stamps, 'entries') : []
@@ -216,7 +210,7 @@ export function splitDelta(packed: Uint8Array, entries: number): Uint8Array[] {
 function messageFrom(
   fields: readonly unknown[],
   verified: VerifiedEntryCache,
-  limit: SignatureRateLimit | undefined,
+  limit: SignatureCheckRateLimit | undefined,
 ): SyncMessage | undefined {
   const type = expectString(fields[0], 16, 'the message type')
   switch (type) {
@@ -237,7 +231,7 @@ function messageFrom(
     }
     case 'delta': {
       const carried = expectList(fields[1], syncLimits.stamps, 'entries', (value) =>
-        decodeEntryWithLifetime(value, verified, limit),
+        decodeEntryWithTtl(value, verified, limit),
       )
       const want = expectList(fields[2], syncLimits.wants, 'wants', (value) =>
         expectString(value, 64, 'an id'),
@@ -271,13 +265,13 @@ function messageFrom(
       return { type, query: expectString(fields[1], 32, 'a query') }
     case 'health': {
       const reports = expectList(fields[2], syncLimits.healthReports, 'reports', (value) =>
-        expectBytes(value, healthLimits.reportBytes, 'a report'),
+        expectBytes(value, healthReportLimits.reportBytes, 'a report'),
       )
       return { type, query: expectString(fields[1], 32, 'a query'), reports }
     }
     case 'want-pages':
     case 'pages':
-      return decodeListMessage(type, fields)
+      return decodeListSyncMessage(type, fields)
     case 'nat':
       return {
         type,
@@ -293,7 +287,7 @@ function messageFrom(
 
 function pathMessageFrom(fields: readonly unknown[]): PathTestMessage | undefined {
   const [, name, family, candidate, test, mtu, seenAt, from, to] = fields
-  const step = pathTestSteps.find((known) => known === name)
+  const step = pathTestMessageKinds.find((known) => known === name)
   return (
     step && {
       type: 'path',
@@ -335,19 +329,19 @@ function stampFrom(value: unknown): VersionStamp {
  * Encodes a record or tombstone with its remaining lifetime. Records never expire, so their lifetime is encoded as
  * null.
  */
-export const packEntryWithLifetime = ({ entry, remainMs }: EntryWithTtl): unknown => [
+export const packEntryWithTtl = ({ entry, remainMs }: EntryWithTtl): unknown => [
   entry.envelope,
   Number.isFinite(remainMs) ? Math.ceil(remainMs) : null,
 ]
 
 /**
- * The inverse of `packEntryWithLifetime`. Throws MalformedError if `value` is not an [envelope, lifetime] pair. Returns
+ * The inverse of `packEntryWithTtl`. Throws MalformedError if `value` is not an [envelope, lifetime] pair. Returns
  * undefined if only the envelope's content cannot be decoded.
  */
-export function decodeEntryWithLifetime(
+export function decodeEntryWithTtl(
   value: unknown,
   verified = new VerifiedEntryCache(),
-  limit?: SignatureRateLimit,
+  limit?: SignatureCheckRateLimit,
 ): EntryWithTtl | undefined {
   const [envelope, remainMs] = expectTuple(value, 2, 'a carried entry')
   const packed = expectBytes(envelope, recordLimits.envelopeBytes, 'an envelope')

@@ -57,13 +57,21 @@ export const signRevocation = (content: Omit<Revocation, 'kind'>, operator: KeyP
   signed(revocationPayload(content), operator)
 
 /** Creates a join token. `seed` is 32 random bytes from which the token's key pair is derived. */
-export function makeToken(grant: JoinTokenGrant, operator: KeyPair, seed: Uint8Array): JoinToken {
+export function createJoinToken(
+  grant: JoinTokenGrant,
+  operator: KeyPair,
+  seed: Uint8Array,
+): JoinToken {
   const keys = keyPairFromSeed(seed)
   return { keys, grant, bytes: signed(tokenPayload(grant, keys.publicKey), operator) }
 }
 
 /** Creates the certificate that a node with a join token signs for itself. */
-export function certifyWithToken(token: JoinToken, node: NodeId, name: string): Uint8Array {
+export function signCertificateWithJoinToken(
+  token: JoinToken,
+  node: NodeId,
+  name: string,
+): Uint8Array {
   const { cluster, serial, notAfterMs } = token.grant
   const content = { cluster, serial, node, name, pinned: [], announce: [], notAfterMs }
   return signed(certificatePayload(content, token.bytes), token.keys)
@@ -292,14 +300,14 @@ export function parseCredentials(written: string): Uint8Array[] | undefined {
   return found
 }
 
-export const formatToken = ({ keys, bytes: packed }: JoinToken): string =>
+export const formatJoinToken = ({ keys, bytes: packed }: JoinToken): string =>
   `${marks.token}${base64(pack([keys.seed, packed]))}`
 
 /**
  * Parses a join token, or returns undefined if it is invalid. Whether its signer is the operator is checked later, by
  * the cluster.
  */
-export function parseToken(written: string): JoinToken | undefined {
+export function parseJoinToken(written: string): JoinToken | undefined {
   const packed = marked(written.trim(), marks.token)
   if (!packed || packed.length > credentialLimits.bytes) return undefined
   try {

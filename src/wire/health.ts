@@ -3,10 +3,10 @@
 import { sign } from 'node:crypto'
 import { levelsBySeverity } from '../core/codes/code.ts'
 import {
-  type DescribedProblem,
   type HealthCodec,
   type HealthReport,
-  healthLimits,
+  healthReportLimits,
+  type ProblemWithMessage,
 } from '../core/health.ts'
 import { decodeEnvelope, encodeEnvelope } from './body.ts'
 import { pack, unpack } from './packing.ts'
@@ -65,7 +65,7 @@ function reportFrom(value: unknown): Omit<HealthReport, 'node'> {
   if (fields.kind !== 'health') return throwMalformed('it is not a health report')
   const flags = expectTuple(fields.convergence, 16, 'convergence')
   const flagAt = (index: number) => expectBoolean(flags[index], 'a part of convergence')
-  const problems = expectList(fields.problems, healthLimits.problems, 'problems', problemFrom)
+  const problems = expectList(fields.problems, healthReportLimits.problems, 'problems', problemFrom)
   return {
     query: expectString(fields.query, 32, 'a query'),
     convergence: {
@@ -83,12 +83,12 @@ function reportFrom(value: unknown): Omit<HealthReport, 'node'> {
   }
 }
 
-function problemFrom(value: unknown): DescribedProblem {
+function problemFrom(value: unknown): ProblemWithMessage {
   const [code, level, message, fix] = expectTuple(value, 16, 'a problem')
   return {
     code: expectString(code, 64, 'a code'),
     level: levelsBySeverity.find((known) => known === level) ?? 'warn',
-    message: expectString(message, healthLimits.textLength, 'a message'),
-    fix: expectString(fix, healthLimits.textLength, 'a fix'),
+    message: expectString(message, healthReportLimits.textLength, 'a message'),
+    fix: expectString(fix, healthReportLimits.textLength, 'a fix'),
   }
 }

@@ -5,7 +5,7 @@ import {
   type AppliedKeyChange,
   clusterKeyOf,
   type KeyChange,
-  shortNodeTagsOf,
+  keyedNodeIdHashesOf,
 } from './cluster-key.ts'
 
 /** A host's cluster key, with the changes that led to it, oldest first. */
@@ -42,7 +42,7 @@ export function createKeyChange({ changes }: KeyHistory, request: RotationReques
     key,
     serial: Math.max(Math.round(wallMs), (changes.at(-1)?.serial ?? 0) + 1),
     replaces: keyIds,
-    roster: shortNodeTagsOf(key, staying),
+    roster: keyedNodeIdHashesOf(key, staying),
     lockedOut: [...new Set([...earlier, ...leaving])].filter((node) => !staying.includes(node)),
   }
 }

@@ -13,7 +13,7 @@ import {
   utf8LengthUpperBound,
 } from '../core/lists/pages.ts'
 import { type NodeId, recordLimits } from '../core/records/record.ts'
-import type { ListMessage } from '../core/sync-message.ts'
+import type { ListSyncMessage } from '../core/sync-message.ts'
 import {
   expectBoolean,
   expectIntegerAtMost,
@@ -31,17 +31,17 @@ import {
 export const hashText: StringHasher = (written) =>
   hash('sha256', written, 'buffer').toString('base64url', 0, 16)
 
-export function packListMessage(message: ListMessage): unknown[] {
+export function packListSyncMessage(message: ListSyncMessage): unknown[] {
   if (message.type === 'pages') return [message.type, message.id, message.lists, message.isCut]
   const lists = message.lists.map(({ node, name, hashes }) => [node, name, hashes])
   return [message.type, message.id, lists]
 }
 
 /** Throws on malformed input. */
-export function decodeListMessage(
-  type: ListMessage['type'],
+export function decodeListSyncMessage(
+  type: ListSyncMessage['type'],
   [, packedId, packedLists, isCut]: readonly unknown[],
-): ListMessage {
+): ListSyncMessage {
   const id = expectNonNegativeInteger(packedId, 'the id of a request')
   if (type === 'pages') {
     const lists = expectList(packedLists, listLimits.wants, 'lists', (pages) =>

@@ -5,8 +5,8 @@
 
 import { createPrivateKey, createPublicKey, hash, type KeyObject, sign, verify } from 'node:crypto'
 import { base58btc } from 'multiformats/bases/base58'
-import type { Entry, EntryBody, NodeId, SignEntry } from '../core/records/record.ts'
-import { encodeBody, encodeEnvelope } from './body.ts'
+import type { Entry, EntryBody, EntrySigner, NodeId } from '../core/records/record.ts'
+import { encodeEntryBody, encodeEnvelope } from './body.ts'
 
 export interface KeyPair {
   readonly id: NodeId
@@ -45,9 +45,9 @@ export function isNodeId(written: string): written is NodeId {
   }
 }
 
-export function createEntrySigner(keys: KeyPair): SignEntry {
+export function createEntrySigner(keys: KeyPair): EntrySigner {
   return <B extends EntryBody>(body: B): Entry<B> => {
-    const payload = encodeBody(body)
+    const payload = encodeEntryBody(body)
     const signature = sign(null, payload, keys.privateKey)
     const envelope = encodeEnvelope({ payload, publicKey: keys.publicKey, signature })
     return { body, envelope, hash: hashEnvelope(envelope) }

@@ -11,7 +11,7 @@ import { buildOperatorService, serviceMethod } from '../../src/api/service.ts'
 import type { AgentControl } from '../../src/ports/agent-control.ts'
 import type { Clock } from '../../src/ports/clock.ts'
 import type { PeerRpc } from '../../src/ports/peer-rpc.ts'
-import { addressOf, fakeInspection, healthyView, nodeB } from '../cli/fake-agent.ts'
+import { addressOf, fakeHostInspector, healthyView, nodeB } from '../cli/fake-agent.ts'
 
 const from = addressOf('172.16.4.7')
 const to = addressOf('172.16.0.9')
@@ -38,7 +38,7 @@ function otherAgent() {
       return () => undefined
     },
   }
-  serveForwardedCalls(remote, [], { operator, inspection: fakeInspection, clock })
+  serveForwardedCalls(remote, [], { operator, inspection: fakeHostInspector, clock })
   return { ask: createFlowInspector(remote), waiting }
 }
 

@@ -10,14 +10,14 @@ import { after, beforeEach, describe, test } from 'node:test'
 import { connectApi } from '../../src/api/client.ts'
 import { type AgentApiServer, readOnlySocketPath, serveApi } from '../../src/api/server.ts'
 import { SocketError } from '../../src/api/socket.ts'
-import { describeBaseNote } from '../../src/messages/catalogue.ts'
+import { describeNonFeatureLogEvent } from '../../src/messages/catalogue.ts'
 import type { AgentControl } from '../../src/ports/agent-control.ts'
 import {
   failingPeerRpc,
-  fakeInspection,
+  fakeHostInspector,
   healthyView,
   realClock,
-  sampleLimitations,
+  sampleMissingPrivileges,
 } from '../cli/fake-agent.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'starling-server-'))
@@ -44,12 +44,12 @@ const serve = (
     socket,
     remote: failingPeerRpc,
     readKeyring: () => 'this agent has no key file',
-    inspection: fakeInspection,
-    inabilities: sampleLimitations,
+    inspection: fakeHostInspector,
+    inabilities: sampleMissingPrivileges,
     settings: [],
     features: [],
     offers: {},
-    describe: describeBaseNote,
+    describe: describeNonFeatureLogEvent,
     recent: () => [],
     operator,
     clock: realClock,

@@ -9,8 +9,8 @@ import { loadOperatorKey } from '../../src/cli/operator-key.ts'
 import {
   createCredentialVerifier,
   parseCredentials,
+  parseJoinToken,
   parseOperatorKey,
-  parseToken,
 } from '../../src/wire/credential.ts'
 import { testNode } from '../core/fixtures.ts'
 import { textEncodings } from '../wire/files/text-encodings.ts'
@@ -95,7 +95,7 @@ describe('starling admin', () => {
 
   it('creates as many tokens as it is asked for', async () => {
     const written = await sign('token', '--count', '3', '--name-pattern', 'h*', '--until', '2d')
-    const tokens = written.trim().split('\n').map(parseToken)
+    const tokens = written.trim().split('\n').map(parseJoinToken)
     assert.equal(new Set(tokens.map((token) => token?.keys.id)).size, 3)
     for (const token of tokens) {
       assert.equal(token?.grant.names, 'h*')

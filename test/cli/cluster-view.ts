@@ -6,7 +6,7 @@
 import { version } from '../../src/config/version.ts'
 import { type Pool, subnetAt } from '../../src/core/ip/pool.ts'
 import type { Liveness } from '../../src/core/liveness/failure-reports.ts'
-import type { Claim, NodeId, NodeRecord } from '../../src/core/records/record.ts'
+import type { NodeId, NodeRecord, SubnetClaim } from '../../src/core/records/record.ts'
 import type { AgentView, ClaimView, NodeView, RouteView } from '../../src/core/view.ts'
 import { addressOf, fakePathTo, healthyView, nodeA, nodeB, prefixOf } from './fake-agent.ts'
 
@@ -77,7 +77,7 @@ function nodeView(
 ): NodeView {
   const state = liveness?.get(index) ?? 'alive'
   const isTentative = tentative.includes(index)
-  const claim: Claim = {
+  const claim: SubnetClaim = {
     prefix: subnetAt(pool, BigInt(index)),
     fence: 0,
     state: isTentative ? 'tentative' : 'confirmed',

@@ -28,13 +28,13 @@ import {
   startFakeAgent,
   viewWithProblems,
 } from './fake-agent.ts'
-import { type FakeEngine, startFakeEngine } from './fake-engine.ts'
+import { type FakeDockerEngine, startFakeDockerEngine } from './fake-engine.ts'
 import { runCliProcess, startCli } from './run.ts'
 import { initialClusterKey, SettingsFixture } from './settings-place.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'starling-docs-'))
 let agent: FakeAgent
-let engine: FakeEngine
+let engine: FakeDockerEngine
 before(async () => {
   const view = viewWithProblems()
   const wireguard = {
@@ -55,7 +55,7 @@ before(async () => {
   }
   const health = [{ node: view.self, name: 'a', software: '0.3.0', report }]
   agent.result = ({ type }) => ({ ok: true, message: `did ${type}`, health })
-  engine = await startFakeEngine()
+  engine = await startFakeDockerEngine()
   // Runtimes would prefer this network to starling's.
   writeFileSync(join(directory, '00-other.conf'), '{}')
 })

@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type AgentApiServer, serveApi } from '../../src/api/server.ts'
-import type { FeatureService } from '../../src/api/service.ts'
+import type { FeatureGrpcService } from '../../src/api/service.ts'
 import type { CommandResult } from '../../src/core/effect.ts'
 import type { Command } from '../../src/core/event.ts'
 import { type Address, parseAddress } from '../../src/core/ip/address.ts'
@@ -14,13 +14,13 @@ import type { PathView } from '../../src/core/paths/findings.ts'
 import type { NodeId, NodeRecord } from '../../src/core/records/record.ts'
 import type { AgentView, RouteView } from '../../src/core/view.ts'
 import { features } from '../../src/features/features.ts'
-import type { NamesView, ServicesView } from '../../src/features/offers.ts'
+import type { ContainerNamesView, ServicesView } from '../../src/features/offers.ts'
 import type { AgentControl } from '../../src/ports/agent-control.ts'
 import type { Clock } from '../../src/ports/clock.ts'
 import type { HostInspector } from '../../src/ports/inspection.ts'
 import type { SharedFeatureServices } from '../../src/ports/offers.ts'
 import type { PeerRpc } from '../../src/ports/peer-rpc.ts'
-import type { TimestampedNote } from '../../src/ports/telemetry.ts'
+import type { TimestampedLogEvent } from '../../src/ports/telemetry.ts'
 import type { SettingMessage } from '../../src/wire/proto/starling.ts'
 import { catalogue } from '../product.ts'
 
@@ -56,7 +56,7 @@ export interface FakeAgent {
   result: (command: Command) => CommandResult
   note(note: Note): void
   /** The past events that the API returns to clients. */
-  recent: TimestampedNote[]
+  recent: TimestampedLogEvent[]
   /** How many clients are watching. */
   readonly watching: () => number
   readonly server: AgentApiServer
@@ -80,7 +80,7 @@ const policy = {
 export async function startFakeAgent(
   view: AgentView = healthyView(),
   directory: string = mkdtempSync(join(tmpdir(), 'starling-api-')),
-  servicesOf: (operator: AgentControl) => FeatureService[] = () => [],
+  servicesOf: (operator: AgentControl) => FeatureGrpcService[] = () => [],
   settings: readonly SettingMessage[] = fakeSettings,
 ): Promise<FakeAgent> {
   const socket = join(directory, 'starling.sock')
@@ -105,8 +105,8 @@ export async function startFakeAgent(
     services: servicesOf(operator),
     remote: failingPeerRpc,
     readKeyring: () => 'this agent has no key file',
-    inspection: fakeInspection,
-    inabilities: sampleLimitations,
+    inspection: fakeHostInspector,
+    inabilities: sampleMissingPrivileges,
     settings,
     recent: (count) => (count === 0 ? [] : agent.recent.slice(-count)),
     operator,
@@ -197,7 +197,7 @@ export function installedRouteView(index: number, origin: NodeId, name: string):
 }
 
 /** Returns one sample limitation, of the kind that an agent in a container reports. */
-export const sampleLimitations = async () => [
+export const sampleMissingPrivileges = async () => [
   { code: 'see-processes', message: 'containers of ctr are not noticed', mend: 'use --pid host' },
 ]
 
@@ -220,7 +220,7 @@ export const failingPeerRpc: PeerRpc = {
  * Fake network lookups that match `healthyView`. The host's subnet is on its bridge, everything else is routed over the
  * uplink, and all neighbours respond.
  */
-export const fakeInspection: HostInspector = {
+export const fakeHostInspector: HostInspector = {
   lookUp: async (to) => {
     const found = { isOwned: true, isDown: false, error: '' }
     return containsAddress(prefixOf('172.16.0.0/22'), to)
@@ -248,7 +248,7 @@ export const fakeInspection: HostInspector = {
   firewall: async () => ({ verdict: 'pass', by: 'policy accept of FORWARD' }),
 }
 
-export const namesView: NamesView = {
+export const namesView: ContainerNamesView = {
   isInSync: true,
   lacksRedirect: false,
   isLocalClient: () => false,

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 
-export interface FakeEngine {
+export interface FakeDockerEngine {
   /** The server's address, in the format of DOCKER_HOST. */
   readonly host: string
   version: string
@@ -21,7 +21,7 @@ export interface FakeEngine {
   stop(): Promise<void>
 }
 
-export async function startFakeEngine(): Promise<FakeEngine> {
+export async function startFakeDockerEngine(): Promise<FakeDockerEngine> {
   const directory = mkdtempSync(join(tmpdir(), 'starling-engine-'))
   const socket = join(directory, 'docker.sock')
   const server = createServer((request, response) => {
@@ -41,7 +41,7 @@ export async function startFakeEngine(): Promise<FakeEngine> {
     })
   })
   await new Promise<void>((resolve) => server.listen(socket, resolve))
-  const engine: FakeEngine = {
+  const engine: FakeDockerEngine = {
     host: `unix://${socket}`,
     version: '20.10.24+dfsg1',
     networks: [],

@@ -10,8 +10,8 @@ import { replaceDeadSeeds } from '../../src/cli/up/invitation.ts'
 import {
   commandToChangeSetting,
   planSettings,
-  type UpPlan,
-  type UpRequest,
+  type UpCommandPlan,
+  type UpCommandRequest,
 } from '../../src/cli/up/plan.ts'
 import { encodeInvitation, parseInvitation } from '../../src/config/invitation.ts'
 import type { RawSettingValues } from '../../src/config/source.ts'
@@ -40,7 +40,7 @@ const places = () => ({
   STARLING_STATE_DIR: directory,
   STARLING_SOCKET: join(directory, 'none.sock'),
 })
-const plan = (request: Partial<UpRequest> = {}): UpPlan =>
+const plan = (request: Partial<UpCommandRequest> = {}): UpCommandPlan =>
   planSettings({
     schema,
     args: [],
@@ -51,9 +51,9 @@ const plan = (request: Partial<UpRequest> = {}): UpPlan =>
     ...request,
     serviceEnv: { ...places(), ...request.serviceEnv },
   })
-const poolOf = ({ config }: UpPlan) => config.pools[0]?.prefix.text
+const poolOf = ({ config }: UpCommandPlan) => config.pools[0]?.prefix.text
 
-function applied(request?: Partial<UpRequest>): UpPlan {
+function applied(request?: Partial<UpCommandRequest>): UpCommandPlan {
   const made = plan(request)
   for (const [path, text] of made.files) writeFileSync(path, text, { mode: 0o600 })
   return made

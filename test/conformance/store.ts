@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { OwnNodeState, StoredLists } from '../../src/core/effect.ts'
+import type { OwnNodeState, StoredContainerLists } from '../../src/core/effect.ts'
 import { parseAddress } from '../../src/core/ip/address.ts'
 import { type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
 import { emptyList, replaceLines } from '../../src/core/lists/pages.ts'
@@ -21,13 +21,13 @@ export interface StoreFixture {
   close(): Promise<void>
 }
 
-export const selfKeys: KeyPair = testKeyPair(1)
+export const ownKeyPair: KeyPair = testKeyPair(1)
 
 export function testKeyPair(index: number): KeyPair {
   return keyPairFromSeed(new Uint8Array(32).fill(index & 255).fill(index >> 8, 0, 1))
 }
 
-/** Registers the conformance tests. `open` must return an empty store for the node with `selfKeys`. */
+/** Registers the conformance tests. `open` must return an empty store for the node with `ownKeyPair`. */
 export function testStoreConformance(name: string, open: () => Promise<StoreFixture>): void {
   const within = (check: (bench: StoreFixture) => Promise<void>) => async () => {
     const bench = await open()
@@ -59,7 +59,7 @@ export function testStoreConformance(name: string, open: () => Promise<StoreFixt
     it(
       'keeps the lists of each node, and forgets those of a node that has none',
       within(async ({ store, crash }) => {
-        const listsOf = (index: number, line: string): StoredLists => ({
+        const listsOf = (index: number, line: string): StoredContainerLists => ({
           node: testKeyPair(index).id,
           lists: [['names', replaceLines(emptyList, [line, 'größe 1'], hashText)]],
         })
@@ -84,7 +84,7 @@ export function testStoreConformance(name: string, open: () => Promise<StoreFixt
       'keeps a tombstone as the own entry',
       within(async ({ store, crash }) => {
         const own: OwnNodeState = {
-          entry: tombstone(selfKeys),
+          entry: tombstone(ownKeyPair),
           incarnation: 4,
           announced: [],
           gateways: [],
@@ -178,7 +178,7 @@ export function sampleOwnState(incarnation: number): OwnNodeState {
   const gateway = parseAddress('172.16.4.1')
   assert.ok(gateway)
   return {
-    entry: signedRecordOf(selfKeys, incarnation),
+    entry: signedRecordOf(ownKeyPair, incarnation),
     incarnation,
     announced: [prefix('10.9.0.0/16'), prefix('fd00:9::/32')],
     gateways: [{ link: 'starling0', address: gateway, length: 22 }],

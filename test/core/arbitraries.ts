@@ -2,7 +2,7 @@
 
 import { type Address, address, addressBits, type Family } from '../../src/core/ip/address.ts'
 import { type Prefix, prefix } from '../../src/core/ip/prefix.ts'
-import type { Claim, Entry, NodeRecord, Tombstone } from '../../src/core/records/record.ts'
+import type { Entry, NodeRecord, SubnetClaim, Tombstone } from '../../src/core/records/record.ts'
 import { tombstoneOf } from '../../src/core/records/record.ts'
 import { fc } from '../seed.ts'
 import { defaultPool, findNodeFixture, prefixOf, recordOf, testNode } from './fixtures.ts'
@@ -52,10 +52,10 @@ export const anyOverlappingSubnet: fc.Arbitrary<Prefix> = fc
     prefix(4, prefixOf('172.16.0.0/18').first + (BigInt(index) << 8n), length),
   )
 
-export const anyClaim: fc.Arbitrary<Claim> = plainObjectArbitrary({
+export const anyClaim: fc.Arbitrary<SubnetClaim> = plainObjectArbitrary({
   prefix: anyOverlappingSubnet,
   fence: fc.integer({ min: 0, max: 3 }),
-  state: fc.constantFrom<Claim['state']>('tentative', 'confirmed'),
+  state: fc.constantFrom<SubnetClaim['state']>('tentative', 'confirmed'),
   used: fc.boolean(),
   // Timestamps from both unset clocks (near 1970) and correct clocks.
   confirmedAtMs: fc.constantFrom(1, 2, 1_700_000_000_001, 1_700_000_000_002),

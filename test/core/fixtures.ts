@@ -6,15 +6,15 @@ import { type Address, parseAddress } from '../../src/core/ip/address.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import { type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
 import type {
-  Claim,
   Entry,
   EntryBody,
   NodeId,
   NodeRecord,
+  SubnetClaim,
   Tombstone,
 } from '../../src/core/records/record.ts'
 import { tombstoneOf as endOf } from '../../src/core/records/record.ts'
-import { describeBaseNote } from '../../src/messages/catalogue.ts'
+import { describeNonFeatureLogEvent } from '../../src/messages/catalogue.ts'
 import { healthCodec } from '../../src/wire/health.ts'
 import { hashText } from '../../src/wire/lists.ts'
 import { createEntrySigner, type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
@@ -69,7 +69,7 @@ export function testNode(number: number): NodeFixture {
 }
 
 /** Returns nodes 1 to `count`, sorted by id. */
-export const nodesInOrder = (count: number): NodeFixture[] =>
+export const nodesInIdOrder = (count: number): NodeFixture[] =>
   Array.from({ length: count }, (_, index) => testNode(index + 1)).sort((a, b) =>
     a.id < b.id ? -1 : 1,
   )
@@ -81,7 +81,7 @@ export const configOf = (node: NodeFixture): CoreConfig => ({
   software: 'test',
   seal: node.seal,
   hash: hashText,
-  health: healthCodec(node.keys, describeBaseNote),
+  health: healthCodec(node.keys, describeNonFeatureLogEvent),
   wallOffsetMs: 1_700_000_000_000,
   pools: [defaultPool],
   accept: ['172.16.0.0/12', '10.0.0.0/8', '192.168.0.0/16', 'fd00::/8'].map(prefixOf),
@@ -96,7 +96,7 @@ export const configOf = (node: NodeFixture): CoreConfig => ({
   limits: defaultLimits,
 })
 
-export const claimOf = (prefix: string, more: Partial<Claim> = {}): Claim => ({
+export const claimOf = (prefix: string, more: Partial<SubnetClaim> = {}): SubnetClaim => ({
   prefix: prefixOf(prefix),
   fence: 0,
   state: 'confirmed',

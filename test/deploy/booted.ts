@@ -4,7 +4,7 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { readFile, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { LabHost } from '../../simulations/lab/host.ts'
-import { removeControlGroups, removeLeftovers } from '../../simulations/lab/leftovers.ts'
+import { removeControlGroups, removeDockerdLeftovers } from '../../simulations/lab/leftovers.ts'
 import { until } from '../../simulations/lab/poll.ts'
 import type { LabProgramResult } from '../../simulations/lab/programs.ts'
 import { type BareDebian, runAndCapture } from './bare-debian.ts'
@@ -86,7 +86,7 @@ export class BootedSystem {
   /** Kills the system and removes its root directory and the host's network namespace. */
   async remove(): Promise<void> {
     this.#process.kill('SIGKILL')
-    await removeLeftovers({ namespace: this.#host.namespace, directory: this.#debian.root })
+    await removeDockerdLeftovers({ namespace: this.#host.namespace, directory: this.#debian.root })
   }
 }
 

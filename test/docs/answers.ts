@@ -7,8 +7,8 @@ import { printedJsonShape } from './type-shapes.ts'
 const event = messageShape('Event')
 const done = messageShape('CommandResponse')
 const leases = messageShape('LeaseResponse')
-const network = printedJsonShape('src/cli/network-parameters.ts', 'printNetwork')
-const removed = printedJsonShape('src/features/cni/cli/install.ts', 'printRemoved')
+const network = printedJsonShape('src/cli/network-parameters.ts', 'printNetworkOutcome')
+const removed = printedJsonShape('src/features/cni/cli/install.ts', 'printRemovedFiles')
 
 export const jsonOutputShapes = {
   up: printedJsonShape('src/cli/up/up.ts', 'upCommand'),
@@ -18,7 +18,7 @@ export const jsonOutputShapes = {
   set: printedJsonShape('src/cli/set/set.ts', 'changeSettings'),
   'key rotate': printedJsonShape('src/cli/key/key.ts', 'rotateKey'),
   'key switch': printedJsonShape('src/cli/key/key.ts', 'switchKey'),
-  'key show': printedJsonShape('src/cli/key/key.ts', 'showKeySwitchCommand'),
+  'key show': printedJsonShape('src/cli/key/key.ts', 'printCommandToSwitchKey'),
   status: messageShape('StatusResponse'),
   'status --cluster': messageShape('ClusterHealthResponse'),
   claims: messageShape('ClaimsResponse'),

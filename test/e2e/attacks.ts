@@ -6,7 +6,7 @@ import { attackAgents } from '../../simulations/hostile/arena.ts'
 import {
   type AttackCase,
   attackCases,
-  groupBySharedCluster,
+  groupCasesBySharedCluster,
 } from '../../simulations/hostile/cases.ts'
 import { requireRootAndIproute } from '../../simulations/lab/iproute.ts'
 
@@ -18,7 +18,7 @@ export function registerAttackTests(fixes: AttackCase['fixes']): void {
   suite(`an attacker, and the ${fixes}`, () => {
     requireRootAndIproute()
 
-    for (const together of groupBySharedCluster(attackCases).filter(
+    for (const together of groupCasesBySharedCluster(attackCases).filter(
       ([first]) => first.fixes === fixes,
     )) {
       // The first test runs all attacks that share this cluster. Each test then reports the result of its own attack.

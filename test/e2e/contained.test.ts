@@ -6,7 +6,7 @@ import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { executable } from '../../simulations/lab/host.ts'
-import { childrenOf } from '../../simulations/lab/processes.ts'
+import { childPidsOf } from '../../simulations/lab/processes.ts'
 import { withLab } from './lab.ts'
 
 for (const hasOwnPids of [true, false]) {
@@ -19,7 +19,7 @@ for (const hasOwnPids of [true, false]) {
       await writeFile(program, `#!/bin/sh\nexec ${container} ${executable} "$@"\n`, { mode: 0o755 })
       await host.startAgent([], program)
       await host.note('claim-confirmed')
-      const [agent] = hasOwnPids ? childrenOf(host.agentPid ?? 0) : [host.agentPid]
+      const [agent] = hasOwnPids ? childPidsOf(host.agentPid ?? 0) : [host.agentPid]
       // Works like `docker exec`. The sleep stands for a client that ends slowly.
       const isRunning = `test -e /proc/${hasOwnPids ? 1 : agent}/ns/mnt`
       const leave = `${process.execPath} ${executable} leave --socket ${host.socket} && sleep 0.5 && ${isRunning}`

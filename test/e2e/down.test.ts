@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { startFakeEngine } from '../cli/fake-engine.ts'
+import { startFakeDockerEngine } from '../cli/fake-engine.ts'
 import { eventually, IsolatedMachine } from '../runtimes/machine.ts'
 import { withLab } from './lab.ts'
 
@@ -19,7 +19,7 @@ const state = `(${files}) | sort; ip -4 -brief address show starling0; ls /var/l
 
 test('down removes only what belongs to its agent', (t) =>
   withLab('down', async (lab) => {
-    const engine = await startFakeEngine()
+    const engine = await startFakeDockerEngine()
     const machine = await IsolatedMachine.on(await lab.addHost())
     const down = (flags: string) =>
       machine.sh(`DOCKER_HOST=${engine.host} starling down --delete-settings ${flags}`)

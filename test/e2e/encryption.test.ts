@@ -10,7 +10,7 @@ import { LineBasedProcess } from '../../simulations/lab/line-program.ts'
 import { runAllowingFailure } from '../../simulations/lab/programs.ts'
 import { wg } from '../../simulations/lab/wireguard.ts'
 import { fetchProblems, shell, statusOf, until, withLab } from './lab.ts'
-import { startMarkerCapture, startMarkerTraffic } from './markers.ts'
+import { startCanaryPacketCapture, startCanaryTraffic } from './markers.ts'
 import {
   canPing,
   dualStackPoolFlags,
@@ -58,7 +58,7 @@ describe('encryption', { concurrency: 2 }, () => {
       withLab(`rolling${lan}`, async (lab) => {
         const sides = await startPair(lab, { lan })
         const [near, far] = sides
-        await using talk = await startMarkerTraffic(near, far)
+        await using talk = await startCanaryTraffic(near, far)
         for (const [mode, ...isPlain] of [
           ['on', true, false],
           ['required', false, false],
@@ -68,7 +68,7 @@ describe('encryption', { concurrency: 2 }, () => {
           for (const [at, side] of sides.entries()) {
             await restart(side, mode)
             await waitUntilAllHealthy(lab)
-            await using captured = await startMarkerCapture(lab)
+            await using captured = await startCanaryPacketCapture(lab)
             await talk.waitForEchoes()
             if (isPlain[at]) await until('plaintext shows', async () => captured.sightings > 0)
             else assert.equal(captured.sightings, 0)
@@ -86,8 +86,8 @@ describe('encryption', { concurrency: 2 }, () => {
   test('leaks nothing through restarts, a lost device, a purge, a new key, a boot and a leave', () =>
     withLab('leaks-nothing', async (lab) => {
       const [near, far] = await startPair(lab, { options: required })
-      await using captured = await startMarkerCapture(lab)
-      await using talk = await startMarkerTraffic(near, far)
+      await using captured = await startCanaryPacketCapture(lab)
+      await using talk = await startCanaryTraffic(near, far)
       const recovers = async () => {
         await waitUntilAllHealthy(lab)
         await until('packets pass', () => canPing(near, far))
@@ -142,7 +142,7 @@ describe('encryption', { concurrency: 2 }, () => {
       await far.host.ask('AllocateLease', { id: 'c1' })
       assert.match((await far.host.cli('leave', '--force')).stdout, /kill switch stays/)
       await dropsMore(near, 'pools')
-      await using _back = await startMarkerTraffic(far, near)
+      await using _back = await startCanaryTraffic(far, near)
       await dropsMore(far, 'covered')
       assert.equal(captured.sightings, 0)
     }))
@@ -301,8 +301,8 @@ describe('encryption', { concurrency: 2 }, () => {
     () =>
       withLab('no-wireguard', async (lab) => {
         const [near, far] = await startPair(lab, { options: ['--encrypt', 'on'] })
-        await using captured = await startMarkerCapture(lab)
-        await using _talk = await startMarkerTraffic(near, far)
+        await using captured = await startCanaryPacketCapture(lab)
+        await using _talk = await startCanaryTraffic(near, far)
         const bin = join(lab.directory, 'bin')
         const program = join(lab.directory, 'agent')
         await mkdir(bin)

@@ -15,14 +15,14 @@ import { pack } from '../../src/wire/packing.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
 
 /** The settings, passed as JSON in the program's first argument. */
-export interface InsiderSettings {
+export interface HostileMemberSettings {
   readonly address: string
   readonly pool: string
   readonly subnetLength: number
 }
 
 /** One command on stdin. The program prints a line when it has carried it out. */
-export interface InsiderCommand {
+export interface HostileMemberCommand {
   /** What to publish. `farewell` makes all the fake nodes that this program has created leave the cluster. */
   readonly publish: keyof typeof publications | 'forgeries' | 'farewell'
   readonly to: string
@@ -32,7 +32,7 @@ export interface InsiderCommand {
 
 type Publication = (victim: NodeRecord | undefined) => Entry[]
 
-const { address, pool, subnetLength } = JSON.parse(process.argv[2] ?? '') as InsiderSettings
+const { address, pool, subnetLength } = JSON.parse(process.argv[2] ?? '') as HostileMemberSettings
 const ground = { prefix: prefixOf(pool), subnetLength }
 const member = await HostileMember.start({
   attack: '',
@@ -84,10 +84,10 @@ const publications = {
 const connections = new Map<string, Connection>()
 
 createInterface({ input: process.stdin })
-  .on('line', (line) => void obey(JSON.parse(line) as InsiderCommand))
+  .on('line', (line) => void obey(JSON.parse(line) as HostileMemberCommand))
   .once('close', () => process.exit(0))
 
-async function obey({ publish, to, of }: InsiderCommand): Promise<void> {
+async function obey({ publish, to, of }: HostileMemberCommand): Promise<void> {
   const connection = connections.get(to) ?? (await member.connect(to))
   connections.set(to, connection)
   switch (publish) {

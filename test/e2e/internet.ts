@@ -8,7 +8,7 @@ import { addNamespace, ip } from '../../simulations/lab/iproute.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import { shell } from './lab.ts'
 
-export async function addServer(lab: Lab, number: number): Promise<LabHost> {
+export async function addPublicHost(lab: Lab, number: number): Promise<LabHost> {
   const host = await lab.addHost()
   await connect(lab, host.namespace, host.port, number)
   return host

@@ -6,24 +6,24 @@ import { join } from 'node:path'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
-import { addNatSite, addServer } from './internet.ts'
+import { addNatSite, addPublicHost } from './internet.ts'
 import { shell, until } from './lab.ts'
-import { startMarkerCapture, startMarkerTraffic } from './markers.ts'
+import { startCanaryPacketCapture, startCanaryTraffic } from './markers.ts'
 import { addContainerTo, canPing, transferBulkData, waitUntilAllHealthy } from './pair.ts'
 import {
   encryptedRoutePattern,
-  requireEncryptionFlags,
+  mandatoryEncryptionFlags,
   type UnderlayScenario,
   type UnderlayTestContext,
 } from './underlays.ts'
 
 const seed = '198.18.1.2'
 const keyed = ['--cluster-key', '5a'.repeat(32)]
-const options = [...keyed, ...requireEncryptionFlags]
+const options = [...keyed, ...mandatoryEncryptionFlags]
 const routerOf = ({ name }: Lab, number: number) => ({ namespace: `${name}-router${number}` })
 
 async function serverAndHome(lab: Lab): Promise<void> {
-  await addServer(lab, 1)
+  await addPublicHost(lab, 1)
   await addNatSite(lab, 2, 1)
 }
 
@@ -32,7 +32,7 @@ async function serverAndHome(lab: Lab): Promise<void> {
  * isolates from the first.
  */
 async function guestNetwork(lab: Lab): Promise<void> {
-  await addServer(lab, 1)
+  await addPublicHost(lab, 1)
   const [, guest] = (await addNatSite(lab, 2, 2)) as [LabHost, LabHost]
   await shell(
     routerOf(lab, 2),
@@ -48,7 +48,7 @@ async function guestNetwork(lab: Lab): Promise<void> {
 /** Builds a dual-stack server, an IPv6-only server, and an IPv4-only host behind NAT. */
 async function twoFamilies(lab: Lab): Promise<void> {
   for (const number of [1, 2]) {
-    const server = await addServer(lab, number)
+    const server = await addPublicHost(lab, number)
     await shell(
       { namespace: server.switch },
       `set -e; ip addr add 2001:2:${number}::1/64 dev ${server.port} nodad; sysctl -qw net.ipv6.conf.all.forwarding=1`,
@@ -68,7 +68,7 @@ async function twoFamilies(lab: Lab): Promise<void> {
  * host has no public address.
  */
 async function privateNetwork(lab: Lab): Promise<void> {
-  const server = await addServer(lab, 1)
+  const server = await addPublicHost(lab, 1)
   const other = await lab.addHost()
   await ip(
     `-n ${server.switch} link add p-private type veth peer name eth1 netns ${server.namespace}`,
@@ -118,8 +118,8 @@ async function nameSeed({ hosts }: Lab, ...addresses: readonly string[]): Promis
  * Diverts all of a host's traffic to its router, as another VPN's exit node would, and checks that no plaintext leaks.
  */
 async function startExitNode({ lab, near, far }: UnderlayTestContext): Promise<void> {
-  await using captured = await startMarkerCapture(lab)
-  await using talk = await startMarkerTraffic(near, far)
+  await using captured = await startCanaryPacketCapture(lab)
+  await using talk = await startCanaryTraffic(near, far)
   await talk.waitForEchoes()
   await shell(
     far.host,

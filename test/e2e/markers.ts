@@ -8,9 +8,9 @@ import type { Lab } from '../../simulations/lab/topology.ts'
 import { until } from './lab.ts'
 import type { HostWithContainer } from './pair.ts'
 
-export const plaintextMarker = 'a-secret-of-the-containers'
+export const plaintextCanary = 'a-secret-of-the-containers'
 
-export interface MarkerCapture extends AsyncDisposable {
+export interface CanaryPacketCapture extends AsyncDisposable {
   /** How often the marker has appeared in captured packets. */
   readonly sightings: number
 }
@@ -19,7 +19,7 @@ export interface MarkerCapture extends AsyncDisposable {
  * Starts tcpdump on all interfaces of the lab's switch, and counts how often the plaintext marker appears. The switch
  * is also the lab's router.
  */
-export async function startMarkerCapture({ hosts }: Lab): Promise<MarkerCapture> {
+export async function startCanaryPacketCapture({ hosts }: Lab): Promise<CanaryPacketCapture> {
   const words = [
     'netns',
     'exec',
@@ -42,7 +42,7 @@ export async function startMarkerCapture({ hosts }: Lab): Promise<MarkerCapture>
     },
   }
   child.stdout.on('data', (bytes: Buffer) => {
-    found.sightings += bytes.toString('latin1').split(plaintextMarker).length - 1
+    found.sightings += bytes.toString('latin1').split(plaintextCanary).length - 1
   })
   let output = ''
   child.stderr.on('data', (text) => {
@@ -52,7 +52,7 @@ export async function startMarkerCapture({ hosts }: Lab): Promise<MarkerCapture>
   return found
 }
 
-export interface MarkerTraffic extends AsyncDisposable {
+export interface CanaryTraffic extends AsyncDisposable {
   /** Resolves once both TCP connections have echoed new data. */
   waitForEchoes(): Promise<void>
 }
@@ -61,10 +61,10 @@ export interface MarkerTraffic extends AsyncDisposable {
  * Sends the marker continuously over IPv4 and IPv6. It uses a TCP connection per family, and also UDP, which keeps
  * sending without replies.
  */
-export async function startMarkerTraffic(
+export async function startCanaryTraffic(
   from: HostWithContainer,
   to: HostWithContainer,
-): Promise<MarkerTraffic> {
+): Promise<CanaryTraffic> {
   const run = (
     { container }: HostWithContainer,
     script: string,
@@ -84,7 +84,7 @@ export async function startMarkerTraffic(
     from,
     `for (const [family, host] of [[4, '${to.at(4, 9)}'], [6, '${to.at(6, 9)}']]) {
       const [tcp, udp] = [net.connect(9002, host).on('data', () => console.log(host)), dgram.createSocket('udp' + family)]
-      setInterval(() => { tcp.write('${plaintextMarker}'); udp.send('${plaintextMarker}', 9002, host, () => {}) }, 10)
+      setInterval(() => { tcp.write('${plaintextCanary}'); udp.send('${plaintextCanary}', 9002, host, () => {}) }, 10)
     }
     console.log('ready')`,
     ([host = '']) => echoes.set(host, 1 + (echoes.get(host) ?? 0)),

@@ -5,9 +5,9 @@ import { describe, test } from 'node:test'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
-import { addNatSite, addServer } from './internet.ts'
+import { addNatSite, addPublicHost } from './internet.ts'
 import { shell, statusOf, until, withLab } from './lab.ts'
-import { startMarkerCapture, startMarkerTraffic } from './markers.ts'
+import { startCanaryPacketCapture, startCanaryTraffic } from './markers.ts'
 import {
   addContainerTo,
   canPing,
@@ -60,11 +60,11 @@ async function allReach(sides: readonly HostWithContainer[]): Promise<void> {
 describe('behind NAT', () => {
   test('all containers reach each other, nobody is reported down, and the relay changes within 15 s', (t) =>
     withLab('nat-sites', async (lab) => {
-      const servers = [await addServer(lab, 1), await addServer(lab, 2)]
+      const servers = [await addPublicHost(lab, 1), await addPublicHost(lab, 2)]
       await addNatSite(lab, 3, 2)
       await addNatSite(lab, 4, 1)
       await addNatSite(lab, 5, 1, '10.0.0')
-      await using captured = await startMarkerCapture(lab)
+      await using captured = await startCanaryPacketCapture(lab)
       for (const host of lab.hosts) await host.startAgent(encrypted)
       await waitUntilAllHealthy(lab)
       const sides = await Promise.all(lab.hosts.map(addContainerTo))
@@ -80,7 +80,7 @@ describe('behind NAT', () => {
         (await home.host.cli('status')).stdout,
         /a relay sees plaintext.*behind NAT at 198\.18\.3\.2/s,
       )
-      await using talk = await startMarkerTraffic(home, twin)
+      await using talk = await startCanaryTraffic(home, twin)
       await talk.waitForEchoes()
       assert.deepEqual(logged(lab, /node-down|missed-by-others/), [])
 
@@ -98,7 +98,7 @@ describe('behind NAT', () => {
   describe('with one server', { concurrency: 2 }, () => {
     test('status leads from a refusing server with FORWARD policy drop to a working relay', () =>
       withLab('nat-advice', async (lab) => {
-        const server = await addServer(lab, 1)
+        const server = await addPublicHost(lab, 1)
         const hidden = [...(await addNatSite(lab, 2, 1)), ...(await addNatSite(lab, 3, 1))]
         await shell(
           server,
@@ -146,7 +146,7 @@ describe('behind NAT', () => {
 
     test('without encryption, no route leads into the wrong LAN, and a stopped agent keeps its subnet', () =>
       withLab('nat-plain', async (lab) => {
-        const server = await addServer(lab, 1)
+        const server = await addPublicHost(lab, 1)
         const [home, neighbour, twin] = [
           ...(await addNatSite(lab, 2, 2)),
           ...(await addNatSite(lab, 3, 1)),

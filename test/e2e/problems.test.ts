@@ -23,7 +23,7 @@ import type { NodeId } from '../../src/core/records/record.ts'
 import { formatCredential, formatOperatorKey, signCertificate } from '../../src/wire/credential.ts'
 import { keyPairFromSeed } from '../../src/wire/signature.ts'
 import { rerunInNamespace } from '../adapters/netlink/in-namespace.ts'
-import type { InsiderCommand, InsiderSettings } from './insider.ts'
+import type { HostileMemberCommand, HostileMemberSettings } from './insider.ts'
 import { isHealthy, shell, startHosts, statusOf, until, waitUntilReady, withLab } from './lab.ts'
 import { injectNetlinkFailures } from './netlink-failures.ts'
 
@@ -382,14 +382,14 @@ class Insider {
   }
 
   static enter({ namespace, address }: LabHost): Insider {
-    const place: InsiderSettings = { address, pool, subnetLength: 27 }
+    const place: HostileMemberSettings = { address, pool, subnetLength: 27 }
     const program = new URL('insider.ts', import.meta.url).pathname
     const words = ['netns', 'exec', namespace, process.execPath, program, JSON.stringify(place)]
     const child = spawn('ip', words, { stdio: ['pipe', 'pipe', 'inherit'] })
     return new Insider(child, createInterface({ input: child.stdout }))
   }
 
-  async publishes(line: InsiderCommand): Promise<void> {
+  async publishes(line: HostileMemberCommand): Promise<void> {
     const done = once(this.#lines, 'line', { signal: AbortSignal.timeout(30_000) })
     this.#child.stdin?.write(`${JSON.stringify(line)}\n`)
     await done

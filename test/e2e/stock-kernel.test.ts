@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { runOnStockKernel } from '../../simulations/lab/emulator.ts'
+import { runInStockKernelVm } from '../../simulations/lab/emulator.ts'
 import { executable } from '../../simulations/lab/host.ts'
 
 test("missing modules and the kernel's WireGuard pass their tests on Debian's kernel", async (t) => {
@@ -12,7 +12,7 @@ test("missing modules and the kernel's WireGuard pass their tests on Debian's ke
   const tests = ['--import', at('missing-modules.ts'), at('wireguard-kernel.ts')]
   // Stripping the types of all sources again would take long in the emulator.
   const cache = `NODE_COMPILE_CACHE=${process.env.NODE_COMPILE_CACHE ?? ''}`
-  const { exitCode, stdout } = await runOnStockKernel(
+  const { exitCode, stdout } = await runInStockKernelVm(
     ['env', `LAB_PROGRAM=${executable}`, cache, process.execPath, '--test-reporter=tap', ...tests],
     14 * 60_000,
   )

@@ -11,7 +11,7 @@ import {
   canPingAddress,
   reachableTargets,
 } from '../runtimes/neighbourhood.ts'
-import { addNatSite, addServer } from './internet.ts'
+import { addNatSite, addPublicHost } from './internet.ts'
 import { isHealthy, shell, until, waitUntilReady, withLab } from './lab.ts'
 import {
   addContainerTo,
@@ -82,7 +82,7 @@ test("the cluster's packets pass the policy without openForward, and the operato
 
 test('a relay passes the policy without openForward', () =>
   withLab('transit-relay', async (lab) => {
-    const server = await addServer(lab, 1)
+    const server = await addPublicHost(lab, 1)
     const hidden = [...(await addNatSite(lab, 2, 1)), ...(await addNatSite(lab, 3, 1))]
     await shell(server, addDocker)
     const encrypted = ['--cluster-key', '5a'.repeat(32), '--encrypt', 'required']

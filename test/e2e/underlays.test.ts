@@ -10,7 +10,7 @@ import type { LabHost } from '../../simulations/lab/host.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import { internetScenarios } from './internets.ts'
 import { shell, statusOf, until, withLab } from './lab.ts'
-import { startMarkerCapture, startMarkerTraffic } from './markers.ts'
+import { startCanaryPacketCapture, startCanaryTraffic } from './markers.ts'
 import {
   addContainerTo,
   canPing,
@@ -21,11 +21,11 @@ import {
   waitUntilAllHealthy,
 } from './pair.ts'
 import {
+  antiSpoofingScript,
   defaultDropFirewallScript,
-  dropSpoofedSourcesScript,
-  dropTenthOfUdp,
-  oneToOneNat,
-  removeIpv6Script,
+  ipv6RemovalScript,
+  oneToOneNatScript,
+  tenPercentUdpLossScript,
   type UnderlayScenario,
   type UnderlayScripts,
   underlayScenarios,
@@ -124,7 +124,7 @@ async function followAdvice(
 test('traffic falls back to the tunnel, stays there through restarts, and returns without a loss', (t) =>
   withLab('fallback', async (lab) => {
     const [near, far] = await startPair(lab, { lan: 1 })
-    await run(lab, { network: dropSpoofedSourcesScript() })
+    await run(lab, { network: antiSpoofingScript() })
     const from = performance.now()
     for (const { host } of [near, far]) await host.note('path-changed')
     await waitUntilAllHealthy(lab)
@@ -156,7 +156,7 @@ test('three hosts behind 1:1 NAT, in three public networks, need only one seed',
       await lab.addLan(lan)
       await lab.move(await lab.addHost(), lan)
     }
-    await run(lab, { network: oneToOneNat, hosts: removeIpv6Script })
+    await run(lab, { network: oneToOneNatScript, hosts: ipv6RemovalScript })
     for (const [at, host] of lab.hosts.entries()) {
       await host.startAgent([
         '--seed',
@@ -188,7 +188,7 @@ test('doctor does not take an input policy for a network that drops packets', ()
 test('neither 10 % loss nor a starved agent changes a path', () =>
   withLab('starved', async (lab) => {
     const [, { host }] = await startPair(lab, { lan: 1 })
-    await run(lab, { network: dropTenthOfUdp })
+    await run(lab, { network: tenPercentUdpLossScript })
     const pid = host.agentPid
     assert.ok(pid)
     for (const stoppedMs of [400, 900, 1_900, 3_000, 1_900, 7_000]) {
@@ -209,8 +209,8 @@ async function assertSecret(
   near: HostWithContainer,
   far: HostWithContainer,
 ): Promise<void> {
-  await using captured = await startMarkerCapture(lab)
-  await using talk = await startMarkerTraffic(near, far)
+  await using captured = await startCanaryPacketCapture(lab)
+  await using talk = await startCanaryTraffic(near, far)
   await talk.waitForEchoes()
   assert.equal(captured.sightings, 0)
 }

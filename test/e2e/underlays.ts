@@ -66,7 +66,7 @@ export interface UnderlayTestContext {
 const filter = (table: string, hook: string, ...rules: string[]): string =>
   `nft 'table ${table} { chain ${hook}-hook { type filter hook ${hook} priority 0; ${rules.join('; ')}; }; }'`
 
-export const dropSpoofedSourcesScript = (port = 'p-*'): string =>
+export const antiSpoofingScript = (port = 'p-*'): string =>
   filter(
     'bridge check',
     'prerouting',
@@ -75,8 +75,8 @@ export const dropSpoofedSourcesScript = (port = 'p-*'): string =>
   )
 
 const drop = (what: string): string => filter('bridge block', 'postrouting', `${what} drop`)
-export const dropTenthOfUdp = drop('meta l4proto udp numgen random mod 10 0')
-const checkBothEnds = `${dropSpoofedSourcesScript()}; ${drop('ip daddr 172.16.0.0/12')}`
+export const tenPercentUdpLossScript = drop('meta l4proto udp numgen random mod 10 0')
+const checkBothEnds = `${antiSpoofingScript()}; ${drop('ip daddr 172.16.0.0/12')}`
 const strict = 'sysctl -qw net.ipv4.conf.all.rp_filter=1'
 const narrow = 'ip link set br1 mtu 1400; ip link set br2 mtu 1400'
 const noFragments = `${narrow}; ${drop('ip frag-off & 0x3fff != 0')}`
@@ -99,17 +99,17 @@ const vpn = `
     peer $(key $O | wg pubkey) endpoint 10.$O.0.7$O:51820 allowed-ips 10.8.0.$O/32
   ip addr add 10.8.0.$N/24 dev starling-wg$N; ip link set starling-wg$N up`
 
-export const oneToOneNat = `
+export const oneToOneNatScript = `
   for N in 1 2 3; do
     iptables -t nat -A PREROUTING -d 198.18.$N.1 -j DNAT --to 10.$N.0.7$N
     iptables -t nat -A POSTROUTING -s 10.$N.0.7$N -j SNAT --to 198.18.$N.1
   done
   iptables -t raw -A PREROUTING -d 10.0.0.0/8 -j DROP`
 
-export const removeIpv6Script = 'ip -6 addr flush dev eth0 scope global'
+export const ipv6RemovalScript = 'ip -6 addr flush dev eth0 scope global'
 const direct = /via 10\.1\.0\.72 dev eth0 $/m
 const wrapped = (far: string, mtu = 1450) => new RegExp(`dst ${far} .* mtu lock ${mtu}`)
-export const requireEncryptionFlags = ['--encrypt', 'required']
+export const mandatoryEncryptionFlags = ['--encrypt', 'required']
 export const encryptedRoutePattern = (mtu = 1420) => new RegExp(`dev starling-w .* mtu lock ${mtu}`)
 
 export const underlayScenarios: readonly UnderlayScenario[] = [
@@ -117,21 +117,21 @@ export const underlayScenarios: readonly UnderlayScenario[] = [
   {
     name: 'a switch that checks sources',
     lan: 1,
-    network: dropSpoofedSourcesScript(),
+    network: antiSpoofingScript(),
     route: wrapped('10.1.0.72'),
     calls: 'host',
   },
   {
     name: 'a source check on one port, strict rp_filter and input policy drop',
     lan: 1,
-    network: dropSpoofedSourcesScript('p-h2'),
+    network: antiSpoofingScript('p-h2'),
     hosts: `${strict}; ${defaultDropFirewallScript('input')}`,
     route: wrapped('10.1.0.72'),
   },
   {
     name: 'a source check with tunnel: never',
     lan: 1,
-    network: dropSpoofedSourcesScript(),
+    network: antiSpoofingScript(),
     options: ['--tunnel', 'never'],
     advice: /\[path-silent\].* set (--tunnel cross-subnet)/,
     route: wrapped('10.1.0.72'),
@@ -139,7 +139,7 @@ export const underlayScenarios: readonly UnderlayScenario[] = [
   {
     name: 'a source check and a closed tunnel port',
     lan: 1,
-    network: `${dropSpoofedSourcesScript()}; ${drop('udp dport 4790')}`,
+    network: `${antiSpoofingScript()}; ${drop('udp dport 4790')}`,
     advice: /\[path-silent\].* let UDP port 4790 pass/,
     mend: { network: 'nft delete table bridge block' },
     route: /encap/,
@@ -263,8 +263,8 @@ export const underlayScenarios: readonly UnderlayScenario[] = [
   {
     name: '1:1 NAT on both sides',
     lan: 2,
-    network: oneToOneNat,
-    hosts: removeIpv6Script,
+    network: oneToOneNatScript,
+    hosts: ipv6RemovalScript,
     seed: '198.18.1.1',
     advice: /(--public-address 198\.18\.\d\.1) on this host/,
     route: wrapped('198.18.2.1'),
@@ -280,7 +280,7 @@ export const underlayScenarios: readonly UnderlayScenario[] = [
     name: 'two addresses each, of which only one pair carries the tunnel',
     lan: 2,
     network: drop('udp dport 4790 ip saddr != { 10.1.0.71, 10.2.0.82 }'),
-    hosts: `${removeIpv6Script}; ip addr add 10.$N.0.8$N/24 dev eth0`,
+    hosts: `${ipv6RemovalScript}; ip addr add 10.$N.0.8$N/24 dev eth0`,
     route: wrapped('10.2.0.82'),
   },
   {
@@ -292,16 +292,16 @@ export const underlayScenarios: readonly UnderlayScenario[] = [
   {
     name: 'encryption on one LAN, with a source check and strict rp_filter',
     lan: 1,
-    network: dropSpoofedSourcesScript(),
+    network: antiSpoofingScript(),
     hosts: strict,
-    options: requireEncryptionFlags,
+    options: mandatoryEncryptionFlags,
     route: encryptedRoutePattern(),
     calls: 'host',
   },
   {
     name: 'encryption, with DNAT and MASQUERADE',
     lan: 2,
-    options: requireEncryptionFlags,
+    options: mandatoryEncryptionFlags,
     route: encryptedRoutePattern(),
     calls: 'service',
   },
@@ -318,7 +318,7 @@ export const underlayScenarios: readonly UnderlayScenario[] = [
     name: "encryption without its port, for the operator's own bridge",
     lan: 1,
     network: drop('udp dport 7873'),
-    options: [...requireEncryptionFlags, '--bridge', 'none'],
+    options: [...mandatoryEncryptionFlags, '--bridge', 'none'],
     advice: /\[encrypted-path-silent\].* open UDP port 7873/,
     mend: {
       network: 'nft delete table bridge block',
@@ -331,15 +331,15 @@ export const underlayScenarios: readonly UnderlayScenario[] = [
     name: 'encryption over MTU 1400 without fragments',
     lan: 2,
     network: noFragments,
-    hosts: removeIpv6Script,
-    options: requireEncryptionFlags,
+    hosts: ipv6RemovalScript,
+    options: mandatoryEncryptionFlags,
     route: encryptedRoutePattern(1328),
   },
   {
     name: 'encryption, of which only IPv6 passes',
     lan: 2,
     network: drop('ether type ip udp dport 7873'),
-    options: requireEncryptionFlags,
+    options: mandatoryEncryptionFlags,
     route: encryptedRoutePattern(),
   },
   {
@@ -347,8 +347,8 @@ export const underlayScenarios: readonly UnderlayScenario[] = [
     lan: 2,
     network:
       'iptables -t nat -A POSTROUTING -s 10.2.0.0/24 -j SNAT --to 198.18.2.1 --random-fully; iptables -t raw -A PREROUTING -d 10.2.0.0/24 -j DROP',
-    hosts: removeIpv6Script,
-    options: requireEncryptionFlags,
+    hosts: ipv6RemovalScript,
+    options: mandatoryEncryptionFlags,
     route: encryptedRoutePattern(),
   },
 ]

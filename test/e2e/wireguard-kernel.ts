@@ -11,7 +11,7 @@ import { KernelWireguardControl } from '../../src/adapters/netlink/wireguard/ker
 import type { WireguardPeer } from '../../src/core/kernel/resources.ts'
 import { WireguardPeerPlanner } from '../../src/core/paths/encryption/wireguard-peers.ts'
 import { shell, until, withLab } from './lab.ts'
-import { startMarkerCapture, startMarkerTraffic } from './markers.ts'
+import { startCanaryPacketCapture, startCanaryTraffic } from './markers.ts'
 import { canPing, dualStackPoolFlags, startPair, waitUntilAllHealthy } from './pair.ts'
 
 test('a device takes 1,000 peers, one of them with 2,000 prefixes, and reads back as written', async () => {
@@ -64,7 +64,7 @@ test('agents encrypt both families with it', (t) =>
       assert.match(await host.ip('link show type wireguard'), /starling-w/)
       assert.equal((await host.ask('Status')).encryption?.userspace, false)
     }
-    await using captured = await startMarkerCapture(lab)
+    await using captured = await startCanaryPacketCapture(lab)
 
     await t.test('no packet is lost while agents are killed and prefixes change', async () => {
       const streams = await Promise.all(
@@ -89,7 +89,7 @@ test('agents encrypt both families with it', (t) =>
     })
 
     await t.test('a deleted device comes back, and nothing leaks meanwhile', async () => {
-      await using talk = await startMarkerTraffic(near, far)
+      await using talk = await startCanaryTraffic(near, far)
       await talk.waitForEchoes()
       await near.host.ip('link del starling-w')
       await until('packets pass', () => canPing(near, far))

@@ -3,22 +3,22 @@
 import assert from 'node:assert/strict'
 import { decodeHeartbeat, encodeHeartbeat } from '../../src/adapters/libp2p/sync-stream.ts'
 import {
-  decodeKnownEntries,
+  decodeCachedNodeEntries,
   decodeOwnState,
   decodeStateFile,
   encodeStateFile,
-  packKnownEntries,
+  packCachedNodeEntries,
   packOwnState,
 } from '../../src/adapters/store/frame.ts'
 import { leaseFromRow } from '../../src/adapters/store/lease-database.ts'
 import { type EntryBody, isRecord } from '../../src/core/records/record.ts'
-import { type BodyDecodingContext, decodeBody, encodeBody } from '../../src/wire/body.ts'
+import { decodeEntryBody, type EntryDecodingContext, encodeEntryBody } from '../../src/wire/body.ts'
 import { decodeEntry, decodeMessage, encodeMessage } from '../../src/wire/codec.ts'
 import {
   formatCredential,
-  formatToken,
+  formatJoinToken,
   parseCredentials,
-  parseToken,
+  parseJoinToken,
 } from '../../src/wire/credential.ts'
 import { pack, unpack } from '../../src/wire/packing.ts'
 import { AddressParseCache, MalformedError } from '../../src/wire/shape.ts'
@@ -26,9 +26,9 @@ import { deriveWireguardKey } from '../../src/wire/wireguard-key.ts'
 import {
   certificateFor,
   certificateFromToken,
-  readTestCredential,
   revocationOf,
   testJoinToken,
+  verifyTestCredential,
 } from '../core/admission/operator.ts'
 import { addressOf, claimOf, prefixOf, recordOf, testNode, tombstoneOf } from '../core/fixtures.ts'
 import { fuzz, ignoringErrors } from './fuzz.ts'
@@ -127,7 +127,7 @@ const row = {
   released_ms: null,
 }
 
-const reader: BodyDecodingContext = {
+const reader: EntryDecodingContext = {
   parsed: new AddressParseCache(),
   ended(envelope) {
     const decoded = decodeEntry(envelope)
@@ -142,7 +142,7 @@ const credentials = [
   certificateFromToken(testJoinToken(1), author),
 ]
 const credentialsText = Buffer.from(
-  `${formatCredential(certificateFor(author))}\n${formatToken(testJoinToken(1))}`,
+  `${formatCredential(certificateFor(author))}\n${formatJoinToken(testJoinToken(1))}`,
 )
 
 /** Half of the inputs are changed values, packed. The other half are packed values with changed bytes. */
@@ -155,11 +155,11 @@ fuzz({
     if (decoded.ok) assert.ok(entries.some(({ hash }) => hash === decoded.value.hash))
   },
   body(chance) {
-    const value = unpack(encodeBody(chance.of(bodies)))
+    const value = unpack(encodeEntryBody(chance.of(bodies)))
     const body = ignoringErrors([MalformedError, RangeError, Error], () =>
-      decodeBody(packedChange(value, chance), author.id, reader),
+      decodeEntryBody(packedChange(value, chance), author.id, reader),
     )
-    if (body) assert.deepEqual(decodeBody(encodeBody(body), author.id, reader), body)
+    if (body) assert.deepEqual(decodeEntryBody(encodeEntryBody(body), author.id, reader), body)
   },
   message(chance) {
     const decoded = decodeMessage(packedChange(unpack(chance.of(messages)), chance))
@@ -185,13 +185,13 @@ fuzz({
   'known nodes'(chance) {
     const one = [chance.of(carried)]
     const read = ignoringErrors([MalformedError], () =>
-      decodeKnownEntries(mutateValue(packKnownEntries(one), chance)),
+      decodeCachedNodeEntries(mutateValue(packCachedNodeEntries(one), chance)),
     )
-    if (read) assert.deepEqual(decodeKnownEntries(packKnownEntries(read)), read)
+    if (read) assert.deepEqual(decodeCachedNodeEntries(packCachedNodeEntries(read)), read)
   },
   credential(chance) {
     const bytes = mutateBytes(chance.of(credentials), chance)
-    const credential = readTestCredential(bytes)
+    const credential = verifyTestCredential(bytes)
     if (typeof credential === 'object')
       assert.ok(credentials.some((each) => Buffer.compare(each, bytes) === 0))
   },
@@ -199,7 +199,7 @@ fuzz({
     const changed = Buffer.from(mutateBytes(credentialsText, chance)).toString('latin1')
     for (const line of changed.split('\n')) {
       parseCredentials(line)
-      parseToken(line)
+      parseJoinToken(line)
     }
   },
   lease(chance) {

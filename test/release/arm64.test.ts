@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { unpackDebian } from '../../packaging/debian-root.ts'
-import { runOnArm64 } from '../../simulations/lab/emulator.ts'
+import { runInArm64Vm } from '../../simulations/lab/emulator.ts'
 import { run } from '../../simulations/lab/programs.ts'
 import { debFor, imageArchive, tarballFor } from './files.ts'
 
@@ -29,7 +29,7 @@ test('a container reaches another host through the tunnel on arm64', async (t) =
   await run(['sh', '-ec', unpack, 'sh', ...files], { cwd: root })
   await copyFile(join(import.meta.dirname, 'arm64.sh'), join(root, 'test.sh'))
 
-  const { exitCode, stdout } = await runOnArm64(root, ['sh', '/test.sh'], 25 * 60_000)
+  const { exitCode, stdout } = await runInArm64Vm(root, ['sh', '/test.sh'], 25 * 60_000)
   assert.equal(exitCode, 0, stdout)
   assert.match(stdout, /3 packets transmitted, 3 packets received/)
   assert.match(stdout, /^172\.16\.\S+ .*dev starling-x/m)

@@ -19,7 +19,7 @@ const packages = ['systemd', 'docker.io', 'apt', 'nftables', 'iptables', 'iprout
  * Builds a root filesystem archive that tests use in place of images from public registries. Containers made from it
  * report their name over HTTP, and can resolve names with both glibc and musl.
  */
-export async function saveStandInImage(directory: string): Promise<string> {
+export async function saveStubImage(directory: string): Promise<string> {
   const root = join(directory, 'stand-in')
   await copyPrograms(root, ['bash', 'getent', 'nginx', 'dnsmasq', 'busybox'])
   await addWebServer(root)

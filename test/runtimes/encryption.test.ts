@@ -3,15 +3,15 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { encodeInvitation, parseInvitation } from '../../src/config/invitation.ts'
-import { addNatSite, addServer } from '../e2e/internet.ts'
+import { addNatSite, addPublicHost } from '../e2e/internet.ts'
 import { until, withLab } from '../e2e/lab.ts'
-import { plaintextMarker, startMarkerCapture } from '../e2e/markers.ts'
+import { plaintextCanary, startCanaryPacketCapture } from '../e2e/markers.ts'
 import { schema } from '../product.ts'
 import { startDockerd } from './dockerd.ts'
 import { guideCodeBlock } from './guide.ts'
 import { saveImages, webImage } from './images.ts'
 import { eventually, IsolatedMachine } from './machine.ts'
-import { assertConnected, containerIpv4Address, startAgentWithPrintedCommand } from './pair.ts'
+import { assertConnected, containerIpv4Address, runThenStartSuggestedAgent } from './pair.ts'
 import { assertNoPingLost } from './pings.ts'
 
 const found = guideCodeBlock('docs/guides/encryption.md', 'Encryption and NAT')
@@ -21,7 +21,7 @@ const exec = 'docker exec web'
 test('starling up --encrypt connects containers behind NAT, and the internet sees no plaintext', (t) =>
   withLab('encrypt', async (lab) => {
     const images = await saveImages(lab, {})
-    await addServer(lab, 1)
+    await addPublicHost(lab, 1)
     for (const site of [2, 3]) await addNatSite(lab, site, 1)
     const machines = await Promise.all(lab.hosts.map((host) => IsolatedMachine.on(host)))
     const [server, home, twin] = machines as [IsolatedMachine, IsolatedMachine, IsolatedMachine]
@@ -29,7 +29,7 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
       [Symbol.asyncDispose]: async () =>
         void (await Promise.all(machines.map((each) => each.powerOff()))),
     }
-    await using captured = await startMarkerCapture(lab)
+    await using captured = await startCanaryPacketCapture(lab)
     for (const machine of machines) {
       await machine.installStarling()
       await machine.sh('sysctl -w net.ipv4.ip_forward=0')
@@ -39,9 +39,9 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
     const joinLine = async () => /starling up --join \S+$/.exec(await server.sh(found))?.[0] ?? ''
 
     await t.test('containers of a home and the server reach each other', async () => {
-      await startAgentWithPrintedCommand(server, found)
+      await runThenStartSuggestedAgent(server, found)
       const join = await joinLine()
-      await startAgentWithPrintedCommand(home, join)
+      await runThenStartSuggestedAgent(home, join)
       await home.sh(join)
       for (const machine of [server, home]) await machine.sh(runWeb)
       await assertConnected([home, server], exec)
@@ -69,8 +69,8 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
     await t.test(
       'nothing leaks when Docker starts a container at a boot, before the agent',
       async () => {
-        const url = `http://${await containerIpv4Address(twin, exec)}/${plaintextMarker}`
-        const loop = `while :; do busybox timeout 1 busybox wget ${url}; busybox nslookup ${plaintextMarker} ${url.split('/')[2]} & busybox sleep 0.2; done`
+        const url = `http://${await containerIpv4Address(twin, exec)}/${plaintextCanary}`
+        const loop = `while :; do busybox timeout 1 busybox wget ${url}; busybox nslookup ${plaintextCanary} ${url.split('/')[2]} & busybox sleep 0.2; done`
         await home.sh(
           `docker run -d --name caller --restart always --network starling --entrypoint busybox ${webImage} sh -c '${loop}'`,
         )
@@ -82,7 +82,7 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
         await until('dockerd looks for its driver', async () =>
           /Unable to locate plugin: starling/.test(await home.log('dockerd')),
         )
-        await startAgentWithPrintedCommand(home, found)
+        await runThenStartSuggestedAgent(home, found)
         await docker
         await isAnswered()
         assert.equal(captured.sightings, 0)
@@ -95,7 +95,7 @@ async function widenPool(machine: IsolatedMachine): Promise<void> {
   const command = guideCodeBlock('docs/guides/operations.md', 'Widen the pool')
   assert.match(await machine.sh(command), /restart the agent, then run this command again/)
   await machine.stop('agent')
-  await startAgentWithPrintedCommand(machine, 'starling up')
+  await runThenStartSuggestedAgent(machine, 'starling up')
   await machine.sh(command)
 }
 
@@ -105,13 +105,13 @@ async function joinWithOlderInvitation(machine: IsolatedMachine, join: string): 
   assert.ok(typeof values === 'object')
   const older = new Map([...values].filter(([key]) => key !== 'encrypt'))
   const line = `starling up --join ${encodeInvitation(older)}`
-  await startAgentWithPrintedCommand(machine, line)
+  await runThenStartSuggestedAgent(machine, line)
   const { exitCode, stderr } = await machine.attempt(`timeout 50 ${line}`)
   assert.equal(exitCode, 1, stderr)
   await machine.sh(
     /requires encryption.*: (starling set .*)/.exec(stderr)?.[1] ?? assert.fail(stderr),
   )
   await machine.stop('agent')
-  await startAgentWithPrintedCommand(machine, 'starling up')
+  await runThenStartSuggestedAgent(machine, 'starling up')
   await machine.sh('starling up')
 }

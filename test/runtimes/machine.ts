@@ -10,7 +10,7 @@ import { executable, type LabHost } from '../../simulations/lab/host.ts'
 import { removeControlGroups } from '../../simulations/lab/leftovers.ts'
 import { LineBasedProcess } from '../../simulations/lab/line-program.ts'
 import { until } from '../../simulations/lab/poll.ts'
-import { childrenOf } from '../../simulations/lab/processes.ts'
+import { childPidsOf } from '../../simulations/lab/processes.ts'
 import {
   type LabProgramResult,
   run,
@@ -158,7 +158,7 @@ export class IsolatedMachine extends Shell {
 
   get #pid(): number {
     const parent = this.#init?.child.pid
-    const [pid] = parent === undefined ? [] : childrenOf(parent)
+    const [pid] = parent === undefined ? [] : childPidsOf(parent)
     if (pid === undefined) throw new Error(`${this.host.name} is off`)
     return pid
   }

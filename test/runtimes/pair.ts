@@ -9,7 +9,7 @@ import { eventually, IsolatedMachine } from './machine.ts'
 export type MachinePair = readonly [IsolatedMachine, IsolatedMachine]
 
 /** The seed addresses that appear in the guides. */
-export const exampleSeeds = '10.0.1.70,10.0.1.71'
+export const seedAddressesInGuides = '10.0.1.70,10.0.1.71'
 
 /** Runs `use` with two machines and an image archive, which `saveImages` creates from `builds`. */
 export const withTwoMachines = (
@@ -64,7 +64,7 @@ export const containerIpv4Address = (machine: IsolatedMachine, exec: string): Pr
   eventually(machine, `${exec} ip -4 address show eth0 | grep -oP 'inet \\K[0-9.]+'`)
 
 /** Runs `line`, then starts the agent command that it prints, as a user would on a host without systemd. */
-export async function startAgentWithPrintedCommand(
+export async function runThenStartSuggestedAgent(
   machine: IsolatedMachine,
   line: string,
 ): Promise<string> {

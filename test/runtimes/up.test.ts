@@ -6,13 +6,13 @@ import { startDockerd } from './dockerd.ts'
 import { guideCodeBlock } from './guide.ts'
 import { webImage } from './images.ts'
 import { eventually, type IsolatedMachine } from './machine.ts'
-import { assertNameResolvesQuickly, fetchHostnameCommand } from './names.ts'
+import { assertNameResolvesQuickly, commandToFetchHostname } from './names.ts'
 import {
   assertConnected,
   containerIpv4Address,
   observedSourceAddress,
   runOnBothMachines,
-  startAgentWithPrintedCommand,
+  runThenStartSuggestedAgent,
   withTwoMachines,
 } from './pair.ts'
 import { configurePodman } from './podman.ts'
@@ -56,7 +56,7 @@ test('starling up connects the containers of two hosts', (t) =>
       'the first host prints the same line before and after its agent runs',
       async () => {
         const [invitation = ''] =
-          /starling-invitation:\S+/.exec(await startAgentWithPrintedCommand(first, found)) ?? []
+          /starling-invitation:\S+/.exec(await runThenStartSuggestedAgent(first, found)) ?? []
         joinLine = join.replace('INVITATION', invitation)
         const printed = await first.sh(found)
         assert.ok(printed.endsWith(joinLine), printed)
@@ -66,7 +66,7 @@ test('starling up connects the containers of two hosts', (t) =>
 
     await t.test('a host whose packets are lost is told so, and gets no network', async () => {
       await second.sh('iptables -I INPUT -p udp -j DROP')
-      await startAgentWithPrintedCommand(second, joinLine)
+      await runThenStartSuggestedAgent(second, joinLine)
       await eventually(second, 'starling status || true', /path-silent/)
       const { exitCode, stdout, stderr } = await second.attempt(`${joinLine} --timeout 1`)
       assert.equal(exitCode, 1)
@@ -104,7 +104,7 @@ test('starling up connects the containers of two hosts', (t) =>
         .split('\n')
       await first.sh(db.replace('-d', '-d --network-alias sql'))
       await eventually(second, ping.replace('--rm', '--rm --cap-add NET_RAW'))
-      await second.sh(`podman exec web ${fetchHostnameCommand('sql')} | grep .`)
+      await second.sh(`podman exec web ${commandToFetchHostname('sql')} | grep .`)
       await first.sh('podman rm -f db')
       const start = async () => (await second.sh(db)).slice(0, 12)
       t.diagnostic(`after ${await assertNameResolvesQuickly(first, 'podman exec web', start)} ms`)
@@ -126,7 +126,7 @@ test('starling up connects the containers of two hosts', (t) =>
         await first.sh(`${shop}; ${web}; ${db}; ${blog} up -d`)
         const inWeb = 'docker exec shop-web-1'
         assert.equal(
-          await first.sh(`${inWeb} ${fetchHostnameCommand('db')}`),
+          await first.sh(`${inWeb} ${commandToFetchHostname('db')}`),
           await idOf(first, 'docker compose'),
         )
         await first.sh(`${shop}; docker compose rm -sf db`)
@@ -136,11 +136,11 @@ test('starling up connects the containers of two hosts', (t) =>
         }
         t.diagnostic(`after ${await assertNameResolvesQuickly(first, inWeb, start)} ms`)
         assert.equal(
-          await first.sh(`docker exec blog_web_1 ${fetchHostnameCommand('db')}`),
+          await first.sh(`docker exec blog_web_1 ${commandToFetchHostname('db')}`),
           await idOf(first, blog),
         )
         // This lookup comes before Docker has reported the container to the agent.
-        const atOnce = `${shop}; docker compose run --rm --no-deps -T web ${fetchHostnameCommand('db')}`
+        const atOnce = `${shop}; docker compose run --rm --no-deps -T web ${commandToFetchHostname('db')}`
         assert.equal(await first.sh(atOnce), await idOf(second, 'docker compose'))
         assert.match(await second.sh('starling names'), /^db\.blog .* h1\ndb\.shop .* h2$/m)
       },
@@ -164,7 +164,7 @@ test('starling up connects the containers of two hosts', (t) =>
         const setDns = async (value: boolean): Promise<string> => {
           await second.sh(`starling set dns=${value}`)
           await second.stop('agent')
-          await startAgentWithPrintedCommand(second, found)
+          await runThenStartSuggestedAgent(second, found)
           return second.sh(`starling set dns=${value}`)
         }
         await second.sh('echo >> /usr/local/libexec/netavark/starling')
@@ -186,7 +186,7 @@ test('starling up connects the containers of two hosts', (t) =>
         await assert.rejects(first.sh(found), /differs from its settings in mtu/)
         await second.stop('agent')
         await second.sh('ip address add 10.64.0.9/24 dev eth0')
-        await startAgentWithPrintedCommand(second, joinLine)
+        await runThenStartSuggestedAgent(second, joinLine)
         await eventually(second, 'starling status || true', /10\.64\.0\.0\/24/)
         await assert.rejects(second.sh(`${found} --timeout 5`), /the network does not work/)
       },

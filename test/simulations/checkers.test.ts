@@ -4,33 +4,33 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { addressOf, prefixOf } from '../../simulations/literal.ts'
 import {
-  checkAllHaveClaims,
+  checkClaimsDoNotOverlap,
+  checkEveryNodeHasClaim,
   checkForeignRoutesUnchanged,
   checkNoActivity,
   checkNodesAgree,
-  checkNoRemovalBeforeSync,
+  checkNoRouteRemovedBeforeSync,
   checkNoSubnetTheft,
   checkRouteConvergence,
-  checkUniqueClaims,
 } from '../../simulations/sim/checkers.ts'
 import type { ConnectedHostGroup, HostSnapshot } from '../../simulations/sim/observed.ts'
 import type { Scenario } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
-import { type OwnedClaim, resolveClaims } from '../../src/core/claims/ownership.ts'
+import { type ClaimWithOwner, resolveClaims } from '../../src/core/claims/ownership.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
-import type { Claim, Entry, NodeId, NodeRecord } from '../../src/core/records/record.ts'
+import type { Entry, NodeId, NodeRecord, SubnetClaim } from '../../src/core/records/record.ts'
 import type { AgentView } from '../../src/core/view.ts'
 
 const pool = { prefix: prefixOf('172.16.0.0/21'), subnetLength: 22 }
 const subnets = ['172.16.0.0/22', '172.16.4.0/22'] as const
 
 interface Sketch {
-  readonly claims?: readonly Claim[]
+  readonly claims?: readonly SubnetClaim[]
   readonly routes?: readonly KernelRoute[]
   readonly planted?: readonly KernelRoute[]
   readonly root?: string
   /** Origins of the winners in its view. */
-  readonly winners?: readonly OwnedClaim[]
+  readonly winners?: readonly ClaimWithOwner[]
 }
 
 /** Creates two hosts, `a` and `b`, as the sketches describe them. */
@@ -82,7 +82,7 @@ function observed(name: string, sketch: Sketch): HostSnapshot {
   }
 }
 
-const record = (origin: NodeId, claims: readonly Claim[]): NodeRecord => ({
+const record = (origin: NodeId, claims: readonly SubnetClaim[]): NodeRecord => ({
   kind: 'record',
   origin,
   cluster: 'test',
@@ -105,7 +105,7 @@ const record = (origin: NodeId, claims: readonly Claim[]): NodeRecord => ({
 
 const hopOf = (origin: string) => addressOf(origin === 'a' ? '192.168.0.1' : '192.168.0.2')
 
-const claim = (text: string, confirmedAtMs = 1): Claim => ({
+const claim = (text: string, confirmedAtMs = 1): SubnetClaim => ({
   prefix: prefixOf(text),
   fence: 0,
   state: confirmedAtMs > 0 ? 'confirmed' : 'tentative',
@@ -136,8 +136,8 @@ describe('checkers', () => {
     const world = island(...good)
     for (const check of [
       checkNodesAgree,
-      checkUniqueClaims,
-      checkAllHaveClaims,
+      checkClaimsDoNotOverlap,
+      checkEveryNodeHasClaim,
       checkRouteConvergence,
     ]) {
       assert.deepEqual(check(world), [], check.name)
@@ -150,7 +150,7 @@ describe('checkers', () => {
       messages(checkNodesAgree(island(good[0], { ...good[1], root: 'other' }))),
       /root other/,
     )
-    const winners: OwnedClaim[] = [{ origin: 'a' as NodeId, claim: claim(first) }]
+    const winners: ClaimWithOwner[] = [{ origin: 'a' as NodeId, claim: claim(first) }]
     assert.match(
       messages(checkNodesAgree(island(good[0], { ...good[1], winners }))),
       /other winners/,
@@ -159,23 +159,23 @@ describe('checkers', () => {
 
   it('uniqueness finds two confirmed claims that overlap', () => {
     const both = island({ claims: [claim(first)] }, { claims: [claim(first, 2)] })
-    assert.match(messages(checkUniqueClaims(both)), /172\.16\.0\.0\/22 is also/)
+    assert.match(messages(checkClaimsDoNotOverlap(both)), /172\.16\.0\.0\/22 is also/)
     const inside = island({ claims: [claim('172.16.0.0/21')] }, { claims: [claim(second)] })
-    assert.equal(checkUniqueClaims(inside).length, 1)
+    assert.equal(checkClaimsDoNotOverlap(inside).length, 1)
   })
 
   it('claiming finds a tentative claim, and a missing one if a subnet is free', () => {
     assert.match(
-      messages(checkAllHaveClaims(island({ claims: [claim(first, 0)] }, good[1]))),
+      messages(checkEveryNodeHasClaim(island({ claims: [claim(first, 0)] }, good[1]))),
       /still tentative/,
     )
-    assert.match(messages(checkAllHaveClaims(island({}, good[1]))), /has free subnets/)
+    assert.match(messages(checkEveryNodeHasClaim(island({}, good[1]))), /has free subnets/)
   })
 
   it('claiming accepts a node that finds the pool full', () => {
     const whole = island(...good)
     const third = observed('c', {})
-    assert.deepEqual(checkAllHaveClaims({ ...whole, hosts: [...whole.hosts, third] }), [])
+    assert.deepEqual(checkEveryNodeHasClaim({ ...whole, hosts: [...whole.hosts, third] }), [])
   })
 
   it('convergence finds a missing route, an extra one, and one that leads elsewhere', () => {
@@ -222,10 +222,13 @@ describe('checkers', () => {
       before: entry(record(a, [claim(first, 1_700_000_000_005)])),
       after: entry(record(a, [claim(second, 0)])),
     }
-    const later: OwnedClaim = { origin: 'b' as NodeId, claim: claim(first, 1_700_000_000_006) }
-    const earlier: OwnedClaim = { origin: 'b' as NodeId, claim: claim(first, 1_700_000_000_004) }
+    const later: ClaimWithOwner = { origin: 'b' as NodeId, claim: claim(first, 1_700_000_000_006) }
+    const earlier: ClaimWithOwner = {
+      origin: 'b' as NodeId,
+      claim: claim(first, 1_700_000_000_004),
+    }
     const none = { fenceOf: () => 0, support: () => 0 }
-    const seen = { ...none, support: ({ origin }: OwnedClaim) => (origin === a ? 0 : 2) }
+    const seen = { ...none, support: ({ origin }: ClaimWithOwner) => (origin === a ? 0 : 2) }
     assert.deepEqual(checkNoSubnetTheft({ name: 'a' }, change, [later], seen), [])
     assert.equal(checkNoSubnetTheft({ name: 'a' }, change, [], none).length, 1)
     assert.equal(checkNoSubnetTheft({ name: 'a' }, change, [later], none).length, 1)
@@ -238,8 +241,8 @@ describe('checkers', () => {
 
   it('in-sync-gate finds a removal before in-sync', () => {
     const removal = { type: 'remove', key: route(first, 'a') } as const
-    assert.equal(checkNoRemovalBeforeSync({ name: 'a' }, false, [removal]).length, 1)
-    assert.deepEqual(checkNoRemovalBeforeSync({ name: 'a' }, true, [removal]), [])
+    assert.equal(checkNoRouteRemovedBeforeSync({ name: 'a' }, false, [removal]).length, 1)
+    assert.deepEqual(checkNoRouteRemovedBeforeSync({ name: 'a' }, true, [removal]), [])
   })
 })
 

@@ -6,7 +6,7 @@ import type { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import { defaultScenarioPool, firstHostAsSeed } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
-import { healthMessage } from '../../src/api/cluster-health.ts'
+import { toClusterHealthResponse } from '../../src/api/cluster-health.ts'
 import { restart, testEncryptedCluster as storyBehindNat } from './stories.ts'
 
 /** `NODES=256` measures a larger cluster, in minutes. */
@@ -37,7 +37,7 @@ function survey({ world }: SimulatedCluster, host: SimulatedHost) {
   world.runUntil(() => host.replyTo(id) !== undefined, { withinMs: 5_000, everyMs: 1 })
   const reply = host.replyTo(id)
   assert.ok(reply?.ok && reply.health)
-  const { well, hosts } = healthMessage(reply.health)
+  const { well, hosts } = toClusterHealthResponse(reply.health)
   const unwell = hosts
     .filter(({ state }) => state !== 'ok')
     .map(({ name, state, reason, problems }) => `${name} ${state}: ${problems[0]?.code ?? reason}`)

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { FakeKernel, uplinkIndex } from '../../simulations/sim/kernel.ts'
+import { FakeKernel, uplinkIfindex } from '../../simulations/sim/kernel.ts'
 import { parseAddress } from '../../src/core/ip/address.ts'
 import { parseInterfaceAddress, parsePrefix } from '../../src/core/ip/prefix.ts'
 import type { HostAddress, KernelRoute } from '../../src/core/kernel/route.ts'
@@ -35,7 +35,7 @@ describe('the simulated kernel', () => {
     ] as const) {
       const nextHop = address(hop)
       const key = { prefix: prefix(text), metric: 0 }
-      kernel.apply([{ type: 'add', key, target: { type: 'via', nextHop, ifindex: uplinkIndex } }])
+      kernel.apply([{ type: 'add', key, target: { type: 'via', nextHop, ifindex: uplinkIfindex } }])
     }
     kernel.watch((event) => events.push(event))
     kernel.setLink('eth0', 'down')
@@ -127,7 +127,7 @@ function handOf(kernel: FakeKernel): ExternalKernelEditor {
       kernel.putRoute({
         prefix: prefix(text),
         metric: 0,
-        target: { type: 'other', ifindex: uplinkIndex, text: `nhid ${id}` },
+        target: { type: 'other', ifindex: uplinkIfindex, text: `nhid ${id}` },
         owned: false,
       }),
     removeNexthopObject: async (id) => kernel.removeNexthopObject(id),
@@ -145,7 +145,7 @@ const routeOf = ({
 }: ExternalRoute): KernelRoute => ({
   prefix: prefix(text),
   metric,
-  target: { type: 'via', nextHop: address(via), ifindex: uplinkIndex },
+  target: { type: 'via', nextHop: address(via), ifindex: uplinkIfindex },
   owned: protocol === 'ours',
   ...(table === undefined ? {} : { otherTable: table }),
 })

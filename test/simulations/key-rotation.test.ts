@@ -4,7 +4,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
-import { distributeClusterKey, rotateKey, switchKey } from '../../simulations/sim/keys.ts'
+import {
+  distributeClusterKey,
+  rotateClusterKey,
+  switchClusterKey,
+} from '../../simulations/sim/keys.ts'
 import { rolloutUnderFaultsScenario } from '../../simulations/sim/rollout.ts'
 import {
   defaultScenarioPool,
@@ -65,14 +69,14 @@ story(
   (swarm, [a, b, c, d]) => {
     swarm.onNote = ({ code }) => assert.ok(!/node-down|peer-disconnected|missed/.test(code), code)
     swarm.referee.keepTraffic(() => {
-      const line = rotateKey(swarm, b)
-      switchKey(d, line)
+      const line = rotateClusterKey(swarm, b)
+      switchClusterKey(d, line)
       swarm.referee.rest(120_000)
       assert.deepEqual(problemsOf(b), [
         { code: 'key-rotating', nodes: [a.name, c.name], absent: [] },
       ])
       assert.deepEqual(problemsOf(a), [{ code: 'key-outdated', nodes: [b.name, d.name] }])
-      for (const host of [c, a]) switchKey(host, line)
+      for (const host of [c, a]) switchClusterKey(host, line)
       assertFinished(swarm, line)
       swarm.referee.stayQuiet('rotated')
     })
@@ -84,7 +88,7 @@ story(
   (swarm, [a, b, c, d]) => {
     const subnet = swarm.subnetOf(d)
     swarm.disown(d)
-    const line = rotateKey(swarm, b, [d])
+    const line = rotateClusterKey(swarm, b, [d])
     swarm.world.runFor(50)
     assert.ok(!routesTo(b, subnet) && routesTo(a, subnet))
     swarm.referee.rest(60_000)
@@ -103,12 +107,12 @@ story(
       false,
     )
     // This host has known the new identity, but the line's roster is older.
-    switchKey(c, line)
+    switchClusterKey(c, line)
     swarm.world.runFor(50)
     assert.equal(nodeAsSeenBy(c, disguised), undefined)
 
     // This host drops it at its next start.
-    restart(swarm, a, () => switchKey(a, line))
+    restart(swarm, a, () => switchClusterKey(a, line))
     assertFinished(swarm, line)
     swarm.referee.rest(120_000)
     for (const host of swarm.hosts) assert.equal(host.agent?.view().nodes.length, 3)
@@ -117,7 +121,7 @@ story(
 
 story('a locked-out host cannot evict a host that is down', (swarm, [, b, c, d]) => {
   swarm.disown(d)
-  rotateKey(swarm, b, [d])
+  rotateClusterKey(swarm, b, [d])
   swarm.crash(c)
   swarm.referee.rest(5_000)
   d.command({ type: 'evict', node: c.config.self })
@@ -130,8 +134,8 @@ story(
   'a host returns with the old key after even its tombstone has expired',
   (swarm, [a, b, c, d]) => {
     swarm.powerOff(d)
-    const line = rotateKey(swarm, a)
-    for (const host of [b, c]) switchKey(host, line)
+    const line = rotateClusterKey(swarm, a)
+    for (const host of [b, c]) switchClusterKey(host, line)
     swarm.referee.rest(hourMs / 6)
     for (const host of [a, b, c]) restart(swarm, host)
     swarm.referee.rest(10_000)
@@ -142,7 +146,7 @@ story(
     swarm.powerOn(d)
     swarm.settle('back')
     assert.ok(canReach(swarm, d, b))
-    switchKey(d, line)
+    switchClusterKey(d, line)
     assertFinished(swarm, line)
   },
 )
@@ -155,8 +159,8 @@ for (const [when, awayMs] of [
     `one eviction ends the wait on all hosts for a host that ${when}`,
     (swarm, [a, b, c, d]) => {
       swarm.powerOff(d)
-      const line = rotateKey(swarm, a)
-      for (const host of [b, c]) switchKey(host, line)
+      const line = rotateClusterKey(swarm, a)
+      for (const host of [b, c]) switchClusterKey(host, line)
       swarm.referee.rest(awayMs)
       swarm.command(b, { type: 'evict', node: d.name })
       swarm.referee.rest(90_000)
@@ -164,7 +168,7 @@ for (const [when, awayMs] of [
       swarm.powerOn(d)
       swarm.referee.rest(60_000)
       assert.equal(nodeAsSeenBy(a, d), undefined)
-      switchKey(d, line)
+      switchClusterKey(d, line)
       swarm.referee.rest(20_000)
       assertFinished(swarm, line)
     },
@@ -174,8 +178,8 @@ for (const [when, awayMs] of [
 story(
   'a finished rotation stays finished, also for a host that has lost its state',
   (swarm, [a, b, c, d]) => {
-    const line = rotateKey(swarm, a)
-    for (const host of [b, c, d]) switchKey(host, line)
+    const line = rotateClusterKey(swarm, a)
+    for (const host of [b, c, d]) switchClusterKey(host, line)
     assertFinished(swarm, line)
     swarm.leave(d)
     restart(swarm, b)
@@ -191,23 +195,23 @@ story(
   "of two rotations at once the later wins everywhere, and keeps the other one's host out",
   (swarm, [a, b, c, d]) => {
     swarm.disown(d)
-    const earlier = rotateKey(swarm, a, [d])
+    const earlier = rotateClusterKey(swarm, a, [d])
     swarm.world.runFor(0.01)
-    const later = rotateKey(swarm, b)
+    const later = rotateClusterKey(swarm, b)
     swarm.referee.keepTraffic(() => {
       swarm.referee.rest(30_000)
       assert.deepEqual(problemCodesOf(a), ['key-outdated', 'key-rotating'])
       assert.deepEqual(problemCodesOf(b), ['key-rotating'])
-      assert.equal(switchKey(b, earlier), 'losing-rival')
-      assert.equal(switchKey(a, later), 'winning-rival')
-      assert.equal(switchKey(c, later), 'next')
-      assert.equal(switchKey(a, earlier), 'earlier')
-      assert.equal(switchKey(a, later), 'applied')
+      assert.equal(switchClusterKey(b, earlier), 'losing-rival')
+      assert.equal(switchClusterKey(a, later), 'winning-rival')
+      assert.equal(switchClusterKey(c, later), 'next')
+      assert.equal(switchClusterKey(a, earlier), 'earlier')
+      assert.equal(switchClusterKey(a, later), 'applied')
       swarm.referee.rest(30_000)
       assert.equal(nodeAsSeenBy(a, d), undefined)
       // The advice of the command that has replaced a lock-out.
-      const last = rotateKey(swarm, a)
-      for (const host of [b, c]) assert.equal(switchKey(host, last), 'next')
+      const last = rotateClusterKey(swarm, a)
+      for (const host of [b, c]) assert.equal(switchClusterKey(host, last), 'next')
       assertFinished(swarm, last)
     })
   },
@@ -215,11 +219,11 @@ story(
 
 story('a host may skip the line of an unfinished rotation', (swarm, [a, b, c, d]) => {
   swarm.disown(d)
-  switchKey(b, rotateKey(swarm, a, [d]))
+  switchClusterKey(b, rotateClusterKey(swarm, a, [d]))
   swarm.referee.rest(5_000)
-  const line = rotateKey(swarm, b)
+  const line = rotateClusterKey(swarm, b)
   swarm.referee.keepTraffic(() => {
-    for (const host of [c, a]) assert.equal(switchKey(host, line), 'next')
+    for (const host of [c, a]) assert.equal(switchClusterKey(host, line), 'next')
     assertFinished(swarm, line)
   })
 })
@@ -231,9 +235,9 @@ story(
     const stolen = swarm.host(17)
     swarm.disown(stolen)
     swarm.referee.keepTraffic(() => {
-      const line = rotateKey(swarm, a, [stolen])
+      const line = rotateClusterKey(swarm, a, [stolen])
       for (const host of swarm.world.random.shuffled(swarm.hosts)) {
-        switchKey(host, line)
+        switchClusterKey(host, line)
         swarm.world.runFor(1_000)
       }
       assertFinished(swarm, line)

@@ -13,8 +13,8 @@ import {
   ownedRoutesOf,
 } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
-import { forbidPlaintext, spreadOverNatSites } from '../../simulations/sim/sites.ts'
-import { storedOwnEntryOf } from '../../simulations/sim/stored.ts'
+import { spreadHostsOverNatSites, startPlaintextLeakChecks } from '../../simulations/sim/sites.ts'
+import { loadOwnSignedRecord } from '../../simulations/sim/stored.ts'
 import type { Agent } from '../../src/core/agent.ts'
 import type { Effect } from '../../src/core/effect.ts'
 import type { Event } from '../../src/core/event.ts'
@@ -90,9 +90,9 @@ const merger: Story = {
 
 const encrypted: Story = {
   play: (swarm, harm) => {
-    spreadOverNatSites(swarm, 3)
+    spreadHostsOverNatSites(swarm, 3)
     start(swarm)
-    forbidPlaintext(swarm)
+    startPlaintextLeakChecks(swarm)
     harm()
     swarm.command(swarm.host(1), { type: 'resync' })
     swarm.referee.rest(2_000)
@@ -162,7 +162,7 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
     story: announcement,
     harm: (host) =>
       onEffect(host, (effect) => {
-        const entry = storedOwnEntryOf(host)
+        const entry = loadOwnSignedRecord(host)
         const again = entry ? Array<Effect>(100).fill({ type: 'publish', entry }) : []
         return [effect, ...again]
       }),

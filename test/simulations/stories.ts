@@ -7,7 +7,7 @@ import type { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import { defaultScenarioPool, firstHostAsSeed } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
-import { placeBehindOneRouter, spreadOverNatSites } from '../../simulations/sim/sites.ts'
+import { placeHostsBehindOneRouter, spreadHostsOverNatSites } from '../../simulations/sim/sites.ts'
 import { canExchangePackets } from '../../simulations/sim/traffic.ts'
 import { gatewayOf } from '../../src/core/ip/pool.ts'
 
@@ -26,8 +26,8 @@ export function testEncryptedCluster(
   play: (swarm: SimulatedCluster) => void,
 ): void {
   const whole = (swarm: SimulatedCluster) => {
-    if (open === undefined) placeBehindOneRouter(swarm)
-    else spreadOverNatSites(swarm, open)
+    if (open === undefined) placeHostsBehindOneRouter(swarm)
+    else spreadHostsOverNatSites(swarm, open)
     swarm.start(swarm.hosts, 500)
     swarm.settle('start')
     swarm.referee.rest(30_000)

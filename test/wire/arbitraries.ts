@@ -2,18 +2,18 @@
 
 import { credentialLimits } from '../../src/core/admission/credential.ts'
 import { type Address, address, addressBits, type Family } from '../../src/core/ip/address.ts'
-import { type AddressList, packAddresses } from '../../src/core/ip/address-list.ts'
+import { type PackedAddressList, packAddresses } from '../../src/core/ip/address-list.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
-import { pathTestSteps } from '../../src/core/paths/probe.ts'
+import { pathTestMessageKinds } from '../../src/core/paths/probe.ts'
 import {
-  type Claim,
   type EntryBody,
   type NodeFailureState,
   type NodeRecord,
   recordLimits,
+  type SubnetClaim,
   type Tombstone,
   tombstoneOf,
-  versionLimits,
+  versionNumberLimits,
 } from '../../src/core/records/record.ts'
 import { type SyncMessage, syncLimits, type VersionStamp } from '../../src/core/sync-message.ts'
 import { isPrintable } from '../../src/wire/shape.ts'
@@ -28,7 +28,7 @@ import { findNodeFixture, testNode } from '../core/fixtures.ts'
 import { fc } from '../seed.ts'
 
 const natural = fc.oneof(fc.nat(), fc.constant(Number.MAX_SAFE_INTEGER))
-const counter = fc.oneof(fc.nat(), fc.constant(versionLimits.version))
+const counter = fc.oneof(fc.nat(), fc.constant(versionNumberLimits.version))
 const fence = fc.nat({ max: 2 ** 31 - 1 })
 const name = fc
   .string({ unit: 'grapheme', maxLength: 20 })
@@ -60,15 +60,15 @@ const pool: fc.Arbitrary<Pool> = fc.tuple(anyPrefix, fc.nat(128)).map(([prefix, 
   subnetLength: prefix.length + (seed % (addressBits(prefix.family) - prefix.length + 1)),
 }))
 
-const claim: fc.Arbitrary<Claim> = plainObjectArbitrary({
+const claim: fc.Arbitrary<SubnetClaim> = plainObjectArbitrary({
   prefix: anyPrefix,
   fence,
-  state: fc.constantFrom<Claim['state']>('tentative', 'confirmed'),
+  state: fc.constantFrom<SubnetClaim['state']>('tentative', 'confirmed'),
   used: fc.boolean(),
   confirmedAtMs: natural,
 })
 
-const addressList: fc.Arbitrary<AddressList> = fc
+const addressList: fc.Arbitrary<PackedAddressList> = fc
   .tuple(anyPrefix, fc.uniqueArray(fc.bigInt({ min: 0n, max: 2n ** 128n - 1n }), { maxLength: 12 }))
   .map(([prefix, numbers]) => {
     const size = prefix.last - prefix.first + 1n
@@ -188,7 +188,7 @@ export const anyTombstoneBy = (author: Tombstone['author']): fc.Arbitrary<Tombst
     }),
   )
 
-export const anyBodyBy = (author: EntryBody['origin']): fc.Arbitrary<EntryBody> =>
+export const anyEntryBodyBy = (author: EntryBody['origin']): fc.Arbitrary<EntryBody> =>
   fc.oneof(anyRecordBy(author), anyTombstoneBy(author))
 
 const digest = fc.bigInt(0n, 2n ** 64n - 1n).map((value) => value.toString(16).padStart(16, '0'))
@@ -214,7 +214,7 @@ const maybeAddress = fc.option(anyAddress, { nil: undefined })
 
 const pathMessage = plainObjectArbitrary({
   type: fc.constant('path' as const),
-  step: fc.constantFrom(...pathTestSteps),
+  step: fc.constantFrom(...pathTestMessageKinds),
   family: fc.constantFrom<Family>(4, 6),
   candidate: name,
   test: natural,

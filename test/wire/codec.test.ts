@@ -9,16 +9,16 @@ import {
   legacyListTextOf,
   recordLimits,
   recordOfEntry,
-  versionLimits,
+  versionNumberLimits,
 } from '../../src/core/records/record.ts'
 import { syncLimits } from '../../src/core/sync-message.ts'
-import { decodeEnvelope, encodeBody, encodeEnvelope } from '../../src/wire/body.ts'
+import { decodeEnvelope, encodeEntryBody, encodeEnvelope } from '../../src/wire/body.ts'
 import {
   decodeEntry,
-  decodeEntryWithLifetime,
+  decodeEntryWithTtl,
   decodeMessage,
   encodeMessage,
-  packEntryWithLifetime,
+  packEntryWithTtl,
 } from '../../src/wire/codec.ts'
 import { hashEnvelope } from '../../src/wire/signature.ts'
 import { VerifiedEntryCache } from '../../src/wire/verified.ts'
@@ -27,14 +27,14 @@ import { anyEntry } from '../core/arbitraries.ts'
 import {
   addressOf,
   type NodeFixture,
-  nodesInOrder,
+  nodesInIdOrder,
   prefixOf,
   recordOf,
   testNode,
   tombstoneOf,
 } from '../core/fixtures.ts'
 import { fc } from '../seed.ts'
-import { anyBodyBy, anyNode, anySyncMessage } from './arbitraries.ts'
+import { anyEntryBodyBy, anyNode, anySyncMessage } from './arbitraries.ts'
 import { signedEnvelope } from './signed.ts'
 
 const packr = new Packr({ useRecords: false })
@@ -47,7 +47,7 @@ const codeOf = (packed: Uint8Array) => {
 }
 
 const fieldsOf = (body: EntryBody): Record<string, unknown> =>
-  packr.unpack(encodeBody(body)) as Record<string, unknown>
+  packr.unpack(encodeEntryBody(body)) as Record<string, unknown>
 
 /** Creates an envelope, signed by `writer`, whose payload was changed before signing. */
 const altered = (body: EntryBody, change: Record<string, unknown>, writer: NodeFixture = author) =>
@@ -58,7 +58,7 @@ describe('an entry', () => {
     const lasting = new VerifiedEntryCache()
     fc.assert(
       fc.property(
-        anyNode.chain((of) => fc.tuple(fc.constant(of), anyBodyBy(of.id))),
+        anyNode.chain((of) => fc.tuple(fc.constant(of), anyEntryBodyBy(of.id))),
         ([of, body]) => {
           const entry = of.seal(body)
           fc.pre(entry.envelope.length <= recordLimits.envelopeBytes)
@@ -76,10 +76,10 @@ describe('an entry', () => {
   it('fits with all that it may contain', () => {
     const prefix = (index: number) =>
       prefixOf(`2001:db8:aaaa:bbbb:cccc:dddd:${(0x1000 + index).toString(16)}:1111/128`)
-    const ids = nodesInOrder(recordLimits.observed).map(({ id }) => id)
+    const ids = nodesInIdOrder(recordLimits.observed).map(({ id }) => id)
     const many = <T>(count: number, item: (index: number) => T) =>
       Array.from({ length: count }, (_, index) => item(index))
-    const most = versionLimits.version
+    const most = versionNumberLimits.version
     const record = recordOf(author, {
       name: 'n'.repeat(recordLimits.nameLength),
       software: 's'.repeat(recordLimits.nameLength),
@@ -140,9 +140,7 @@ describe('an entry', () => {
     assert.ok(decoded.ok)
     assert.deepEqual(decoded.value.body, recordOf(author))
     assert.deepEqual(decoded.value.envelope, envelope)
-    const carried = decodeEntryWithLifetime(
-      packEntryWithLifetime({ entry: decoded.value, remainMs: 5 }),
-    )
+    const carried = decodeEntryWithTtl(packEntryWithTtl({ entry: decoded.value, remainMs: 5 }))
     assert.deepEqual(carried?.entry.envelope, envelope)
   })
 
@@ -186,7 +184,7 @@ describe('an entry', () => {
 
 describe('a decoder', () => {
   it('refuses entries signed by another key', () => {
-    const payload = encodeBody(recordOf(author))
+    const payload = encodeEntryBody(recordOf(author))
     const { signature } = unpacked(stranger.seal(recordOf(stranger)).envelope)
     const { publicKey } = author.keys
     assert.equal(codeOf(encodeEnvelope({ payload, publicKey, signature })), 'forged')
@@ -226,10 +224,10 @@ describe('a decoder', () => {
 
   it('refuses a leave of another node', () => {
     const leave = tombstoneOf(recordOf(stranger))
-    assert.equal(codeOf(signedEnvelope(author, encodeBody(leave))), 'malformed')
-    assert.equal(codeOf(signedEnvelope(stranger, encodeBody(leave))), 'ok')
+    assert.equal(codeOf(signedEnvelope(author, encodeEntryBody(leave))), 'malformed')
+    assert.equal(codeOf(signedEnvelope(stranger, encodeEntryBody(leave))), 'ok')
     const eviction = { ...leave, reason: 'evicted' as const }
-    assert.equal(codeOf(signedEnvelope(author, encodeBody(eviction))), 'ok')
+    assert.equal(codeOf(signedEnvelope(author, encodeEntryBody(eviction))), 'ok')
   })
 
   it('refuses a tombstone whose record its node did not sign', () => {
@@ -238,9 +236,9 @@ describe('a decoder', () => {
     const envelope = encodeEnvelope({ payload, publicKey, signature: new Uint8Array(64) })
     const ended = { body: record, envelope, hash: '' }
     const forgery = { ...tombstoneOf(record, author.id), ended }
-    assert.equal(codeOf(signedEnvelope(author, encodeBody(forgery))), 'forged')
+    assert.equal(codeOf(signedEnvelope(author, encodeEntryBody(forgery))), 'forged')
     const nested = { ...forgery, ended: { ...author.seal(tombstoneOf(record)), body: record } }
-    assert.equal(codeOf(signedEnvelope(author, encodeBody(nested))), 'malformed')
+    assert.equal(codeOf(signedEnvelope(author, encodeEntryBody(nested))), 'malformed')
   })
 
   it('refuses entries that are too long', () => {
@@ -351,7 +349,7 @@ describe('a decoder', () => {
           if (!decoded.ok) continue
           // If it is accepted, it must be a valid value of that type.
           assert.deepEqual(
-            decodeEntry(signedEnvelope(author, encodeBody(decoded.value.body))).ok,
+            decodeEntry(signedEnvelope(author, encodeEntryBody(decoded.value.body))).ok,
             true,
           )
         }

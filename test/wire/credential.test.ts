@@ -4,17 +4,17 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { Certificate } from '../../src/core/admission/credential.ts'
 import {
-  certifyWithToken,
   createCredentialVerifier,
+  createJoinToken,
   formatCredential,
+  formatJoinToken,
   formatOperatorKey,
-  formatToken,
-  makeToken,
   matchesNamePattern,
   parseCredentials,
+  parseJoinToken,
   parseOperatorKey,
-  parseToken,
   signCertificate,
+  signCertificateWithJoinToken,
   signRevocation,
 } from '../../src/wire/credential.ts'
 import { pack } from '../../src/wire/packing.ts'
@@ -24,10 +24,10 @@ import {
   certificateFor,
   certificateFromToken,
   operatorKeyPair,
-  readTestCredential,
   revocationOf,
   testJoinToken,
-  untrustedOperator,
+  untrustedOperatorKeyPair,
+  verifyTestCredential,
 } from '../core/admission/operator.ts'
 import { anyPrefix } from '../core/arbitraries.ts'
 import { prefixOf, testClusterName, testNode } from '../core/fixtures.ts'
@@ -37,7 +37,7 @@ import { signedEnvelope } from './signed.ts'
 const a = testNode(1)
 
 function certificateIn(bytes: Uint8Array): Certificate {
-  const credential = readTestCredential(bytes)
+  const credential = verifyTestCredential(bytes)
   assert.ok(typeof credential === 'object' && credential.kind === 'certificate', String(credential))
   return credential
 }
@@ -89,15 +89,25 @@ describe('a certificate', () => {
     for (let index = 0; index < bytes.length; index += 1) {
       const copy = new Uint8Array(bytes)
       copy[index] = (copy[index] ?? 0) ^ (1 << (index % 8))
-      assert.equal(typeof readTestCredential(copy), 'string', `byte ${index}`)
+      assert.equal(typeof verifyTestCredential(copy), 'string', `byte ${index}`)
     }
   })
 
   it('of another operator, or signed by a node, is invalid in this cluster', () => {
-    assert.equal(readTestCredential(certificateFor(a, {}, untrustedOperator)), 'foreign-operator')
-    assert.equal(readTestCredential(certificateFor(a, {}, a.keys)), 'foreign-operator')
-    const both = createCredentialVerifier([operatorKeyPair.publicKey, untrustedOperator.publicKey])
-    assert.equal(typeof both(certificateFor(a, {}, untrustedOperator)), 'object', 'one of several')
+    assert.equal(
+      verifyTestCredential(certificateFor(a, {}, untrustedOperatorKeyPair)),
+      'foreign-operator',
+    )
+    assert.equal(verifyTestCredential(certificateFor(a, {}, a.keys)), 'foreign-operator')
+    const both = createCredentialVerifier([
+      operatorKeyPair.publicKey,
+      untrustedOperatorKeyPair.publicKey,
+    ])
+    assert.equal(
+      typeof both(certificateFor(a, {}, untrustedOperatorKeyPair)),
+      'object',
+      'one of several',
+    )
   })
 
   it('is read in only one form', () => {
@@ -114,7 +124,7 @@ describe('a certificate', () => {
       null,
     ])
     assert.equal(
-      readTestCredential(signedEnvelope({ ...a, keys: operatorKeyPair }, payload)),
+      verifyTestCredential(signedEnvelope({ ...a, keys: operatorKeyPair }, payload)),
       'malformed',
     )
     const longer = pack([
@@ -131,14 +141,14 @@ describe('a certificate', () => {
       'more',
     ])
     assert.equal(
-      readTestCredential(signedEnvelope({ ...a, keys: operatorKeyPair }, longer)),
+      verifyTestCredential(signedEnvelope({ ...a, keys: operatorKeyPair }, longer)),
       'malformed',
     )
   })
 
   it('pins at most one subnet of each family', () => {
     const pinned = [prefixOf('172.16.4.0/22'), prefixOf('172.16.8.0/22')]
-    assert.equal(readTestCredential(certificateFor(a, { pinned })), 'malformed')
+    assert.equal(verifyTestCredential(certificateFor(a, { pinned })), 'malformed')
   })
 })
 
@@ -146,9 +156,9 @@ describe('the reader of certificates, revocations and tokens', () => {
   it('never throws', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 4_000 }), (bytes) => {
-        assert.equal(typeof readTestCredential(bytes), 'string')
+        assert.equal(typeof verifyTestCredential(bytes), 'string')
         parseCredentials(Buffer.from(bytes).toString('latin1'))
-        parseToken(Buffer.from(bytes).toString('latin1'))
+        parseJoinToken(Buffer.from(bytes).toString('latin1'))
         parseOperatorKey(Buffer.from(bytes).toString('latin1'))
       }),
     )
@@ -165,7 +175,7 @@ describe('the reader of certificates, revocations and tokens', () => {
           return
         }
         assert.ok(
-          typeof readTestCredential(signedEnvelope({ ...a, keys: operatorKeyPair }, payload)) ===
+          typeof verifyTestCredential(signedEnvelope({ ...a, keys: operatorKeyPair }, payload)) ===
             'string',
         )
       }),
@@ -173,13 +183,16 @@ describe('the reader of certificates, revocations and tokens', () => {
   })
 
   it('distinguishes a revocation from a certificate', () => {
-    const credential = readTestCredential(revocationOf(a, 7))
+    const credential = verifyTestCredential(revocationOf(a, 7))
     assert.ok(typeof credential === 'object' && credential.kind === 'revocation')
     assert.deepEqual(
       [credential.subject, credential.serial, credential.cluster],
       [a.id, 7, testClusterName],
     )
-    assert.equal(readTestCredential(revocationOf(a, 7, untrustedOperator)), 'foreign-operator')
+    assert.equal(
+      verifyTestCredential(revocationOf(a, 7, untrustedOperatorKeyPair)),
+      'foreign-operator',
+    )
   })
 })
 
@@ -200,23 +213,26 @@ describe('a join token', () => {
 
   it('gives no more than the operator put into it', () => {
     const token = testJoinToken(3, { names: 'h*', notAfterMs: 1_000 })
-    assert.equal(readTestCredential(certificateFromToken(token, a)), 'forged', 'another name')
+    assert.equal(verifyTestCredential(certificateFromToken(token, a)), 'forged', 'another name')
     const named = { ...a, name: 'h1' }
-    assert.equal(typeof readTestCredential(certificateFromToken(token, named)), 'object')
+    assert.equal(typeof verifyTestCredential(certificateFromToken(token, named)), 'object')
     for (const grant of [
       { ...token.grant, serial: 2 },
       { ...token.grant, notAfterMs: undefined },
       { ...token.grant, notAfterMs: 9_000 },
       { ...token.grant, cluster: 'other' },
     ]) {
-      assert.equal(readTestCredential(certifyWithToken({ ...token, grant }, a.id, 'h1')), 'forged')
+      assert.equal(
+        verifyTestCredential(signCertificateWithJoinToken({ ...token, grant }, a.id, 'h1')),
+        'forged',
+      )
     }
     const payload = pack([
       ...['certificate', 1, testClusterName, 1, a.id, 'h1'],
       ...[['172.16.4.0/22'], ['10.0.0.0/8'], 1_000, token.bytes],
     ])
     assert.equal(
-      readTestCredential(signedEnvelope({ ...a, keys: token.keys }, payload)),
+      verifyTestCredential(signedEnvelope({ ...a, keys: token.keys }, payload)),
       'forged',
       'prefixes',
     )
@@ -224,26 +240,26 @@ describe('a join token', () => {
 
   it('of another operator, or one created by a member, admits nobody', () => {
     const grant = { cluster: testClusterName, serial: 1, names: '*', notAfterMs: undefined }
-    for (const signer of [untrustedOperator, a.keys]) {
-      const token = makeToken(grant, signer, new Uint8Array(32).fill(4))
-      assert.equal(readTestCredential(certificateFromToken(token, a)), 'foreign-operator')
+    for (const signer of [untrustedOperatorKeyPair, a.keys]) {
+      const token = createJoinToken(grant, signer, new Uint8Array(32).fill(4))
+      assert.equal(verifyTestCredential(certificateFromToken(token, a)), 'foreign-operator')
     }
     const real = testJoinToken(5)
     const stolen = { ...real, keys: testJoinToken(6).keys }
-    assert.equal(readTestCredential(certificateFromToken(stolen, a)), 'forged', 'without its key')
+    assert.equal(verifyTestCredential(certificateFromToken(stolen, a)), 'forged', 'without its key')
   })
 
   it('cannot sign revocations or further tokens', () => {
     const { keys } = testJoinToken(3)
     assert.equal(
-      readTestCredential(
+      verifyTestCredential(
         signRevocation({ cluster: testClusterName, serial: 9, subject: a.id }, keys),
       ),
       'foreign-operator',
     )
     const grant = { cluster: testClusterName, serial: 1, names: '*', notAfterMs: undefined }
-    const child = makeToken(grant, keys, new Uint8Array(32).fill(9))
-    assert.equal(readTestCredential(certificateFromToken(child, a)), 'foreign-operator')
+    const child = createJoinToken(grant, keys, new Uint8Array(32).fill(9))
+    assert.equal(verifyTestCredential(certificateFromToken(child, a)), 'foreign-operator')
   })
 })
 
@@ -254,7 +270,7 @@ describe('the text form', () => {
     assert.deepEqual(parseCredentials(written), credentials)
     assert.equal(parseCredentials(`${written}\nsomething else`), undefined)
     const token = testJoinToken(3)
-    const parsed = parseToken(`${formatToken(token)}\n`)
+    const parsed = parseJoinToken(`${formatJoinToken(token)}\n`)
     assert.deepEqual(parsed?.grant, token.grant)
     assert.deepEqual(parsed?.bytes, token.bytes)
     assert.equal(parsed?.keys.id, token.keys.id)
@@ -273,7 +289,7 @@ describe('the text form', () => {
 
   it('of a token with the wrong key is invalid', () => {
     const mixed = { ...testJoinToken(3), keys: testJoinToken(4).keys }
-    assert.equal(parseToken(formatToken(mixed)), undefined)
+    assert.equal(parseJoinToken(formatJoinToken(mixed)), undefined)
   })
 })
 

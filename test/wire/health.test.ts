@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type HealthReport, healthLimits } from '../../src/core/health.ts'
+import { type HealthReport, healthReportLimits } from '../../src/core/health.ts'
 import { decodeEnvelope, encodeEnvelope } from '../../src/wire/body.ts'
 import { healthCodec } from '../../src/wire/health.ts'
 import { recordOf, testNode } from '../core/fixtures.ts'
@@ -13,7 +13,7 @@ const relay = testNode(2)
 const written = healthCodec(author.keys, catalogue.describe)
 const { open, seal } = healthCodec(relay.keys, catalogue.describe)
 
-const longest = '€'.repeat(healthLimits.textLength)
+const longest = '€'.repeat(healthReportLimits.textLength)
 const report: HealthReport = {
   node: author.id,
   query: 'q'.repeat(32),
@@ -24,7 +24,7 @@ const report: HealthReport = {
     pathsTested: false,
     converged: false,
   },
-  problems: Array.from({ length: healthLimits.problems }, () => ({
+  problems: Array.from({ length: healthReportLimits.problems }, () => ({
     code: 'c'.repeat(64),
     level: 'error',
     message: longest,
@@ -35,7 +35,7 @@ const report: HealthReport = {
 
 test('the longest report fits its limit, and arrives unchanged', () => {
   const envelope = written.seal(report)
-  assert.ok(envelope.length <= healthLimits.reportBytes, `${envelope.length} bytes`)
+  assert.ok(envelope.length <= healthReportLimits.reportBytes, `${envelope.length} bytes`)
   assert.deepEqual(open(envelope), report)
 })
 

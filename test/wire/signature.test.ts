@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { generateKeyPairFromSeed } from '@libp2p/crypto/keys'
-import { encodeBody } from '../../src/wire/body.ts'
+import { encodeEntryBody } from '../../src/wire/body.ts'
 import {
   createEntrySigner,
   keyPairFromSeed,
@@ -50,7 +50,7 @@ describe('a key pair from a seed', () => {
     const record = recordOf(node)
     const { envelope } = createEntrySigner(node.keys)(record)
     const theirs = await generateKeyPairFromSeed('Ed25519', node.keys.seed)
-    const payload = encodeBody(record)
+    const payload = encodeEntryBody(record)
     const signature = envelope.subarray(envelope.length - 64)
     assert.ok(await theirs.publicKey.verify(payload, signature))
   })

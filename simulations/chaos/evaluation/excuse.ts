@@ -5,7 +5,7 @@
 
 import type { Millis } from '../../../src/core/step/rng.ts'
 import { type FaultName, faultDefinitionOf } from '../plan/catalogue.ts'
-import { areCutOffByRingPartition } from '../plan/ring.ts'
+import { areSeparatedByRingPartition } from '../plan/ring.ts'
 import type { ScheduledFault } from '../plan/schedule.ts'
 
 /** An injected fault with its recorded times. */
@@ -30,7 +30,7 @@ export interface TimeSpan {
 }
 
 /** Identifies a stream of echoes: source host, destination host, and whether they are full-size. */
-export interface EchoStream {
+export interface EchoStreamKey {
   readonly from: number
   readonly to: number
   readonly isFull: boolean
@@ -50,7 +50,7 @@ export interface ExcusedLossPeriod extends TimeSpan {
 /** Returns the periods in which the injected faults are allowed to cause losses in this stream of echoes. */
 export function excusedLossPeriods(
   played: readonly InjectedFault[],
-  way: EchoStream,
+  way: EchoStreamKey,
 ): ExcusedLossPeriod[] {
   const slow = played.filter(
     ({ fault: { name, hosts } }) =>
@@ -74,7 +74,7 @@ function excusesOf(
     mendingAtMs = Number.POSITIVE_INFINITY,
     healedAtMs: mendedAtMs = Number.POSITIVE_INFINITY,
   }: InjectedFault,
-  { from, to, isFull }: EchoStream,
+  { from, to, isFull }: EchoStreamKey,
   pending: Millis,
 ): readonly TimeSpan[] {
   const { costs, rightWithinMs } = faultDefinitionOf(fault.name)
@@ -107,12 +107,12 @@ function isHit(
     case 'between':
       return hits === 2
     case 'ring':
-      return areCutOffByRingPartition(hosts, from, to)
+      return areSeparatedByRingPartition(hosts, from, to)
   }
 }
 
 /** Returns the parts of `span` that `others` do not cover. A span may have zero length. */
-export function uncoveredSpans(span: TimeSpan, others: readonly TimeSpan[]): TimeSpan[] {
+export function subtractTimeSpans(span: TimeSpan, others: readonly TimeSpan[]): TimeSpan[] {
   let rest = [span]
   for (const other of others) rest = rest.flatMap((each) => without(each, other))
   return rest
@@ -148,6 +148,6 @@ export function maxExcusedEchoLosses(
 /** Returns the total time that `spans` cover up to `endMs`, counting overlaps once. */
 function covered(spans: readonly TimeSpan[], endMs: Millis): Millis {
   const whole = { fromMs: Math.min(endMs, ...spans.map(({ fromMs }) => fromMs)), toMs: endMs }
-  const left = uncoveredSpans(whole, spans)
+  const left = subtractTimeSpans(whole, spans)
   return left.reduce((sum, { fromMs, toMs }) => sum - (toMs - fromMs), whole.toMs - whole.fromMs)
 }

@@ -4,7 +4,12 @@
  */
 
 import type { FaultName } from '../plan/catalogue.ts'
-import { excusedLossPeriods, type InjectedFault, type TimeSpan, uncoveredSpans } from './excuse.ts'
+import {
+  excusedLossPeriods,
+  type InjectedFault,
+  subtractTimeSpans,
+  type TimeSpan,
+} from './excuse.ts'
 import type { ChaosLogLine } from './record.ts'
 import type { ChaosViolation } from './violation.ts'
 
@@ -44,7 +49,7 @@ function classifyLoss(
   )
   const [first] = found
   if (!first) return { rest: line.count }
-  const left = uncoveredSpans(whole, found)
+  const left = subtractTimeSpans(whole, found)
   const lengthMs = whole.toMs - whole.fromMs
   const leftMs = left.reduce((sum, { fromMs, toMs }) => sum + toMs - fromMs, 0)
   const rest = left.length === 0 ? 0 : Math.ceil((line.count * leftMs) / Math.max(1, lengthMs))

@@ -5,8 +5,8 @@
 
 import type { Millis } from '../../../src/core/step/rng.ts'
 import { faultDefinitionOf } from '../plan/catalogue.ts'
-import { excusedLossPeriods, type InjectedFault, uncoveredSpans } from './excuse.ts'
-import { type ChaosLogLine, unclaimedSubnetPeerNumber } from './record.ts'
+import { excusedLossPeriods, type InjectedFault, subtractTimeSpans } from './excuse.ts'
+import { type ChaosLogLine, unclaimedSubnetHostNumber } from './record.ts'
 import type { ChaosViolation } from './violation.ts'
 
 type Probe = Extract<ChaosLogLine, { type: 'lost' }>
@@ -17,7 +17,7 @@ const answerMs = 1_000
 /** How long the kernel's ICMP rate limit for one sender takes to recover. */
 const emptiedMs = 10_000
 
-export function checkUnreachableProbes(
+export function checkIcmpUnreachableReplies(
   lines: readonly ChaosLogLine[],
   played: readonly InjectedFault[],
 ): ChaosViolation[] {
@@ -30,14 +30,14 @@ export function checkUnreachableProbes(
     ...silent.flatMap((line): ChaosViolation[] => {
       const { from, to, firstMs } = line
       const rest =
-        to === unclaimedSubnetPeerNumber
+        to === unclaimedSubnetHostNumber
           ? wasClaimed
             ? []
             : unexcused(line, played)
           : ofDead(line, played)
       if (rest.length === 0) return []
       const whom =
-        to === unclaimedSubnetPeerNumber
+        to === unclaimedSubnetHostNumber
           ? 'an address that nobody has'
           : `host ${to}, which is dead,`
       const what = `asked by ${from}, ${whom} is answered by silence`
@@ -50,9 +50,9 @@ export function checkUnreachableProbes(
 /** Returns the periods of unanswered probes that no fault on the sending host explains. */
 function unexcused({ from, firstMs, lastMs }: Probe, played: readonly InjectedFault[]) {
   if (isFlooded(played, firstMs, lastMs)) return []
-  const way = { from, to: unclaimedSubnetPeerNumber, isFull: false }
+  const way = { from, to: unclaimedSubnetHostNumber, isFull: false }
   const spans = excusedLossPeriods(played, way)
-  return uncoveredSpans({ fromMs: firstMs, toMs: lastMs }, spans)
+  return subtractTimeSpans({ fromMs: firstMs, toMs: lastMs }, spans)
 }
 
 /**

@@ -7,10 +7,10 @@ import type { ChaosSchedule } from '../plan/schedule.ts'
  * The pseudo host number under which probes to an unclaimed subnet are logged. It is the last of the echo program's 64
  * peer slots.
  */
-export const unclaimedSubnetPeerNumber = 63
+export const unclaimedSubnetHostNumber = 63
 
 /** Evidence that a fault had an effect. `count` is 0 if it had none. */
-export interface FaultEvidence {
+export interface FaultEffectEvidence {
   readonly what: string
   readonly count: number
 }
@@ -22,7 +22,7 @@ export type PacketLossKind =
   | 'source-changed'
   | 'late'
 
-export type StreamFailure = 'stalled' | 'broken' | 'disordered'
+export type TcpStreamFailure = 'stalled' | 'broken' | 'disordered'
 
 /** One line of the log. Times are in ms of CLOCK_MONOTONIC, and hosts are identified by number. */
 export type ChaosLogLine =
@@ -42,7 +42,7 @@ export type ChaosLogLine =
       readonly fault: number
       readonly sinceMs: Millis
       readonly atMs: Millis
-      readonly witness: FaultEvidence
+      readonly witness: FaultEffectEvidence
     }
   /**
    * The outcome of a round, after all its faults were repaired. `wrong` lists the checks that still failed at the time
@@ -140,7 +140,7 @@ export type ChaosLogLine =
       readonly type: 'stream'
       readonly from: number
       readonly to: number
-      readonly kind: StreamFailure
+      readonly kind: TcpStreamFailure
       readonly fromMs: Millis
       readonly toMs: Millis
       readonly why: string

@@ -9,8 +9,8 @@ import { poll } from '../../lab/poll.ts'
 import { descriptorCount } from '../../lab/processes.ts'
 import { run } from '../../lab/programs.ts'
 import type { ChaosHost } from '../chaos-host.ts'
-import type { FaultEvidence } from '../evaluation/record.ts'
-import { FaultNotApplicable, faultEffectTimeoutMs, type InjectFault } from './fault.ts'
+import type { FaultEffectEvidence } from '../evaluation/record.ts'
+import { type FaultInjector, FaultNotApplicable, faultEffectTimeoutMs } from './fault.ts'
 
 const starvedCpus = '0.05'
 const stepBytes = 2 << 20
@@ -29,27 +29,27 @@ const plentyBytes = 2 * 2 ** 30
 const spareFiles = 2
 const connectionsMax = 20
 
-export const killAgent: InjectFault = async ({ host }) => {
+export const killAgent: FaultInjector = async ({ host }) => {
   const before = await runningAgentPid(host)
   process.kill(before, 'SIGKILL')
   return () => waitForRestart(host, before)
 }
 
 /** Restarts the agent with `docker restart`. Killing it instead would increase Docker's restart backoff each time. */
-export const restartAgent: InjectFault = async ({ site, host }) => {
+export const restartAgent: FaultInjector = async ({ site, host }) => {
   const before = await runningAgentPid(host)
   await site.docker.run('restart', '--time', '10', host.agent)
   return () => waitForRestart(host, before)
 }
 
-export const killKernelMonitorProcess: InjectFault = async ({ host }) => {
+export const killKernelMonitorProcess: FaultInjector = async ({ host }) => {
   const before = await host.monitorPid()
   if (before === 0) throw new FaultNotApplicable('its agent has no reader')
   process.kill(before, 'SIGKILL')
   return () => newProcess('another process reads the kernel', () => host.monitorPid(), before)
 }
 
-export const stopAgent: InjectFault = async ({ site, host }) => {
+export const stopAgent: FaultInjector = async ({ site, host }) => {
   await runningAgentPid(host)
   await site.docker.run('stop', '--time', '10', host.agent)
   const wasDown = (await host.agentPid()) === 0
@@ -59,7 +59,7 @@ export const stopAgent: InjectFault = async ({ site, host }) => {
   }
 }
 
-export const freezeAgent: InjectFault = async ({ host }) => {
+export const freezeAgent: FaultInjector = async ({ host }) => {
   const pid = await runningAgentPid(host)
   const pids = [pid, await host.monitorPid()].filter((each) => each !== 0)
   for (const each of pids) process.kill(each, 'SIGSTOP')
@@ -72,7 +72,7 @@ export const freezeAgent: InjectFault = async ({ host }) => {
   }
 }
 
-export const starveAgentOfCpu: InjectFault = async ({ site, host }) => {
+export const starveAgentOfCpu: FaultInjector = async ({ site, host }) => {
   const pid = await runningAgentPid(host)
   const before = await throttled(pid)
   await site.docker.run('update', '--cpus', starvedCpus, host.agent)
@@ -83,7 +83,7 @@ export const starveAgentOfCpu: InjectFault = async ({ site, host }) => {
   }
 }
 
-export const killAllAgents: InjectFault = async ({ hosts }) => {
+export const killAllAgents: FaultInjector = async ({ hosts }) => {
   const before = await Promise.all(hosts.map(runningAgentPid))
   for (const pid of before) process.kill(pid, 'SIGKILL')
   return async () => {
@@ -93,8 +93,8 @@ export const killAllAgents: InjectFault = async ({ hosts }) => {
 }
 
 /** Restarts the agents one at a time. Like an operator, waits for each to converge before restarting the next. */
-export const rollingRestart: InjectFault = async ({ site, hosts }) => {
-  const found: FaultEvidence[] = []
+export const rollingRestart: FaultInjector = async ({ site, hosts }) => {
+  const found: FaultEffectEvidence[] = []
   for (const host of hosts) {
     const before = await runningAgentPid(host)
     await site.docker.run('restart', '--time', '10', host.agent)
@@ -104,7 +104,7 @@ export const rollingRestart: InjectFault = async ({ site, hosts }) => {
   return async () => together('new processes of agents', found)
 }
 
-export const recreateAgent: InjectFault = async ({ site, host }) => {
+export const recreateAgent: FaultInjector = async ({ site, host }) => {
   const before = await host.agentId()
   await site.recreate(host)
   const isNew = (await host.agentId()) !== before
@@ -112,7 +112,7 @@ export const recreateAgent: InjectFault = async ({ site, host }) => {
 }
 
 /** Downgrades the agents to the earlier release, one at a time. The repair upgrades them again in the same way. */
-export const switchAgentVersion: InjectFault = async ({ site, hosts }) => {
+export const switchAgentVersion: FaultInjector = async ({ site, hosts }) => {
   const { earlierImage } = site
   if (earlierImage === undefined) throw new FaultNotApplicable('no earlier version is known')
   let replaced = 0
@@ -132,7 +132,7 @@ export const switchAgentVersion: InjectFault = async ({ site, hosts }) => {
 }
 
 /** Limits the agent's memory to little more than it uses, then opens API sessions until it hits the limit. */
-export const limitAgentMemory: InjectFault = async ({ site, host }) => {
+export const limitAgentMemory: FaultInjector = async ({ site, host }) => {
   const pid = await runningAgentPid(host)
   const group = await groupOf(pid, 'memory')
   const limit = async (bytes: number): Promise<boolean> => {
@@ -172,7 +172,7 @@ export const limitAgentMemory: InjectFault = async ({ site, host }) => {
   }
 }
 
-export const limitOpenFiles: InjectFault = async ({ host }) => {
+export const limitOpenFiles: FaultInjector = async ({ host }) => {
   const pid = await runningAgentPid(host)
   const open = descriptorCount(pid)
   const before = await filesLimit(pid)
@@ -193,14 +193,14 @@ export async function runningAgentPid(host: ChaosHost): Promise<number> {
   return pid
 }
 
-export const waitForRestart = (host: ChaosHost, before: number): Promise<FaultEvidence> =>
+export const waitForRestart = (host: ChaosHost, before: number): Promise<FaultEffectEvidence> =>
   newProcess('another process of its agent', () => host.agentPid(), before)
 
 async function newProcess(
   what: string,
   pid: () => Promise<number>,
   before: number,
-): Promise<FaultEvidence> {
+): Promise<FaultEffectEvidence> {
   const isAnother = await poll(async () => ![0, before].includes(await pid()), faultEffectTimeoutMs)
   return { what, count: isAnother ? 1 : 0 }
 }
@@ -249,7 +249,7 @@ async function connections(host: ChaosHost): Promise<readonly Socket[]> {
   return sockets
 }
 
-const together = (what: string, found: readonly FaultEvidence[]): FaultEvidence => ({
+const together = (what: string, found: readonly FaultEffectEvidence[]): FaultEffectEvidence => ({
   what,
   count: found.every(({ count }) => count > 0) ? found.length : 0,
 })

@@ -1,13 +1,13 @@
 /** Clock faults. libfaketime shifts the clock of one agent, because containers share the machine's wall clock. */
 
 import { restartAgent, runningAgentPid } from './agents.ts'
-import type { FaultTargets, InjectFault } from './fault.ts'
+import type { FaultInjector, FaultTargets } from './fault.ts'
 import { grantAndReleaseLease } from './writes.ts'
 
 const hourMs = 3_600_000
 
-export const setClockAhead: InjectFault = (victims) => jump(victims, '+1h')
-export const setClockBehind: InjectFault = (victims) => jump(victims, '-1h')
+export const setClockAhead: FaultInjector = (victims) => jump(victims, '+1h')
+export const setClockBehind: FaultInjector = (victims) => jump(victims, '-1h')
 
 /** Shifts the agent's clock and restarts the agent, which reads the wall clock only at startup. */
 async function jump(victims: FaultTargets, ahead: string) {

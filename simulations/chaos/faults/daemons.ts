@@ -1,9 +1,9 @@
 /** Faults of the Docker daemon, during which the containers keep running. */
 
-import type { InjectFault } from './fault.ts'
+import type { FaultInjector } from './fault.ts'
 
 /** Kills dockerd. The repair starts it again, and it reattaches to its containers. */
-export const crashDockerd: InjectFault = async ({ site: { daemon } }) => {
+export const crashDockerd: FaultInjector = async ({ site: { daemon } }) => {
   const before = daemon.pid
   await daemon.stop('SIGKILL')
   return async () => {

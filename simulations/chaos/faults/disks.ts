@@ -6,18 +6,19 @@ import { createInterface } from 'node:readline'
 import { poll } from '../../lab/poll.ts'
 import { stopProcess } from '../../lab/programs.ts'
 import { runningAgentPid, waitForRestart } from './agents.ts'
-import { FaultNotApplicable, type InjectFault } from './fault.ts'
+import { type FaultInjector, FaultNotApplicable } from './fault.ts'
 import { startLeaseChurn } from './writes.ts'
 
 const slowUs = 300_000
 const attachedWithinMs = 5_000
 
-export const slowDownDisk: InjectFault = async (victims) => inject(victims, `delay_enter=${slowUs}`)
+export const slowDownDisk: FaultInjector = async (victims) =>
+  inject(victims, `delay_enter=${slowUs}`)
 
-export const injectDiskErrors: InjectFault = async (victims) => inject(victims, 'error=EIO')
+export const injectDiskErrors: FaultInjector = async (victims) => inject(victims, 'error=EIO')
 
 /** Kills the agent at one of its next four fsync calls, chosen at random. */
-export const killAgentDuringFsync: InjectFault = async ({ fault, host }) => {
+export const killAgentDuringFsync: FaultInjector = async ({ fault, host }) => {
   const before = await runningAgentPid(host)
   const at = 1 + Math.floor(fault.share * 4)
   const tracer = await traced(before, `signal=KILL:when=${at}`)
@@ -30,7 +31,7 @@ export const killAgentDuringFsync: InjectFault = async ({ fault, host }) => {
   }
 }
 
-async function inject({ host }: Parameters<InjectFault>[0], what: string) {
+async function inject({ host }: Parameters<FaultInjector>[0], what: string) {
   const tracer = await traced(await runningAgentPid(host), what)
   const writing = startLeaseChurn(host)
   return async () => {

@@ -1,7 +1,7 @@
 /** Types for injecting and repairing faults. */
 
 import type { ChaosHost } from '../chaos-host.ts'
-import type { FaultEvidence } from '../evaluation/record.ts'
+import type { FaultEffectEvidence } from '../evaluation/record.ts'
 import type { ScheduledFault } from '../plan/schedule.ts'
 import type { ChaosCluster } from '../site.ts'
 
@@ -14,13 +14,13 @@ export interface FaultTargets {
 }
 
 /** Repairs the fault, and resolves with evidence that it had an effect. */
-export type RepairFault = () => Promise<FaultEvidence>
+export type RepairFault = () => Promise<FaultEffectEvidence>
 
 /**
  * Injects a fault, and resolves with its repair function once any immediate effect is visible. Rejects with `FaultNotApplicable` if
  * the fault cannot apply.
  */
-export type InjectFault = (victims: FaultTargets) => Promise<RepairFault>
+export type FaultInjector = (victims: FaultTargets) => Promise<RepairFault>
 
 /**
  * The time limit for a fault's effect to become visible. It allows for Docker's delay before restarting a container,

@@ -5,7 +5,7 @@ import * as agents from './agents.ts'
 import * as clocks from './clocks.ts'
 import * as daemons from './daemons.ts'
 import * as disks from './disks.ts'
-import type { InjectFault } from './fault.ts'
+import type { FaultInjector } from './fault.ts'
 import * as hosts from './hosts.ts'
 import * as kernels from './kernels.ts'
 import * as names from './names.ts'
@@ -15,7 +15,7 @@ import * as states from './states.ts'
 import * as strangers from './strangers.ts'
 import * as wireguard from './wireguard.ts'
 
-export const faultInjectors: Readonly<Record<FaultName, InjectFault>> = {
+export const faultInjectors: Readonly<Record<FaultName, FaultInjector>> = {
   'kill-agent': agents.killAgent,
   'kill-reader': agents.killKernelMonitorProcess,
   'kill-at-sync': disks.killAgentDuringFsync,
@@ -32,7 +32,7 @@ export const faultInjectors: Readonly<Record<FaultName, InjectFault>> = {
   'set-up-anew': hosts.reinstallHost,
   'power-off': hosts.powerOff,
   'replace-host': hosts.replaceHost,
-  'leave-and-join': hosts.leaveAndJoin,
+  'leave-and-join': hosts.leaveAndRejoinCluster,
   'cut-off': lines.partitionCluster,
   'cut-minority': lines.partitionCluster,
   'cut-halves': lines.partitionCluster,
@@ -49,16 +49,16 @@ export const faultInjectors: Readonly<Record<FaultName, InjectFault>> = {
   'other-address': lines.changeHostAddress,
   'other-lan': lines.moveToOtherLan,
   'wrong-neighbour': lines.corruptNeighbourEntry,
-  'taken-address': strangers.occupyHostAddress,
+  'taken-address': strangers.causeHostAddressConflict,
   'delete-routes': kernels.deleteRoutes,
   'flush-routes': kernels.flushRoutes,
-  'replace-routes': kernels.replaceRoutes,
+  'replace-routes': kernels.replaceRoutesWithForeign,
   'drop-bridge-address': kernels.dropBridgeAddress,
   'delete-bridge': kernels.deleteBridge,
-  'stop-forwarding': kernels.stopForwarding,
+  'stop-forwarding': kernels.disableIpForwarding,
   'many-routes': kernels.addManyForeignRoutes,
   'closer-alien': kernels.addMoreSpecificRoute,
-  'foreign-rule': kernels.addForeignRule,
+  'foreign-rule': kernels.addForeignIpRule,
   'strict-source': kernels.enableStrictRpFilter,
   'flush-firewall': kernels.flushFirewall,
   'slow-disk': disks.slowDownDisk,

@@ -4,14 +4,14 @@ import { poll } from '../../lab/poll.ts'
 import type { ChaosHost } from '../chaos-host.ts'
 import { agentServiceName } from '../compose-file.ts'
 import type { ChaosCluster } from '../site.ts'
-import { type InjectFault, throwAgentUnresponsive } from './fault.ts'
+import { type FaultInjector, throwAgentUnresponsive } from './fault.ts'
 
 const callMs = 10_000
 /** How long the other hosts may take to learn that a host has left. */
 const receivedMs = 10_000
 
 /** Simulates a power cut, which destroys the host's namespace and all its kernel state. */
-export const powerOff: InjectFault = async ({ site, host }) => {
+export const powerOff: FaultInjector = async ({ site, host }) => {
   const isOff = await lostPower(site, host)
   return async () => {
     await getsPower(site, host)
@@ -20,7 +20,7 @@ export const powerOff: InjectFault = async ({ site, host }) => {
 }
 
 /** Replaces the host with a new machine that has the same address. */
-export const replaceHost: InjectFault = async ({ site, host }) => {
+export const replaceHost: FaultInjector = async ({ site, host }) => {
   const former = await nodeOf(host)
   await lostPower(site, host)
   await site.clearState(host)
@@ -31,7 +31,7 @@ export const replaceHost: InjectFault = async ({ site, host }) => {
 }
 
 /** Reinstalls the agent without its state. The network interface and the old bridge remain. */
-export const reinstallHost: InjectFault = async ({ site, host }) => {
+export const reinstallHost: FaultInjector = async ({ site, host }) => {
   const former = await nodeOf(host)
   const service = agentServiceName(host.number)
   await site.compose('rm', '--stop', '--force', service)
@@ -44,7 +44,7 @@ export const reinstallHost: InjectFault = async ({ site, host }) => {
 }
 
 /** Drains the host and makes it leave the cluster. The repair makes it join as a new node. */
-export const leaveAndJoin: InjectFault = async ({ site, host }) => {
+export const leaveAndRejoinCluster: FaultInjector = async ({ site, host }) => {
   const status = await host.ask('Status').catch(throwAgentUnresponsive)
   await host.detachContainers()
   site.mesh.sendAll(host)

@@ -4,23 +4,23 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { ip, runInNamespace } from '../../lab/iproute.ts'
 import { poll } from '../../lab/poll.ts'
-import { chaosPool } from '../pool.ts'
-import { FaultNotApplicable, faultEffectTimeoutMs, type InjectFault } from './fault.ts'
+import { chaosAddressPool } from '../pool.ts'
+import { type FaultInjector, FaultNotApplicable, faultEffectTimeoutMs } from './fault.ts'
 
 const bridge = 'starling0'
 const foreignTable = 1_000
 const manyRoutes = 50_000
 const broad = (index: number): string => `10.${index >> 8}.${index & 255}`
 
-export const deleteRoutes: InjectFault = async ({ host }) => {
+export const deleteRoutes: FaultInjector = async ({ host }) => {
   const count = (await host.routes()).length
   await host.ip('route flush proto 83')
   return async () => ({ what: 'routes deleted', count })
 }
 
-export const flushRoutes: InjectFault = async ({ host }) => {
+export const flushRoutes: FaultInjector = async ({ host }) => {
   const count = (await host.routes()).length
-  await host.ip(`route flush root ${chaosPool} proto 83`)
+  await host.ip(`route flush root ${chaosAddressPool} proto 83`)
   return async () => ({ what: 'routes flushed', count })
 }
 
@@ -28,7 +28,7 @@ export const flushRoutes: InjectFault = async ({ host }) => {
  * Overwrites starling's routes with `unreachable` routes, as if another program had done so. The repair removes the
  * `unreachable` routes.
  */
-export const replaceRoutes: InjectFault = async ({ host }) => {
+export const replaceRoutesWithForeign: FaultInjector = async ({ host }) => {
   const routes = await host.routes()
   for (const { dst } of routes) await host.ip(`route replace unreachable ${dst}`)
   return async () => {
@@ -37,7 +37,7 @@ export const replaceRoutes: InjectFault = async ({ host }) => {
   }
 }
 
-export const dropBridgeAddress: InjectFault = async ({ host }) => {
+export const dropBridgeAddress: FaultInjector = async ({ host }) => {
   const shown = await host.ip('-j -4 addr show dev starling0')
   const [link] = JSON.parse(shown) as { addr_info: { local: string; prefixlen: number }[] }[]
   const [held] = link?.addr_info ?? []
@@ -47,9 +47,9 @@ export const dropBridgeAddress: InjectFault = async ({ host }) => {
 }
 
 /** Turns IP forwarding off. An agent in a container cannot turn it back on, because /proc/sys is read-only there. */
-export const stopForwarding: InjectFault = switching('net.ipv4.ip_forward', 0)
+export const disableIpForwarding: FaultInjector = switching('net.ipv4.ip_forward', 0)
 
-export const deleteBridge: InjectFault = async ({ host }) => {
+export const deleteBridge: FaultInjector = async ({ host }) => {
   await host.ip(`link del ${bridge}`)
   return async () => {
     const check = () => host.ip(`link show dev ${bridge}`).catch(() => undefined)
@@ -59,7 +59,7 @@ export const deleteBridge: InjectFault = async ({ host }) => {
 }
 
 /** Adds a /32 unreachable route for another host's container, which overrides starling's route to that subnet. */
-export const addMoreSpecificRoute: InjectFault = async ({ site, host }) => {
+export const addMoreSpecificRoute: FaultInjector = async ({ site, host }) => {
   const other = site.hosts[(host.number + 1) % site.hosts.length]
   const address = other?.guest.address
   if (address === undefined) throw new FaultNotApplicable('nothing is behind the other host')
@@ -71,25 +71,25 @@ export const addMoreSpecificRoute: InjectFault = async ({ site, host }) => {
   }
 }
 
-export const addForeignRule: InjectFault = async ({ host, fault }) => {
+export const addForeignIpRule: FaultInjector = async ({ host, fault }) => {
   const table = foreignTable + fault.id
   await host.ip(`route add unreachable default table ${table}`)
-  await host.ip(`rule add priority 100 to ${chaosPool} lookup ${table}`)
+  await host.ip(`rule add priority 100 to ${chaosAddressPool} lookup ${table}`)
   return async () => {
     const shown = await host.ip(`-j rule show table ${table}`)
-    await host.ip(`rule del priority 100 to ${chaosPool} lookup ${table}`)
+    await host.ip(`rule del priority 100 to ${chaosAddressPool} lookup ${table}`)
     await host.ip(`route del unreachable default table ${table}`)
     return { what: 'rules', count: (JSON.parse(shown) as unknown[]).length }
   }
 }
 
-export const enableStrictRpFilter: InjectFault = switching('net.ipv4.conf.all.rp_filter', 1)
+export const enableStrictRpFilter: FaultInjector = switching('net.ipv4.conf.all.rp_filter', 1)
 
 /**
  * Flushes the nftables ruleset. The repair restores all tables except starling's, because Docker's name resolution
  * needs them.
  */
-export const flushFirewall: InjectFault = async ({ site, host }) => {
+export const flushFirewall: FaultInjector = async ({ site, host }) => {
   const nft = (...words: string[]) => ip(`netns exec ${host.namespace} nft ${words.join(' ')}`)
   const before = await nft('list', 'ruleset')
   await nft('flush', 'ruleset')
@@ -104,7 +104,7 @@ export const flushFirewall: InjectFault = async ({ site, host }) => {
   }
 }
 
-export const addManyForeignRoutes: InjectFault = async ({ site, host }) => {
+export const addManyForeignRoutes: FaultInjector = async ({ site, host }) => {
   const lines = (verb: string) =>
     Array.from(
       { length: manyRoutes },
@@ -120,7 +120,7 @@ export const addManyForeignRoutes: InjectFault = async ({ site, host }) => {
   }
 }
 
-function switching(sysctl: string, value: 0 | 1): InjectFault {
+function switching(sysctl: string, value: 0 | 1): FaultInjector {
   return async ({ host }) => {
     const shown = await runInNamespace(host.namespace, 'sysctl', '-w', `${sysctl}=${value}`)
     return async () => {

@@ -2,23 +2,23 @@
 
 import { appendFile, readFile, writeFile } from 'node:fs/promises'
 import { poll } from '../../lab/poll.ts'
-import { addCounters } from '../counters.ts'
+import { addNftCounters } from '../counters.ts'
 import { restartAgent } from './agents.ts'
-import { type FaultTargets, faultEffectTimeoutMs, type InjectFault } from './fault.ts'
+import { type FaultInjector, type FaultTargets, faultEffectTimeoutMs } from './fault.ts'
 
 /** The address of Docker's embedded DNS resolver, which is the same in every container. */
 const resolver = '127.0.0.11'
 /** An unused LAN address, to which the stale DNS record points. */
 const old = '192.168.77.250'
 
-export const breakNameResolution: InjectFault = async (victims) => {
+export const breakNameResolution: FaultInjector = async (victims) => {
   const counted = await counting(victims, `ip daddr ${resolver} udp dport 53 counter drop`)
   await restartAgent(victims)
   return async () => ({ what: 'questions that were not answered', count: await counted() })
 }
 
 /** Makes the seeds' name resolve to an unused address, with an /etc/hosts entry that overrides the resolver. */
-export const serveStaleDnsRecord: InjectFault = async (victims) => {
+export const serveStaleDnsRecord: FaultInjector = async (victims) => {
   const { site, host } = victims
   const counted = await counting(victims, `ip daddr ${old} counter`)
   const file = await site.docker.inspect(host.holder, '{{.HostsPath}}')
@@ -40,7 +40,7 @@ async function counting(
   rule: string,
 ): Promise<() => Promise<number>> {
   const chain = { table: `ip chaos${fault.id}`, hook: 'output priority -300' }
-  const counters = await addCounters(host.namespace, chain, [rule])
+  const counters = await addNftCounters(host.namespace, chain, [rule])
   return async () => {
     await poll(async () => (await counters.read()) > 0, faultEffectTimeoutMs)
     return counters.remove()

@@ -1,15 +1,15 @@
 /** Faults of the network between hosts: connectivity, losses, and links without a carrier. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { compileProgram } from '../../lab/compiler.ts'
+import { compileCProgram } from '../../lab/compiler.ts'
 import { ip } from '../../lab/iproute.ts'
 import { LineBasedProcess } from '../../lab/line-program.ts'
 import { repeatInBackground } from '../../lab/poll.ts'
 import type { ChaosHost } from '../chaos-host.ts'
-import { addCounters } from '../counters.ts'
-import { areCutOffByRingPartition } from '../plan/ring.ts'
+import { addNftCounters } from '../counters.ts'
+import { areSeparatedByRingPartition } from '../plan/ring.ts'
 import type { ChaosCluster } from '../site.ts'
-import type { InjectFault, RepairFault } from './fault.ts'
+import type { FaultInjector, RepairFault } from './fault.ts'
 
 const flapMs = 1_000
 const stepMs = 300
@@ -17,19 +17,19 @@ const nobodysMac = '02:00:00:00:00:fe'
 /** The minimum and maximum delay that the `delay` fault adds. */
 const delayMs = [20, 120] as const
 
-export const partitionCluster: InjectFault = ({ site, fault, hosts }) =>
+export const partitionCluster: FaultInjector = ({ site, fault, hosts }) =>
   dropFrames(site, fault.id, isolating(site, hosts))
 
-export const partitionPair: InjectFault = async ({ site, fault, hosts }) => {
+export const partitionPair: FaultInjector = async ({ site, fault, hosts }) => {
   const [one, other] = macs(hosts) as [string, string]
   return dropFrames(site, fault.id, [...apart([one], [other])])
 }
 
-export const partitionIntoRing: InjectFault = async ({ site, fault, hosts }) => {
+export const partitionIntoRing: FaultInjector = async ({ site, fault, hosts }) => {
   const all = macs(hosts)
   const rules = hosts.flatMap((one, at) => {
     const far = hosts.flatMap((other, index) =>
-      areCutOffByRingPartition(fault.hosts, one.number, other.number) ? [all[index] ?? ''] : [],
+      areSeparatedByRingPartition(fault.hosts, one.number, other.number) ? [all[index] ?? ''] : [],
     )
     const set = `{ ${far.join(', ')} }`
     return far.length === 0 ? [] : [`ether saddr ${all[at]} ether daddr ${set} counter drop`]
@@ -38,7 +38,7 @@ export const partitionIntoRing: InjectFault = async ({ site, fault, hosts }) => 
 }
 
 /** Disconnects the hosts one by one, then reconnects them in reverse order. */
-export const disconnectHostsInSequence: InjectFault = async ({ site, fault, hosts }) => {
+export const disconnectHostsInSequence: FaultInjector = async ({ site, fault, hosts }) => {
   const each = Math.max(stepMs, fault.forMs / (2 * hosts.length))
   const fixes: RepairFault[] = []
   let isOver = false
@@ -62,7 +62,7 @@ export const disconnectHostsInSequence: InjectFault = async ({ site, fault, host
 }
 
 /** Delays a host's frames, by inserting a relay program between its port and the switch. */
-export const addLatency: InjectFault = async ({ site, fault, host }) => {
+export const addLatency: FaultInjector = async ({ site, fault, host }) => {
   const port = await portOf(site, host)
   const near = `near${fault.id}`
   const far = `far${fault.id}`
@@ -70,7 +70,7 @@ export const addLatency: InjectFault = async ({ site, fault, host }) => {
   await inside(`link add ${near} type veth peer name ${far}`)
   await inside(`link set ${near} up`)
   let passed = 0
-  const program = compileProgram(new URL('../relay.c', import.meta.url))
+  const program = compileCProgram(new URL('../relay.c', import.meta.url))
   const command = [program, port, near, ...delayMs.map(String)]
   const relay = await LineBasedProcess.startIn(site.daemonNamespace, command, ([count]) => {
     passed = Number(count)
@@ -85,7 +85,7 @@ export const addLatency: InjectFault = async ({ site, fault, host }) => {
   }
 }
 
-export const limitBandwidth: InjectFault = async ({ site, host }) => {
+export const limitBandwidth: FaultInjector = async ({ site, host }) => {
   const port = await portOf(site, host)
   const tc = (command: string) => ip(`netns exec ${site.daemonNamespace} tc ${command}`)
   await tc(`qdisc add dev ${port} root tbf rate 100kbit burst 8kb latency 200ms`)
@@ -97,7 +97,7 @@ export const limitBandwidth: InjectFault = async ({ site, host }) => {
   }
 }
 
-export const lowerMtu: InjectFault = async ({ host }) => {
+export const lowerMtu: FaultInjector = async ({ host }) => {
   await host.ip('link set eth0 mtu 1280')
   return async () => {
     const shown = await host.ip('-j link show dev eth0')
@@ -107,7 +107,7 @@ export const lowerMtu: InjectFault = async ({ host }) => {
 }
 
 /** Moves the host to an unused address on the same LAN. */
-export const changeHostAddress: InjectFault = async ({ fault, host }) => {
+export const changeHostAddress: FaultInjector = async ({ fault, host }) => {
   const other = `192.168.77.${60 + (fault.id % 60)}`
   await readdress(host, { from: host.address, to: other })
   return async () => {
@@ -118,7 +118,7 @@ export const changeHostAddress: InjectFault = async ({ fault, host }) => {
 }
 
 /** Moves the host to another LAN. The switch acts as the router between the two. */
-export const moveToOtherLan: InjectFault = async ({ site, fault, host }) => {
+export const moveToOtherLan: FaultInjector = async ({ site, fault, host }) => {
   const lan = `10.77.${fault.id % 250}`
   const router = `dev ${await site.switchName()}`
   const inSwitch = `-n ${site.daemonNamespace} address`
@@ -138,7 +138,7 @@ export const moveToOtherLan: InjectFault = async ({ site, fault, host }) => {
 }
 
 /** Gives the first host a wrong MAC address for the second, as if the second's network card had been replaced. */
-export const corruptNeighbourEntry: InjectFault = async ({ hosts }) => {
+export const corruptNeighbourEntry: FaultInjector = async ({ hosts }) => {
   const [host, other] = hosts as [ChaosHost, ChaosHost]
   const is = (mac: string, state: string) =>
     host.ip(`neigh replace ${other.address} lladdr ${mac} dev eth0 nud ${state}`)
@@ -150,12 +150,12 @@ export const corruptNeighbourEntry: InjectFault = async ({ hosts }) => {
   }
 }
 
-export const blockOneDirection: InjectFault = async ({ site, fault, host }) => {
+export const blockOneDirection: FaultInjector = async ({ site, fault, host }) => {
   return dropFrames(site, fault.id, [`ether saddr ${host.mac} counter drop`])
 }
 
 /** Disconnects and reconnects the hosts repeatedly until the fault is repaired. */
-export const flapLink: InjectFault = async (victims) => {
+export const flapLink: FaultInjector = async (victims) => {
   let count = 0
   const stop = repeatInBackground(async () => {
     const fix = await partitionCluster(victims)
@@ -165,14 +165,14 @@ export const flapLink: InjectFault = async (victims) => {
   return () => stop().then(() => ({ what: frames, count }))
 }
 
-export const addPacketLoss: InjectFault = async ({ site, fault, host }) => {
+export const addPacketLoss: FaultInjector = async ({ site, fault, host }) => {
   const percent = 10 + Math.round(fault.share * 20)
   return dropFrames(site, fault.id, [
     `ether saddr ${host.mac} numgen random mod 100 < ${percent} counter drop`,
   ])
 }
 
-export const dropCarrier: InjectFault = async ({ site, host }) => {
+export const dropCarrier: FaultInjector = async ({ site, host }) => {
   const port = await portOf(site, host)
   await ip(`-n ${site.daemonNamespace} link set ${port} down`)
   const shown = await host.ip('-j link show dev eth0')
@@ -195,7 +195,7 @@ export async function dropFrames(
   rules: readonly string[],
 ): Promise<RepairFault> {
   const chain = { table: `bridge chaos${id}`, hook: 'forward priority 0' }
-  const counters = await addCounters(site.daemonNamespace, chain, rules)
+  const counters = await addNftCounters(site.daemonNamespace, chain, rules)
   return async () => ({ what: frames, count: await counters.remove() })
 }
 

@@ -2,11 +2,11 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { repeatInBackground } from '../../lab/poll.ts'
-import { FaultNotApplicable, type InjectFault, throwAgentUnresponsive } from './fault.ts'
+import { type FaultInjector, FaultNotApplicable, throwAgentUnresponsive } from './fault.ts'
 
 const callMs = 5_000
 
-export const floodAnnouncements: InjectFault = async ({ host }) => {
+export const floodAnnouncements: FaultInjector = async ({ host }) => {
   let count = 0
   const stop = repeatInBackground(async (turn) => {
     const prefix = `10.200.${turn & 255}.0/24`
@@ -22,7 +22,7 @@ export const floodAnnouncements: InjectFault = async ({ host }) => {
 }
 
 /** Asks another host's agent to evict this host's node. The agent must refuse, because the node is still running. */
-export const evictRunningNode: InjectFault = async ({ site, host }) => {
+export const evictRunningNode: FaultInjector = async ({ site, host }) => {
   const other = site.hosts[(host.number + 1) % site.hosts.length]
   if (!other) throw new FaultNotApplicable('there is no other host')
   const { node } = await host.ask('Status', {}, callMs).catch(throwAgentUnresponsive)
@@ -43,7 +43,7 @@ export const evictRunningNode: InjectFault = async ({ site, host }) => {
 /** A non-default metric, which forces the agent to rewrite every route. */
 const otherMetric = 77
 
-export const changeSettings: InjectFault = async ({ site, host }) => {
+export const changeSettings: FaultInjector = async ({ site, host }) => {
   await site.change(host, { environment: { STARLING_METRIC: `${otherMetric}` } })
   await host.converged()
   const changed = (await host.routes()).filter(({ metric }) => metric === otherMetric)
@@ -54,7 +54,7 @@ export const changeSettings: InjectFault = async ({ site, host }) => {
 }
 
 /** Tells the agent to purge its routes from the kernel. They stay away until the repair requests a resync. */
-export const purgeRoutes: InjectFault = async ({ host }) => {
+export const purgeRoutes: FaultInjector = async ({ host }) => {
   const count = (await host.routes()).length
   await host.ask('Purge', {}, callMs).catch(throwAgentUnresponsive)
   const left = (await host.routes()).length

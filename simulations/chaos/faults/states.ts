@@ -8,7 +8,7 @@ import { run } from '../../lab/programs.ts'
 import type { ChaosHost } from '../chaos-host.ts'
 import type { ChaosCluster } from '../site.ts'
 import { runningAgentPid } from './agents.ts'
-import { FaultNotApplicable, type InjectFault } from './fault.ts'
+import { type FaultInjector, FaultNotApplicable } from './fault.ts'
 import { startLeaseChurn } from './writes.ts'
 
 /** How long a starting agent may take to exit or report a problem with its state. */
@@ -19,7 +19,7 @@ const refusedMs = 10_000
  */
 const oldMs = 4_000
 
-export const fillDisk: InjectFault = async ({ host }) => {
+export const fillDisk: FaultInjector = async ({ host }) => {
   await runningAgentPid(host)
   const filler = join(host.state, 'filler')
   const { bavail, bsize } = await statfs(host.state)
@@ -32,7 +32,7 @@ export const fillDisk: InjectFault = async ({ host }) => {
   }
 }
 
-export const makeDiskReadOnly: InjectFault = async ({ site, host }) => {
+export const makeDiskReadOnly: FaultInjector = async ({ site, host }) => {
   await stop(site, host)
   await mounted(host, 'ro')
   await site.docker.run('start', host.agent)
@@ -44,7 +44,7 @@ export const makeDiskReadOnly: InjectFault = async ({ site, host }) => {
   }
 }
 
-export const corruptStateFiles: InjectFault = async ({ site, fault, host }) => {
+export const corruptStateFiles: FaultInjector = async ({ site, fault, host }) => {
   await stop(site, host)
   const kept = `${host.state}-kept`
   const [file, damage] = choiceOf(fault.share)
@@ -66,7 +66,7 @@ export const corruptStateFiles: InjectFault = async ({ site, fault, host }) => {
   }
 }
 
-export const restoreOlderStateFiles: InjectFault = async ({ site, host }) => {
+export const restoreOlderStateFiles: FaultInjector = async ({ site, host }) => {
   const kept = `${host.state}-kept`
   const earlier = await incarnationOf(host)
   await stop(site, host)

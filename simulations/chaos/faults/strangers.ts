@@ -9,7 +9,7 @@ import { type AttackerConfig, attackFinishedMessage } from '../../hostile/facts.
 import { poll } from '../../lab/poll.ts'
 import { stopProcess } from '../../lab/programs.ts'
 import { ForeignLanDevice } from '../stranger.ts'
-import { faultEffectTimeoutMs, type InjectFault } from './fault.ts'
+import { type FaultInjector, faultEffectTimeoutMs } from './fault.ts'
 
 const port = 7871
 const attackProgram = new URL('../../hostile/attack.ts', import.meta.url).pathname
@@ -28,7 +28,7 @@ const attacks = [
 const twinAddress = (id: number): string => `192.168.77.${120 + (id % 60)}`
 const attackerAddress = (id: number): string => `192.168.77.${180 + (id % 60)}`
 
-export const occupyHostAddress: InjectFault = async ({ site, fault, host }) => {
+export const causeHostAddressConflict: FaultInjector = async ({ site, fault, host }) => {
   const thief = await ForeignLanDevice.arrive(site, fault.id, [host.address])
   return async () => {
     const count = await thief.sent()
@@ -37,7 +37,7 @@ export const occupyHostAddress: InjectFault = async ({ site, fault, host }) => {
   }
 }
 
-export const startHostileMember: InjectFault = async ({ site, fault, hosts }) => {
+export const startHostileMember: FaultInjector = async ({ site, fault, hosts }) => {
   const address = attackerAddress(fault.id)
   const attacker = await ForeignLanDevice.arrive(site, fault.id, [address])
   const facts: AttackerConfig = {
@@ -66,7 +66,7 @@ export const startHostileMember: InjectFault = async ({ site, fault, hosts }) =>
 }
 
 /** Starts a second agent, on a separate host, with a copy of this host's state and identity. */
-export const startAgentWithCopiedIdentity: InjectFault = async ({ site, fault, host }) => {
+export const startAgentWithCopiedIdentity: FaultInjector = async ({ site, fault, host }) => {
   const copy = join(site.project.directory, `copy${fault.id}`)
   await mkdir(copy, { mode: 0o700 })
   // Skip the socket that locks the state directory, because Node cannot copy sockets.

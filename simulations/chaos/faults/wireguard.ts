@@ -3,24 +3,24 @@
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { restartAgent } from './agents.ts'
-import { type InjectFault, throwAgentUnresponsive } from './fault.ts'
+import { type FaultInjector, throwAgentUnresponsive } from './fault.ts'
 import { dropFrames } from './network.ts'
 
 /**
  * Sets the WireGuard device down. The kernel then drops the routes through it, so packets for other hosts' containers
  * match only the default route.
  */
-export const takeWireguardDown: InjectFault = async ({ host }) => {
+export const takeWireguardDown: FaultInjector = async ({ host }) => {
   const count = (await host.routes()).length
   await host.ip('link set starling-w down')
   return async () => ({ what: 'routes that were lost', count })
 }
 
-export const blockWireguard: InjectFault = ({ site, fault, host }) =>
+export const blockWireguard: FaultInjector = ({ site, fault, host }) =>
   dropFrames(site, fault.id, [`ether daddr ${host.mac} udp dport 7873 counter drop`])
 
 /** Replaces the host's WireGuard key, as docs/guides/encryption.md describes. */
-export const replaceWireguardKey: InjectFault = async (victims) => {
+export const replaceWireguardKey: FaultInjector = async (victims) => {
   const { host } = victims
   const before = (await host.ask('Status').catch(throwAgentUnresponsive)).encryption?.publicKey
   await rm(join(host.state, 'wireguard-secret'))

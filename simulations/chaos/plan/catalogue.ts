@@ -9,7 +9,7 @@ export interface FaultDefinition {
   readonly what: string
   /** Minimum and maximum duration. Both are 0 if the fault is over at once. */
   readonly lastsMs: readonly [Millis, Millis]
-  readonly hits: FaultScope
+  readonly hits: FaultTargetScope
   readonly costs: AllowedPacketLoss
   /**
    * True if the affected hosts cannot have another fault in the same round, because this fault removes their agents or
@@ -60,7 +60,7 @@ export type FaultImpactOnAgents = 'none' | 'ended' | 'lost'
  * Which hosts a fault targets. `minority` is fewer than half of the hosts, `pair` is an ordered pair, and `ring` is all
  * hosts arranged in a ring.
  */
-export type FaultScope = 'one' | 'pair' | 'minority' | 'half' | 'all' | 'ring'
+export type FaultTargetScope = 'one' | 'pair' | 'minority' | 'half' | 'all' | 'ring'
 
 /**
  * Which echoes may be lost during a fault and the recovery from it:
@@ -74,7 +74,7 @@ export type FaultScope = 'one' | 'pair' | 'minority' | 'half' | 'all' | 'ring'
 export type AllowedPacketLoss = 'nothing' | 'own' | 'across' | 'between' | 'ring' | 'full' | 'edges'
 
 /** The recovery time that every round is allowed at least. */
-export const minimumRecoveryLimitMs = 10_000
+export const minRecoveryTimeLimitMs = 10_000
 /**
  * The recovery limit after a host is replaced. The cluster must notice that a new node has the old node's address, and
  * then evict the old node.
@@ -88,7 +88,7 @@ const common = {
   takesContainer: false,
   isDeath: false,
   agents: 'none',
-  rightWithinMs: minimumRecoveryLimitMs,
+  rightWithinMs: minRecoveryTimeLimitMs,
   rightPerHostMs: 0,
 } as const
 const agent = { ...common, realm: 'agent', isAlone: true, agents: 'ended' } as const

@@ -1,7 +1,7 @@
 /** Network partitions with overlapping majorities: each host reaches only its neighbours in a ring. */
 
 /** True if two hosts do not reach each other. */
-export function areCutOffByRingPartition(
+export function areSeparatedByRingPartition(
   ring: readonly number[],
   one: number,
   other: number,

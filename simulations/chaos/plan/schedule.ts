@@ -5,7 +5,7 @@
 import type { Millis } from '../../../src/core/step/rng.ts'
 import type { ShrinkStep } from '../../shrink.ts'
 import { Random } from '../../sim/random.ts'
-import { type FaultName, type FaultScope, faultDefinitionOf } from './catalogue.ts'
+import { type FaultName, type FaultTargetScope, faultDefinitionOf } from './catalogue.ts'
 import type { ChaosScenario } from './scenarios.ts'
 
 export interface ScheduledFault {
@@ -93,7 +93,7 @@ export function filterSchedule(
 }
 
 /** Returns the options that play the same schedule again. */
-export function replayArguments({
+export function formatReplayArguments({
   scenario,
   hosts,
   durationMs,
@@ -109,7 +109,7 @@ export function replayArguments({
 export function formatSchedule(schedule: ChaosSchedule): string {
   const seconds = (ms: Millis) => `${(ms / 1_000).toFixed(1)} s`
   return [
-    replayArguments(schedule),
+    formatReplayArguments(schedule),
     ...schedule.rounds.flatMap(({ number, forMs, faults }) => [
       `round ${number}, ${seconds(forMs)}`,
       ...faults.map(
@@ -184,7 +184,7 @@ function drawFault(
 
 /** Picks a fault's target hosts from `free`. Returns an empty list if there are too few. */
 function hitBy(
-  hits: FaultScope,
+  hits: FaultTargetScope,
   free: readonly number[],
   hosts: number,
   share: number,

@@ -23,7 +23,7 @@ export const unknownFact = (why: string, fix: string): HostFact<never> => ({
 })
 
 /** Returns the trimmed text of a file, or undefined if the file does not exist. */
-export async function readText(path: string): Promise<HostFact<string | undefined>> {
+export async function readFileAsFact(path: string): Promise<HostFact<string | undefined>> {
   try {
     return knownFact(decodeText(await readFile(path)).trim())
   } catch (thrown) {
@@ -33,9 +33,9 @@ export async function readText(path: string): Promise<HostFact<string | undefine
   }
 }
 
-/** Like `readText`, but returns undefined for an unreadable file as well as for a missing file. */
+/** Like `readFileAsFact`, but returns undefined for an unreadable file as well as for a missing file. */
 export const tryReadText = (path: string): Promise<string | undefined> =>
-  readText(path).then((text) => (text.isKnown ? text.value : undefined))
+  readFileAsFact(path).then((text) => (text.isKnown ? text.value : undefined))
 
 /**
  * Whether this process can see all of the host's processes. Kernel threads such as kthreadd are visible only in that

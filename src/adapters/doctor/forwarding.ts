@@ -2,11 +2,11 @@
 
 import { address, type Family } from '../../core/ip/address.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
-import type { TableDefinition } from '../../core/kernel/tables/table.ts'
+import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import type { FirewallVerdict, Packet } from '../../core/paths/explain/lookup.ts'
-import { nftCrashFix } from '../../core/text/nft-crash.ts'
+import { adviceIfNftCrashed } from '../../core/text/nft-crash.ts'
 import {
-  type RunRuleListingCommand,
+  type RulesetCommandRunner,
   readBaseChains,
   readNftBaseChains,
 } from '../firewall/forwarded.ts'
@@ -21,8 +21,8 @@ import {
   type NftBaseChainInfo,
 } from '../firewall/nft-chains.ts'
 import { ignoreMissingProgram, ProgramError, runProgram } from '../firewall/program.ts'
-import { familiesWithForwardingEnabled } from '../firewall/transit/transit.ts'
-import { evaluateChains, seesForwardedPackets } from '../firewall/verdict.ts'
+import { ipFamiliesForwardingDueToAgent } from '../firewall/transit/transit.ts'
+import { evaluateChains, isOnForwardingPath } from '../firewall/verdict.ts'
 import { type HostFact, knownFact, runAsRootAdvice, unknownFact } from './fact.ts'
 
 export interface ForwardingChain {
@@ -46,7 +46,7 @@ export interface ContainerTrafficPath {
 export async function evaluateForwardChains(
   iptables: HostFact<readonly IptablesVariant[]>,
   passage: ContainerTrafficPath,
-  ownTables: readonly TableDefinition[],
+  ownTables: readonly NftTableDefinition[],
 ): Promise<HostFact<readonly ForwardingChain[]>> {
   try {
     const shown = tablesManagedByIptables(iptables.isKnown ? iptables.value : [])
@@ -64,7 +64,7 @@ export async function evaluateForwardChains(
     )
   } catch (thrown) {
     if (!(thrown instanceof ProgramError)) throw thrown
-    const fix = thrown.isAbsent ? 'apt-get install nftables' : nftCrashFix(thrown.message)
+    const fix = thrown.isAbsent ? 'apt-get install nftables' : adviceIfNftCrashed(thrown.message)
     return unknownFact(thrown.message, fix ?? runAsRootAdvice)
   }
 }
@@ -73,16 +73,16 @@ export async function evaluateForwardChains(
  * Returns the address families in which starling has turned the host into an open router: it enabled forwarding, and no
  * firewall rule restricts it.
  */
-export async function findFamiliesWithOpenForwarding(
-  ownTables: readonly TableDefinition[],
+export async function findOpenRouterIpFamilies(
+  ownTables: readonly NftTableDefinition[],
 ): Promise<Family[]> {
   const unlimited: Family[] = []
-  for (const family of familiesWithForwardingEnabled()) {
+  for (const family of ipFamiliesForwardingDueToAgent()) {
     const from = address(family, outsideAddresses[family])
     const to = address(family, outsideAddresses[family] + 1n)
     const packet = { family, from, to, iif: '', oif: '', isReply: false }
     // Ignore unreadable rules here. Other checks report them.
-    const chains = await readBaseChains(family, ownTables, list, seesForwardedPackets).catch(
+    const chains = await readBaseChains(family, ownTables, list, isOnForwardingPath).catch(
       () => undefined,
     )
     if (chains && evaluateChains(chains, packet).verdict === 'pass') unlimited.push(family)
@@ -91,7 +91,7 @@ export async function findFamiliesWithOpenForwarding(
 }
 
 /** Runs a command that lists firewall rules. If nft is not installed, its rule set is assumed to be empty. */
-const list: RunRuleListingCommand = async (words) =>
+const list: RulesetCommandRunner = async (words) =>
   words[0] === 'nft'
     ? ((await runProgram(words).catch(ignoreMissingProgram)) ?? '{}')
     : runProgram(words)

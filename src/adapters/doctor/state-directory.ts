@@ -16,7 +16,9 @@ export interface StateDirectorySpace {
   readonly freeFiles: number | undefined
 }
 
-export async function readStateDirectory(wanted: string): Promise<HostFact<StateDirectorySpace>> {
+export async function readStateDirectorySpace(
+  wanted: string,
+): Promise<HostFact<StateDirectorySpace>> {
   for (let path = wanted; ; path = dirname(path)) {
     try {
       const { bavail, bsize, files, ffree } = await statfs(path)

@@ -3,48 +3,48 @@
 import type { ForwardAcceptRules } from '../../core/kernel/resources.ts'
 import type { IptablesTable as Filter } from './iptables-variants.ts'
 import {
-  acceptBridgeTrafficRules,
   hasDockerChains,
   hasPassThroughChain,
+  rulesAcceptingBridgeTraffic,
 } from './transit/pass-chain.ts'
 
-export interface OwnIptablesRules {
+export interface OwnIptablesChain {
   readonly chain: string
   readonly jump: string
 }
 
-export const ownIptablesRulesFor = (name: string): OwnIptablesRules => {
+export const ownIptablesChainFor = (name: string): OwnIptablesChain => {
   const chain = name.toUpperCase()
   return { chain, jump: `-m comment --comment ${name} -j ${chain}` }
 }
 
 /** True if other programs' rules may drop forwarded packets. */
-export const mayDropForwardedPackets = (filter: Filter, ours: OwnIptablesRules): boolean =>
+export const canDropForwardedPackets = (filter: Filter, ours: OwnIptablesChain): boolean =>
   (filter.chains.get('FORWARD') ?? 'ACCEPT') !== 'ACCEPT' ||
   rulesIn(filter, 'FORWARD').some((rule) => !leadsTo(ours, rule))
 
-export const hasJumpToOwnChain = (filter: Filter, ours: OwnIptablesRules): boolean =>
+export const hasJumpToOwnChain = (filter: Filter, ours: OwnIptablesChain): boolean =>
   jumpsIn(filter, ours).length > 0
 
 /**
  * True if the rule jumps to our chain. The rule's comment is not compared, because it is lost when nft saves and
  * restores the rules.
  */
-const leadsTo = ({ chain }: OwnIptablesRules, rule: string): boolean =>
+const leadsTo = ({ chain }: OwnIptablesChain, rule: string): boolean =>
   ['-j', '-g'].some((word) => ` ${rule}`.endsWith(` ${word} ${chain}`))
 
 /**
  * Returns the input for `iptables-restore --noflush` that installs our accept chain and the jumps to it. Empty if
  * nothing has to change.
  */
-export function addAcceptRulesScript(
+export function scriptToAddAcceptRules(
   filter: Filter,
-  ours: OwnIptablesRules,
+  ours: OwnIptablesChain,
   { bridge, relay, pools }: ForwardAcceptRules,
 ): string {
   const { chain, jump } = ours
   const hasDockersPolicy = hasDockerChains(filter) || hasPassThroughChain(filter)
-  const accepts = acceptBridgeTrafficRules(bridge, hasDockersPolicy ? pools : undefined)
+  const accepts = rulesAcceptingBridgeTraffic(bridge, hasDockersPolicy ? pools : undefined)
   if (relay) accepts.push(`-i ${relay} -o ${relay} -j ACCEPT`)
   const places = parentsIn(filter, ours).map((parent) => {
     const others = rulesIn(filter, parent).filter((rule) => !leadsTo(ours, rule))
@@ -71,7 +71,7 @@ export function addAcceptRulesScript(
 }
 
 /** Returns the `iptables-restore` input that removes our chain and the jumps to it. Empty if neither exists. */
-export function removeAcceptRulesScript(filter: Filter, ours: OwnIptablesRules): string {
+export function scriptToRemoveAcceptRules(filter: Filter, ours: OwnIptablesChain): string {
   const { chain } = ours
   if (!filter.chains.has(chain) && !hasJumpToOwnChain(filter, ours)) return ''
   return lines([
@@ -84,7 +84,7 @@ export function removeAcceptRulesScript(filter: Filter, ours: OwnIptablesRules):
  * Chooses the chains that should jump to our chain. The first choice is DOCKER-USER, which Docker provides for this
  * purpose. With kube-proxy, FORWARD is used instead, because our rules must not run before kube-proxy's.
  */
-function parentsIn(filter: Filter, ours: OwnIptablesRules): string[] {
+function parentsIn(filter: Filter, ours: OwnIptablesChain): string[] {
   const forward = rulesIn(filter, 'FORWARD')
   const isAsked = forward.includes('-j DOCKER-USER') && filter.chains.has('DOCKER-USER')
   if (!isAsked || forward.some((rule) => /-j KUBE-/.test(rule))) return ['FORWARD']
@@ -120,7 +120,7 @@ function lastPlaceAmong(others: readonly string[]): number {
 }
 
 /** Returns all rules that jump to our chain, each prefixed with the name of the chain that contains it. */
-const jumpsIn = ({ rules }: Filter, ours: OwnIptablesRules): string[] =>
+const jumpsIn = ({ rules }: Filter, ours: OwnIptablesChain): string[] =>
   [...rules].flatMap(([parent, all]) =>
     all.filter((rule) => leadsTo(ours, rule)).map((rule) => `${parent} ${rule}`),
   )

@@ -7,47 +7,47 @@ import type {
   FirewallRequest,
   FirewallSurveyRequest,
   ForwardPolicyState,
-  ResourceOutcome,
+  ResourceReconcileResult,
 } from '../../core/kernel/resources.ts'
 import {
   isInterfaceNameUsableInRules,
-  type TableDefinition,
+  type NftTableDefinition,
 } from '../../core/kernel/tables/table.ts'
 import type { OwnNftTableStates } from '../../core/kernel/tables/tables.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import type { Firewall } from '../../ports/firewall.ts'
-import type { ListenToNftables, NftChange, NftListener } from '../../ports/nftables.ts'
-import { HostRulesCache } from './host-rules.ts'
+import type { NftChange, NftListener, NftListenerFactory } from '../../ports/nftables.ts'
+import { HostFirewallRulesCache } from './host-rules.ts'
 import { type FirewallLeftovers, findFirewallLeftovers } from './leftovers.ts'
 import { ManagedTables } from './managed-tables.ts'
 import { explainMissingModules } from './missing-modules.ts'
 import { AcceptRuleInstaller } from './opening.ts'
 import {
+  type FirewallCommandRunner,
   ProgramError,
   prespawnNft,
-  type RunFirewallCommand,
   runProgram,
   stopPrespawnedNft,
 } from './program.ts'
-import { surveyHostRules } from './survey.ts'
+import { surveyHostFirewall } from './survey.ts'
 import {
   kernelTableNames,
   removeTable,
   TableMissingError,
   type TableWriteOutcome,
 } from './table.ts'
-import { doesDockerStartAtBoot } from './transit/host-settings.ts'
-import { ForwardPolicyRules } from './transit/transit.ts'
+import { isDockerEnabledAtBoot } from './transit/host-settings.ts'
+import { ForwardPolicyInstaller } from './transit/transit.ts'
 
 export interface FirewallOptions {
   readonly name: string
-  readonly ownTables: readonly TableDefinition[]
+  readonly ownTables: readonly NftTableDefinition[]
   readonly clock: Clock
   /** Subscribes to nftables changes. If absent, every request rewrites a whole table. */
-  readonly listen?: ListenToNftables
+  readonly listen?: NftListenerFactory
   /** Runs the programs that change the firewall. A dry run only records them. */
-  readonly write?: RunFirewallCommand
+  readonly write?: FirewallCommandRunner
 }
 
 const spareMs = 500
@@ -69,7 +69,7 @@ export function createFirewall({
     if (!isStopped) listener ??= listen?.({ committed, missed: (n) => keptTables.missed(n) })
     return (await listener?.catchUp()) ?? false
   }
-  const rules = new HostRulesCache(clock, ownTables, () => changed())
+  const rules = new HostFirewallRulesCache(clock, ownTables, () => changed())
   const keptTables = new ManagedTables({
     clock,
     write,
@@ -84,10 +84,10 @@ export function createFirewall({
   const opening = new AcceptRuleInstaller(name, ownTables, (...args) =>
     write(...args).finally(() => rules.markDirty()),
   )
-  const transit = new ForwardPolicyRules({
+  const transit = new ForwardPolicyInstaller({
     name,
     write: dryWrite,
-    expectsDocker: doesDockerStartAtBoot(),
+    expectsDocker: isDockerEnabledAtBoot(),
   })
   /** The names of the firewall resources (tables and accept rules) that this process may have written. */
   const kept = new Set<string>()
@@ -126,7 +126,7 @@ export function createFirewall({
   }
   const inspect = async (
     surveyRequest: FirewallSurveyRequest | undefined,
-  ): Promise<ResourceOutcome> => {
+  ): Promise<ResourceReconcileResult> => {
     isSurveying = surveyRequest !== undefined
     if (!surveyRequest) {
       rules.markDirty()
@@ -134,9 +134,9 @@ export function createFirewall({
       return {}
     }
     await rules.refresh({ isWatched: await catchUp() })
-    return { findings: await surveyHostRules(rules, surveyRequest) }
+    return { findings: await surveyHostFirewall(rules, surveyRequest) }
   }
-  const keepTransit = async (desired: ForwardPolicyState): Promise<ResourceOutcome> => {
+  const keepTransit = async (desired: ForwardPolicyState): Promise<ResourceReconcileResult> => {
     await transit.keep(desired)
     if (transit.hasChain) await catchUp()
     return {}

@@ -4,7 +4,7 @@
  */
 
 import type { Family } from '../../core/ip/address.ts'
-import type { TableDefinition } from '../../core/kernel/tables/table.ts'
+import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import type { FirewallVerdict, Packet } from '../../core/paths/explain/lookup.ts'
 import { parseIptablesChains } from './iptables-chains.ts'
 import { readIptablesVariants, tablesManagedByIptables } from './iptables-variants.ts'
@@ -16,10 +16,10 @@ import {
 } from './nft-chains.ts'
 import { isOwnTable } from './own-tables.ts'
 import { ProgramError, runProgram } from './program.ts'
-import { type BaseChain, evaluateChains, netfilterHooks, seesForwardedPackets } from './verdict.ts'
+import { type BaseChain, evaluateChains, isOnForwardingPath, netfilterHooks } from './verdict.ts'
 
 /** The size limit for a rule listing. Parsing a longer listing would block the agent. */
-export const ruleListingLengthMax = 1_000_000
+export const maxRulesetDumpLength = 1_000_000
 
 /** The reads of the firewall rules that are in progress, one per family. Concurrent callers share a read. */
 const listings = new Map<Family, Promise<readonly BaseChain[]>>()
@@ -32,11 +32,11 @@ const listings = new Map<Family, Promise<readonly BaseChain[]>>()
 export async function evaluateForwardedPacket(
   packet: Packet,
   unopened: string,
-  ownTables: readonly TableDefinition[],
+  ownTables: readonly NftTableDefinition[],
 ): Promise<FirewallVerdict> {
   const { family, iif, oif } = packet
   const chains =
-    listings.get(family) ?? readBaseChains(family, ownTables, listing, seesForwardedPackets)
+    listings.get(family) ?? readBaseChains(family, ownTables, listing, isOnForwardingPath)
   listings.set(family, chains)
   try {
     const { isOpenable, ...evaluated } = evaluateChains(await chains, packet)
@@ -50,14 +50,14 @@ export async function evaluateForwardedPacket(
   }
 }
 
-export type RunRuleListingCommand = (words: readonly [string, ...string[]]) => Promise<string>
+export type RulesetCommandRunner = (words: readonly [string, ...string[]]) => Promise<string>
 
 /** Reads other programs' base chains from iptables and nftables, in hook order. Rejects with a ProgramError. */
 export async function readBaseChains(
   family: Family,
-  ownTables: readonly TableDefinition[],
-  read: RunRuleListingCommand,
-  isWanted: typeof seesForwardedPackets = () => true,
+  ownTables: readonly NftTableDefinition[],
+  read: RulesetCommandRunner,
+  isWanted: typeof isOnForwardingPath = () => true,
 ): Promise<readonly BaseChain[]> {
   const { found, unread } = await readIptablesVariants(family, { read })
   if (unread !== undefined) throw new ProgramError(unread, true)
@@ -75,8 +75,8 @@ export async function readBaseChains(
 export async function readNftBaseChains(
   families: readonly Family[],
   shown: IptablesTableNames,
-  ownTables: readonly TableDefinition[],
-  { read = listing, isWanted = seesForwardedPackets } = {},
+  ownTables: readonly NftTableDefinition[],
+  { read = listing, isWanted = isOnForwardingPath } = {},
 ): Promise<NftBaseChain[]> {
   const listed = await read(['nft', '--json', 'list', 'chains'])
   const bases = families.flatMap((family) => parseBaseChains(listed, family, shown, isWanted))
@@ -90,4 +90,4 @@ export async function readNftBaseChains(
   return chains
 }
 
-const listing: RunRuleListingCommand = (words) => runProgram(words, '', ruleListingLengthMax)
+const listing: RulesetCommandRunner = (words) => runProgram(words, '', maxRulesetDumpLength)

@@ -1,11 +1,11 @@
 /** Caches other programs' firewall rules, so that an idle agent neither lists nor parses them. */
 
 import type { Family } from '../../core/ip/address.ts'
-import type { TableDefinition } from '../../core/kernel/tables/table.ts'
+import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { NftChange } from '../../ports/nftables.ts'
-import { type RunRuleListingCommand, readBaseChains, ruleListingLengthMax } from './forwarded.ts'
-import { loadedLegacyTables } from './iptables-variants.ts'
+import { maxRulesetDumpLength, type RulesetCommandRunner, readBaseChains } from './forwarded.ts'
+import { readLegacyIptablesTableNames } from './iptables-variants.ts'
 import { isOwnTable } from './own-tables.ts'
 import { ProgramError, runProgram } from './program.ts'
 import type { BaseChain } from './verdict.ts'
@@ -17,9 +17,9 @@ const pollMs = 15_000
  */
 const pauseMsFor = (characters: number): number => (characters - 50_000) / 10
 
-export class HostRulesCache {
+export class HostFirewallRulesCache {
   readonly #clock: Clock
-  readonly #ownTables: readonly TableDefinition[]
+  readonly #ownTables: readonly NftTableDefinition[]
   readonly #changed: () => void
   /** The cached output or error of each rule-listing command, keyed by its command line. */
   readonly #listings = new Map<string, string | ProgramError>()
@@ -29,7 +29,7 @@ export class HostRulesCache {
   #polledAt = 0
 
   /** `changed` is called when polling finds a rule change for which there was no notification. */
-  constructor(clock: Clock, ownTables: readonly TableDefinition[], changed: () => void) {
+  constructor(clock: Clock, ownTables: readonly NftTableDefinition[], changed: () => void) {
     this.#ownTables = ownTables
     this.#clock = clock
     this.#changed = changed
@@ -55,7 +55,9 @@ export class HostRulesCache {
   /** Drops the cache if the rules have changed. `isWatched` says whether nftables notifications are being received. */
   async refresh({ isWatched }: { readonly isWatched: boolean }): Promise<void> {
     const now = this.#clock.now()
-    const legacy = (await Promise.all([loadedLegacyTables(4), loadedLegacyTables(6)])).join(';')
+    const legacy = (
+      await Promise.all([readLegacyIptablesTableNames(4), readLegacyIptablesTableNames(6)])
+    ).join(';')
     let hasChanged = !this.#isDirty && legacy !== this.#legacy
     this.#legacy = legacy
     const characters = this.#listings.values().reduce((sum, each) => sum + sizeOf(each), 0)
@@ -98,7 +100,7 @@ export class HostRulesCache {
     return false
   }
 
-  readonly #read: RunRuleListingCommand = async (words) => {
+  readonly #read: RulesetCommandRunner = async (words) => {
     const command = words.join(' ')
     const listing = this.#listings.get(command) ?? (await list(command))
     this.#listings.set(command, listing)
@@ -111,7 +113,7 @@ export class HostRulesCache {
 
 function list(command: string): Promise<string | ProgramError> {
   const [program = '', ...args] = command.split(' ')
-  return runProgram([program, ...args], '', ruleListingLengthMax).catch(asValue)
+  return runProgram([program, ...args], '', maxRulesetDumpLength).catch(asValue)
 }
 
 /**
@@ -129,7 +131,7 @@ const isTooLong = ({ message }: ProgramError): boolean => message.endsWith('more
 
 function sizeOf(listing: string | ProgramError): number {
   if (typeof listing === 'string') return listing.length
-  return isTooLong(listing) ? 5 * ruleListingLengthMax : 0
+  return isTooLong(listing) ? 5 * maxRulesetDumpLength : 0
 }
 
 /** Strips timestamps and counters from a listing, so that listings can be compared. */

@@ -8,9 +8,9 @@ import {
   type FirewallFlow,
   type FirewallRule,
   hasAddressType,
+  isOnForwardingPath,
   matchesRuleAddress,
   type RuleAction,
-  seesForwardedPackets,
   threeValuedAnd,
   threeValuedOr,
 } from './verdict.ts'
@@ -48,7 +48,7 @@ export const isIptablesChain = (chain: {
       chain.priority === priority,
   )
 
-export const parseIptablesChains = (saved: string, isWanted = seesForwardedPackets): BaseChain[] =>
+export const parseIptablesChains = (saved: string, isWanted = isOnForwardingPath): BaseChain[] =>
   builtInChains.flatMap(([table, chain, hook]): BaseChain[] => {
     if (!isWanted({ hook })) return []
     const { chains, rules } = parseIptablesTable(saved, table)

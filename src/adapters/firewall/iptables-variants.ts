@@ -60,7 +60,7 @@ export async function readIptablesVariants(
   {
     table,
     read = runProgram,
-    loaded = loadedLegacyTables,
+    loaded = readLegacyIptablesTableNames,
   }: {
     readonly table?: 'filter'
     readonly read?: (words: readonly [string, ...string[]]) => Promise<string>
@@ -87,7 +87,7 @@ export async function readIptablesVariants(
   }
 }
 
-export async function loadedLegacyTables(family: Family): Promise<readonly string[]> {
+export async function readLegacyIptablesTableNames(family: Family): Promise<readonly string[]> {
   const file = `/proc/net/ip${family === 4 ? '' : '6'}_tables_names`
   // The file is missing in kernels without legacy tables.
   const names = await readFile(file, 'utf8').catch(() => '')

@@ -1,8 +1,8 @@
 /** Finds and removes the firewall rules that an earlier run of the agent left behind. */
 
-import type { TableDefinition } from '../../core/kernel/tables/table.ts'
-import { ownIptablesRulesFor } from './filter.ts'
-import { loadedLegacyTables } from './iptables-variants.ts'
+import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
+import { ownIptablesChainFor } from './filter.ts'
+import { readLegacyIptablesTableNames } from './iptables-variants.ts'
 import { acceptChainName } from './nft-opening.ts'
 import { AcceptRuleInstaller } from './opening.ts'
 import { ignoreMissingProgram, tryRunProgram } from './program.ts'
@@ -16,7 +16,7 @@ export interface FirewallLeftovers {
   readonly hasAny: boolean
   /** True if a leftover table is one for which the agent enables netfilter on the container bridge. */
   readonly filtersBridge: boolean
-  hasTable(table: TableDefinition): boolean
+  hasTable(table: NftTableDefinition): boolean
 }
 
 /**
@@ -25,15 +25,15 @@ export interface FirewallLeftovers {
  */
 export async function findFirewallLeftovers(
   name: string,
-  ownTables: readonly TableDefinition[],
+  ownTables: readonly NftTableDefinition[],
 ): Promise<FirewallLeftovers> {
   const lines = await listChains()
-  const chains = [ownIptablesRulesFor(name).chain, acceptChainName(name)]
+  const chains = [ownIptablesChainFor(name).chain, acceptChainName(name)]
   // Without nft, we cannot check whether our chain exists. Assume that it does, because it may have been added through
   // iptables.
   const isInNftables = !lines || chains.some((chain) => lines.has(`chain ${chain} {`))
   const hasOpening = isInNftables || (await isInLegacy())
-  const hasTable = (table: TableDefinition): boolean =>
+  const hasTable = (table: NftTableDefinition): boolean =>
     kernelTableNames(name, table).some((each) => lines?.has(`table ${each} {`))
   const tables = ownTables.filter(hasTable)
   const filtersBridge = tables.some((table) => table.filtersBridge)
@@ -43,9 +43,9 @@ export async function findFirewallLeftovers(
 }
 
 /** Removes all of the agent's tables and rules. Rejects with a ProgramError. */
-export async function removeRules(
+export async function removeOwnFirewallRules(
   name: string,
-  ownTables: readonly TableDefinition[],
+  ownTables: readonly NftTableDefinition[],
 ): Promise<void> {
   for (const table of ownTables) await removeTable(name, table)
   await new AcceptRuleInstaller(name, ownTables).remove()
@@ -57,7 +57,10 @@ export async function removeRules(
  * read, which would be expensive. This rough test is enough, because few hosts have legacy tables.
  */
 async function isInLegacy(): Promise<boolean> {
-  const tables = await Promise.all([loadedLegacyTables(4), loadedLegacyTables(6)])
+  const tables = await Promise.all([
+    readLegacyIptablesTableNames(4),
+    readLegacyIptablesTableNames(6),
+  ])
   return tables.flat().includes('filter')
 }
 

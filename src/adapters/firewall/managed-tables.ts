@@ -5,15 +5,15 @@
  * on the table is foreign. The sender's pid cannot be used, because it is ambiguous across pid namespaces.
  */
 
-import type { TableContents } from '../../core/kernel/tables/table.ts'
+import type { NftTableContents } from '../../core/kernel/tables/table.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { NftChange } from '../../ports/nftables.ts'
-import { ProgramError, type RunFirewallCommand } from './program.ts'
+import { type FirewallCommandRunner, ProgramError } from './program.ts'
 import { ManagedTable, type TableWriteOutcome } from './table.ts'
 
 export interface ManagedTablesDeps {
   readonly clock: Clock
-  readonly write: RunFirewallCommand
+  readonly write: FirewallCommandRunner
   /** Waits until all finished transactions have been reported. See `NftListener`. */
   catchUp(): Promise<boolean>
   /** Called when a table needs repair. */
@@ -58,7 +58,7 @@ export class ManagedTables {
    */
   async keep(
     names: readonly string[],
-    contents: TableContents,
+    contents: NftTableContents,
     { isResync = false } = {},
   ): Promise<TableWriteOutcome> {
     const { clock, catchUp } = this.#deps
@@ -129,7 +129,7 @@ export class ManagedTables {
     return entry
   }
 
-  async #write(entry: Entry, words: Parameters<RunFirewallCommand>): Promise<void> {
+  async #write(entry: Entry, words: Parameters<FirewallCommandRunner>): Promise<void> {
     const { write, catchUp } = this.#deps
     entry.isExpecting = true
     const [outcome] = await Promise.allSettled([write(...words)])

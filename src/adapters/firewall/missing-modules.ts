@@ -6,7 +6,7 @@
 import { existsSync } from 'node:fs'
 import { release } from 'node:os'
 import { flattenTableParts } from '../../core/kernel/tables/parts.ts'
-import type { TableContents } from '../../core/kernel/tables/table.ts'
+import type { NftTableContents } from '../../core/kernel/tables/table.ts'
 import { formatMissingModules } from '../../core/text/kernel-modules.ts'
 import { tryRunProgram } from './program.ts'
 
@@ -45,7 +45,7 @@ const unknownToKernel =
  */
 export async function explainMissingModules(
   error: string,
-  contents: () => TableContents | undefined,
+  contents: () => NftTableContents | undefined,
 ): Promise<string> {
   if (!unknownToKernel.test(error)) return error
   const table = contents()
@@ -81,7 +81,7 @@ async function isRefused({ family, chain }: Omit<Probe, 'use'>): Promise<boolean
   return outcome?.exitCode !== 0 && unknownToKernel.test(outcome?.stderr ?? '')
 }
 
-function textOf(contents: TableContents): string {
+function textOf(contents: NftTableContents): string {
   const lines = flattenTableParts(contents).chains.flatMap(({ base = '', rules }) => [
     base,
     ...rules,

@@ -12,11 +12,11 @@ import {
   type FirewallFlow,
   type FirewallRule,
   hasAddressType,
+  isOnForwardingPath,
   matchesRuleAddress,
   type NetfilterHook,
   netfilterHooks,
   type RuleAction,
-  seesForwardedPackets,
   threeValuedAnd,
   threeValuedOr,
 } from './verdict.ts'
@@ -41,7 +41,7 @@ export const parseBaseChains = (
   listed: string,
   family: Family,
   shown: IptablesTableNames,
-  isWanted = seesForwardedPackets,
+  isWanted = isOnForwardingPath,
 ): NftBaseChainInfo[] =>
   objectsIn(listed).flatMap(({ chain }) => {
     const base = chain && baseOf(chain, shown)
@@ -73,7 +73,7 @@ export interface NftTable {
 export function parseNftTable(
   listed: string,
   shown: IptablesTableNames,
-  isWanted = seesForwardedPackets,
+  isWanted = isOnForwardingPath,
 ): NftTable {
   const objects = objectsIn(listed)
   const rules = new Map<string, NftRule[]>()

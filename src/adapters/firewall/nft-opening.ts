@@ -5,10 +5,10 @@
 
 import { type Family, parseAddress } from '../../core/ip/address.ts'
 import type { ForwardAcceptRules } from '../../core/kernel/resources.ts'
-import type { TableDefinition } from '../../core/kernel/tables/table.ts'
+import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import type { Packet } from '../../core/paths/explain/lookup.ts'
 import type { NftChange } from '../../ports/nftables.ts'
-import { ownIptablesRulesFor } from './filter.ts'
+import { ownIptablesChainFor } from './filter.ts'
 import {
   evaluateNftChain,
   type IptablesTableNames,
@@ -19,7 +19,7 @@ import {
   tablesWithChain,
 } from './nft-chains.ts'
 import { isOwnTable } from './own-tables.ts'
-import { ProgramError, type RunFirewallCommand, runProgram, tryRunProgram } from './program.ts'
+import { type FirewallCommandRunner, ProgramError, runProgram, tryRunProgram } from './program.ts'
 import type { TableWriteOutcome } from './table.ts'
 
 export const acceptChainName = (name: string): string => `${name}-opening`
@@ -42,16 +42,16 @@ interface Wanted {
 export class NftAcceptRuleInstaller {
   readonly #name: string
   readonly #ours: string
-  readonly #ownTables: readonly TableDefinition[]
-  readonly #write: RunFirewallCommand
+  readonly #ownTables: readonly NftTableDefinition[]
+  readonly #write: FirewallCommandRunner
   /** For each table, the chains that jumped to our chain at the last check. */
   readonly #opened = new Map<string, readonly string[]>()
   #watched: ReadonlySet<string> = new Set()
 
   constructor(
     name: string,
-    ownTables: readonly TableDefinition[],
-    write: RunFirewallCommand = runProgram,
+    ownTables: readonly NftTableDefinition[],
+    write: FirewallCommandRunner = runProgram,
   ) {
     this.#ownTables = ownTables
     this.#name = name
@@ -132,7 +132,7 @@ export class NftAcceptRuleInstaller {
   async remove(shown: IptablesTableNames): Promise<void> {
     this.#opened.clear()
     const listed = await chainsListed()
-    const byIptables = ownIptablesRulesFor(this.#name).chain
+    const byIptables = ownIptablesChainFor(this.#name).chain
     const remains = [
       ...[...placesOf(tablesWithChain(listed, this.#ours))].map(
         (place) => [place, this.#ours] as const,

@@ -19,7 +19,7 @@ export interface ProgramResult {
 
 type Execute = (words: CommandLine, input: string) => Promise<ProgramResult>
 
-export const crashExitCode = 139
+export const segfaultExitCode = 139
 
 /**
  * The nft binary in use. starling's container image has two. `nft` is an old version, so any host's own nft can read
@@ -43,7 +43,7 @@ export async function runNftWithFallback(
   // through `cat`, so that stdin is a pipe.
   if (outcome.stderr.includes('Could not open file "/dev/stdin"'))
     outcome = await execute(['sh', '-c', 'cat | "$@"', 'sh', used, ...args], script)
-  if (outcome.exitCode !== crashExitCode || (await isNewerNft(execute, used))) return outcome
+  if (outcome.exitCode !== segfaultExitCode || (await isNewerNft(execute, used))) return outcome
   // Forget the cached version, because the operator may upgrade nft in response to the crash.
   isNewer = undefined
   if (!(await isNewerNft(execute, 'nft-newer').catch(() => false)))

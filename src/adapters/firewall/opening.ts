@@ -4,15 +4,15 @@
  */
 
 import type { ForwardAcceptRules } from '../../core/kernel/resources.ts'
-import type { TableDefinition } from '../../core/kernel/tables/table.ts'
+import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import type { NftChange } from '../../ports/nftables.ts'
 import {
-  addAcceptRulesScript,
+  canDropForwardedPackets,
   hasJumpToOwnChain,
-  mayDropForwardedPackets,
-  type OwnIptablesRules,
-  ownIptablesRulesFor,
-  removeAcceptRulesScript,
+  type OwnIptablesChain,
+  ownIptablesChainFor,
+  scriptToAddAcceptRules,
+  scriptToRemoveAcceptRules,
 } from './filter.ts'
 import {
   type IptablesVariant,
@@ -22,26 +22,26 @@ import {
 } from './iptables-variants.ts'
 import { NftAcceptRuleInstaller } from './nft-opening.ts'
 import {
+  type FirewallCommandRunner,
   ignoreMissingProgram,
   ProgramError,
-  type RunFirewallCommand,
   runProgram,
 } from './program.ts'
 import type { TableWriteOutcome } from './table.ts'
 
 export class AcceptRuleInstaller {
-  readonly #ours: OwnIptablesRules
-  readonly #write: RunFirewallCommand
+  readonly #ours: OwnIptablesChain
+  readonly #write: FirewallCommandRunner
   readonly #inNftables: NftAcceptRuleInstaller
   /** The iptables variants in which our rule is known to be installed. */
   readonly #installedIn = new Set<string>()
 
   constructor(
     name: string,
-    ownTables: readonly TableDefinition[],
-    write: RunFirewallCommand = runProgram,
+    ownTables: readonly NftTableDefinition[],
+    write: FirewallCommandRunner = runProgram,
   ) {
-    this.#ours = ownIptablesRulesFor(name)
+    this.#ours = ownIptablesChainFor(name)
     this.#write = write
     this.#inNftables = new NftAcceptRuleInstaller(name, ownTables, write)
   }
@@ -54,10 +54,10 @@ export class AcceptRuleInstaller {
     for (const { family, program, saved } of flavours) {
       const pools = opening.pools?.filter((pool) => pool.family === family)
       const filter = parseIptablesTable(saved, 'filter')
-      const isNeeded = mayDropForwardedPackets(filter, this.#ours)
+      const isNeeded = canDropForwardedPackets(filter, this.#ours)
       const input = isNeeded
-        ? addAcceptRulesScript(filter, this.#ours, { ...opening, ...(pools && { pools }) })
-        : removeAcceptRulesScript(filter, this.#ours)
+        ? scriptToAddAcceptRules(filter, this.#ours, { ...opening, ...(pools && { pools }) })
+        : scriptToRemoveAcceptRules(filter, this.#ours)
       if (input !== '') await this.#restore(program, input)
       const wasTaken =
         isNeeded && this.#installedIn.has(program) && !hasJumpToOwnChain(filter, this.#ours)
@@ -78,7 +78,7 @@ export class AcceptRuleInstaller {
     this.#installedIn.clear()
     const flavours = (await Promise.all(([4, 6] as const).map(filtersOf))).flat()
     for (const { program, saved } of flavours) {
-      const input = removeAcceptRulesScript(parseIptablesTable(saved, 'filter'), this.#ours)
+      const input = scriptToRemoveAcceptRules(parseIptablesTable(saved, 'filter'), this.#ours)
       if (input !== '') await this.#restore(program, input)
     }
     await this.#inNftables.remove(tablesManagedByIptables(flavours)).catch(ignoreMissingProgram)

@@ -1,16 +1,16 @@
 /** Lists all nftables tables that an agent can create, including those of disabled features. */
 
-import type { TableDefinition } from '../../core/kernel/tables/table.ts'
+import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import { baseNftTables } from '../../core/kernel/tables/tables.ts'
 
 export interface FeatureWithNftTables {
   /** The feature's tables. They are removed while the feature is disabled, and by `starling down`. */
-  readonly tables?: readonly TableDefinition[]
+  readonly tables?: readonly NftTableDefinition[]
 }
 
 export const ownTablesOf = (
   features: readonly FeatureWithNftTables[],
-): readonly TableDefinition[] => [
+): readonly NftTableDefinition[] => [
   ...baseNftTables,
   ...features.flatMap(({ tables = [] }) => tables),
 ]
@@ -19,7 +19,7 @@ export const ownTablesOf = (
  * True for a table of any starling agent on this host. Callers skip these tables, which are large and whose effect is
  * known.
  */
-export function isOwnTable(name: string, ownTables: readonly TableDefinition[]): boolean {
+export function isOwnTable(name: string, ownTables: readonly NftTableDefinition[]): boolean {
   const suffix = /^starling(?:-\d+)?(.*)$/.exec(name)?.[1]
   return ownTables.some((table) => table.suffix === suffix)
 }

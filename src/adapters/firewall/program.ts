@@ -1,7 +1,12 @@
 /** Runs one of the host's firewall programs. */
 
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process'
-import { type CommandLine, crashExitCode, type ProgramResult, runNftWithFallback } from './nft.ts'
+import {
+  type CommandLine,
+  type ProgramResult,
+  runNftWithFallback,
+  segfaultExitCode,
+} from './nft.ts'
 
 export class ProgramError extends Error {
   readonly isAbsent: boolean
@@ -30,7 +35,7 @@ export async function tryRunProgram(
   const outcome = await (program === 'nft'
     ? runNftWithFallback(limited, args, input)
     : limited(words, input))
-  if (outcome.exitCode !== crashExitCode) return outcome
+  if (outcome.exitCode !== segfaultExitCode) return outcome
   throw new ProgramError(outcome.stderr.trim() || `the program ${program} has crashed`)
 }
 
@@ -60,7 +65,8 @@ function execute(words: CommandLine, input: string, charactersMax: number): Prom
     child.on('close', (exitCode, ending) => {
       clearTimeout(timeout)
       if (exitCode !== null) return resolve({ exitCode, ...output })
-      if (ending === 'SIGSEGV') return resolve({ exitCode: crashExitCode, stdout: '', stderr: '' })
+      if (ending === 'SIGSEGV')
+        return resolve({ exitCode: segfaultExitCode, stdout: '', stderr: '' })
       reject(new ProgramError(`the program ${program} was ended by ${ending}`))
     })
     // Ignore EPIPE: the program may exit without reading all of its input.
@@ -93,7 +99,7 @@ function takeSpare(words: CommandLine): typeof spare {
   return taken
 }
 
-export type RunFirewallCommand = (words: CommandLine, input?: string) => Promise<unknown>
+export type FirewallCommandRunner = (words: CommandLine, input?: string) => Promise<unknown>
 
 /**
  * Runs a program and returns its stdout. On failure, rejects with a ProgramError that includes the program's error

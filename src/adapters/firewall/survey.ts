@@ -6,41 +6,44 @@
 import type { Family } from '../../core/ip/address.ts'
 import { type Prefix, prefix } from '../../core/ip/prefix.ts'
 import type {
-  FirewallBlockage,
+  BlockingFirewallRule,
   FirewallSurveyFindings,
   FirewallSurveyRequest,
   InboundTraffic,
   TunnelUdpTraffic,
 } from '../../core/kernel/resources.ts'
-import type { HostRulesCache } from './host-rules.ts'
+import type { HostFirewallRulesCache } from './host-rules.ts'
 import {
   type BaseChain,
   evaluateChains,
   type FirewallChain,
   type FirewallFlow,
-  seesForwardedPackets,
+  isOnForwardingPath,
 } from './verdict.ts'
 
-export async function surveyHostRules(
-  rules: HostRulesCache,
+export async function surveyHostFirewall(
+  rules: HostFirewallRulesCache,
   surveyRequest: FirewallSurveyRequest,
 ): Promise<FirewallSurveyFindings> {
   const { pools, bridge, links, outer, relay, inbound = [] } = surveyRequest
-  let blockage: FirewallBlockage | undefined
+  let blockage: BlockingFirewallRule | undefined
   for (const pool of pools) {
     const chains = (await rules.chains(pool.family)) ?? []
-    for (const link of links) blockage ??= findForwardBlockage(chains, { pool, bridge, link })
-    const ofRelay = relay && findForwardBlockage(chains, { pool, bridge: relay, link: relay })
+    for (const link of links)
+      blockage ??= findRuleBlockingForwarding(chains, { pool, bridge, link })
+    const ofRelay =
+      relay && findRuleBlockingForwarding(chains, { pool, bridge: relay, link: relay })
     if (ofRelay) blockage ??= { ...ofRelay, bridge: relay }
   }
   const untracked: TunnelUdpTraffic[] = []
   for (const { family, port } of outer) {
     const chains = await rules.chains(family)
-    if (chains && !needsConntrack(chains, family, port)) untracked.push({ family, port })
+    if (chains && !isConntrackNeededForTunnel(chains, family, port))
+      untracked.push({ family, port })
   }
   let inboundBlockage: FirewallSurveyFindings['inboundBlockage']
   for (const flow of inbound)
-    inboundBlockage ??= findInboundBlockage((await rules.chains(flow.to.family)) ?? [], flow)
+    inboundBlockage ??= findRuleBlockingInbound((await rules.chains(flow.to.family)) ?? [], flow)
   return {
     blockage,
     untracked: rules.isCurrent ? untracked : [],
@@ -48,7 +51,7 @@ export async function surveyHostRules(
   }
 }
 
-export function findInboundBlockage(
+export function findRuleBlockingInbound(
   chains: readonly BaseChain[],
   { bridge, from, to, port }: InboundTraffic,
 ): FirewallSurveyFindings['inboundBlockage'] {
@@ -74,10 +77,10 @@ export function findInboundBlockage(
  * the opposite direction by port or address is not reported, because it looks like a deliberate policy. Only TCP and
  * UDP are tested, because ufw lets pings through by default.
  */
-export function findForwardBlockage(
+export function findRuleBlockingForwarding(
   chains: readonly BaseChain[],
   { pool, bridge, link }: { readonly pool: Prefix; readonly bridge: string; readonly link: string },
-): FirewallBlockage | undefined {
+): BlockingFirewallRule | undefined {
   const flow = { family: pool.family, from: pool, to: pool, isReply: false }
   const verdictOf = (chain: BaseChain, links: { readonly iif: string; readonly oif: string }) => {
     const tcp = evaluateChains([chain], { ...flow, ...links })
@@ -86,7 +89,7 @@ export function findForwardBlockage(
   }
   const out = { iif: bridge, oif: link }
   const back = { iif: link, oif: bridge }
-  for (const whole of chains.filter(seesForwardedPackets)) {
+  for (const whole of chains.filter(isOnForwardingPath)) {
     // Ignore the accept rules that container runtimes add, so that they are not mistaken for the operator's deliberate
     // allow-list. Docker accepts packets to each published port, and the CNI `firewall` plugin accepts packets from
     // each local container.
@@ -109,7 +112,7 @@ function without(base: BaseChain, name: string, omitted: RegExp): BaseChain {
 }
 
 /** True if the host's firewall accepts the tunnel's UDP packets only while they go through connection tracking. */
-export function needsConntrack(
+export function isConntrackNeededForTunnel(
   chains: readonly BaseChain[],
   family: Family,
   port: number,

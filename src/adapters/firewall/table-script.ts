@@ -3,24 +3,24 @@
  * starling`.
  */
 
-import type { TableObjects } from '../../core/kernel/tables/table.ts'
+import type { NftTableObjects } from '../../core/kernel/tables/table.ts'
 import { difference } from '../../core/step/difference.ts'
 import { isEqual } from '../../core/step/equal.ts'
 
-type TableSet = TableObjects['sets'][number]
+type TableSet = NftTableObjects['sets'][number]
 
 /** Returns a script that deletes and recreates a table. It works whether or not the table exists. */
-export const replaceTableScript = (table: string, contents: TableObjects): string =>
+export const scriptToReplaceTable = (table: string, contents: NftTableObjects): string =>
   `table ${table}\ndelete table ${table}\n${declaration(table, contents)}`
 
 /**
  * Returns a script that rewrites an existing table in place. It flushes sets instead of recreating them, because
  * packets in flight would see a deleted set as empty. Sets listed in `intact` are rewritten only if they have changed.
  */
-export function rewriteTableInPlaceScript(
+export function scriptToRewriteTableInPlace(
   table: string,
   listing: string,
-  contents: TableObjects,
+  contents: NftTableObjects,
   intact: readonly TableSet[],
 ): string {
   const known = new Map(intact.map((set) => [set.name, set]))
@@ -47,10 +47,10 @@ export function rewriteTableInPlaceScript(
 }
 
 /** Copies the current packet counters onto the set elements. `listings` maps each set's name to its nft listing. */
-export const withCounters = (
-  { sets, chains }: TableObjects,
+export const withCurrentPacketCounters = (
+  { sets, chains }: NftTableObjects,
   listings: ReadonlyMap<string, string>,
-): TableObjects => ({
+): NftTableObjects => ({
   chains,
   sets: sets.map((set) => {
     const listed = listings.get(set.name)?.matchAll(/(\S+) counter packets \d+ bytes \d+/g)
@@ -64,7 +64,11 @@ export const withCounters = (
  * Returns a script that turns `before` into `after` in one transaction. The commands are ordered so that a chain or set
  * exists for as long as anything refers to it.
  */
-export function diffTableScript(table: string, before: TableObjects, after: TableObjects): string {
+export function scriptToApplyTableDiff(
+  table: string,
+  before: NftTableObjects,
+  after: NftTableObjects,
+): string {
   const setsLeft = new Map(before.sets.map((set) => [set.name, set]))
   const chainsLeft = new Map(before.chains.map((chain) => [chain.name, chain.rules.join()]))
   const declared: string[] = []
@@ -101,7 +105,7 @@ export function diffTableScript(table: string, before: TableObjects, after: Tabl
 
 const kindOf = ({ type }: TableSet): string => (type.includes(' : ') ? 'map' : 'set')
 
-function declaration(table: string, { sets, chains }: TableObjects): string {
+function declaration(table: string, { sets, chains }: NftTableObjects): string {
   return [
     `table ${table} {`,
     ...sets.map(

@@ -3,27 +3,27 @@
  * another program has changed the table, it rewrites the whole table.
  */
 
-import { flattenChangedParts, flattenTableParts } from '../../core/kernel/tables/parts.ts'
+import { flattenChangedTableParts, flattenTableParts } from '../../core/kernel/tables/parts.ts'
 import type {
-  TableContents,
-  TableDefinition,
-  TableObjects,
+  NftTableContents,
+  NftTableDefinition,
+  NftTableObjects,
 } from '../../core/kernel/tables/table.ts'
 import { memoized } from '../../core/step/memoized.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import {
+  type FirewallCommandRunner,
   firstErrorLine,
   ignoreMissingProgram,
   ProgramExitError,
-  type RunFirewallCommand,
   runProgram,
   tryRunProgram,
 } from './program.ts'
 import {
-  diffTableScript,
-  replaceTableScript,
-  rewriteTableInPlaceScript,
-  withCounters,
+  scriptToApplyTableDiff,
+  scriptToReplaceTable,
+  scriptToRewriteTableInPlace,
+  withCurrentPacketCounters,
 } from './table-script.ts'
 
 export type TableWriteOutcome = 'as it was' | 'written' | 'restored'
@@ -37,14 +37,14 @@ export class ManagedTable {
    * one.
    */
   readonly #names: readonly string[]
-  readonly #write: RunFirewallCommand
+  readonly #write: FirewallCommandRunner
   /** What we last wrote to each table in `#names`. Another program may have changed the tables since. */
-  #written: readonly TableObjects[] | undefined
+  #written: readonly NftTableObjects[] | undefined
   #isInDoubt = false
   /** The sets that another program has changed. Undefined if no foreign change is pending repair. */
   #altered: Set<string> | undefined
 
-  constructor(names: readonly string[], write: RunFirewallCommand = runProgram) {
+  constructor(names: readonly string[], write: FirewallCommandRunner = runProgram) {
     this.#names = names
     this.#write = write
   }
@@ -65,12 +65,12 @@ export class ManagedTable {
   }
 
   /** Brings the table to `contents`. Rejects with a ProgramError or a TableMissingError. */
-  async keep(contents: TableContents): Promise<TableWriteOutcome> {
+  async keep(contents: NftTableContents): Promise<TableWriteOutcome> {
     const wanted = contents.frames ? [contents, contents.frames] : [contents]
     const before = this.#written
     if (before && !this.needsRepair) {
       const changes = this.#script(wanted, (name, after, at) =>
-        diffTableScript(name, ...flattenChangedParts(before[at] ?? after, after)),
+        scriptToApplyTableDiff(name, ...flattenChangedTableParts(before[at] ?? after, after)),
       )
       if (changes === '') return 'as it was'
       if (!readsManyIntervals(changes, before)) {
@@ -101,8 +101,8 @@ export class ManagedTable {
    * and so may not need refilling.
    */
   async #writeWhole(
-    wanted: readonly TableObjects[],
-    intact: readonly TableObjects['sets'][],
+    wanted: readonly NftTableObjects[],
+    intact: readonly NftTableObjects['sets'][],
     marker: RegExp,
   ): Promise<void> {
     const listings = await Promise.all(this.#names.map(listObjects))
@@ -110,18 +110,18 @@ export class ManagedTable {
     const counts = await Promise.all(whole.map((objects, at) => this.#countsIn(objects, at)))
     const refill = this.#script(whole, (name, objects, at) => {
       const listing = listings[at]
-      if (listing === undefined) return replaceTableScript(name, objects)
-      return rewriteTableInPlaceScript(
+      if (listing === undefined) return scriptToReplaceTable(name, objects)
+      return scriptToRewriteTableInPlace(
         name,
         listing,
-        withCounters(objects, counts[at] ?? new Map()),
+        withCurrentPacketCounters(objects, counts[at] ?? new Map()),
         intact[at] ?? [],
       )
     })
     await this.#commit(refill, wanted)
       .catch((thrown) => {
         unlessRefused(thrown)
-        const replace = this.#script(whole, replaceTableScript)
+        const replace = this.#script(whole, scriptToReplaceTable)
         if (replace === refill) throw thrown
         // The in-place rewrite failed, so delete and recreate the table. Another program or an earlier run may have
         // declared a set or chain incompatibly.
@@ -140,7 +140,7 @@ export class ManagedTable {
    * Returns the nft listing of each set with per-element counters, so that a rewrite can preserve the counts. Returns
    * nothing before this process's first write, so an agent restart resets the counters.
    */
-  async #countsIn({ sets }: TableObjects, at: number): Promise<Map<string, string>> {
+  async #countsIn({ sets }: NftTableObjects, at: number): Promise<Map<string, string>> {
     if (!this.#written) return new Map()
     const table = this.#names[at]?.split(' ') ?? []
     const listings = sets
@@ -152,14 +152,14 @@ export class ManagedTable {
     return new Map(await Promise.all(listings))
   }
 
-  async #commit(script: string, wanted: readonly TableObjects[]): Promise<void> {
+  async #commit(script: string, wanted: readonly NftTableObjects[]): Promise<void> {
     await this.#write(['nft', '-f', '-'], script)
     this.#written = wanted
   }
 
   #script(
-    wanted: readonly TableObjects[],
-    commands: (name: string, objects: TableObjects, at: number) => string,
+    wanted: readonly NftTableObjects[],
+    commands: (name: string, objects: NftTableObjects, at: number) => string,
   ): string {
     return wanted.map((objects, at) => commands(this.#names[at] ?? '', objects, at)).join('')
   }
@@ -171,13 +171,13 @@ const intervalsMax = 10_000
  * True if rewriting the table would be faster than running this incremental script. Scripts with `element` commands are
  * slow on large tables, because nft 1.0.6 first reads all interval sets (60 ms for `intervalsMax` elements).
  */
-const readsManyIntervals = (script: string, tables: readonly TableObjects[]): boolean =>
+const readsManyIntervals = (script: string, tables: readonly NftTableObjects[]): boolean =>
   /^\w+ element /m.test(script) && intervalsInAll(tables) > intervalsMax
 
-const intervalsInAll = (all: readonly TableObjects[]): number =>
+const intervalsInAll = (all: readonly NftTableObjects[]): number =>
   all.reduce((sum, objects) => sum + intervalsIn(objects), 0)
 
-const intervalsIn = memoized(({ sets, parts = [] }: TableObjects): number =>
+const intervalsIn = memoized(({ sets, parts = [] }: NftTableObjects): number =>
   sets.reduce(
     (sum, { type, elements }) => sum + (type.includes('interval') ? elements.length : 0),
     intervalsInAll(parts),
@@ -218,15 +218,15 @@ async function listTable(table: string): Promise<string | undefined> {
   throw new ProgramExitError(`nft list table ${table}: ${firstErrorLine(outcome)}`)
 }
 
-/** Returns the family and name of each kernel table that makes up a `TableDefinition`. */
-export const kernelTableNames = (name: string, { suffix, frames }: TableDefinition): string[] =>
+/** Returns the family and name of each kernel table that makes up a `NftTableDefinition`. */
+export const kernelTableNames = (name: string, { suffix, frames }: NftTableDefinition): string[] =>
   ['inet', ...(frames ? [frames] : [])].map((family) => `${family} ${name}${suffix}`)
 
 /** Deletes a table if it exists. Does nothing if nft is not installed. Rejects with a ProgramError. */
 export async function removeTable(
   name: string,
-  table: TableDefinition,
-  write: RunFirewallCommand = runProgram,
+  table: NftTableDefinition,
+  write: FirewallCommandRunner = runProgram,
 ): Promise<void> {
   for (const each of kernelTableNames(name, table)) {
     if ((await listTable(each).catch(ignoreMissingProgram)) !== undefined)

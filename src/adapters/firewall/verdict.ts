@@ -54,7 +54,7 @@ export interface FirewallChain {
 export const netfilterHooks = ['prerouting', 'input', 'forward', 'output', 'postrouting'] as const
 export type NetfilterHook = (typeof netfilterHooks)[number]
 
-export const seesForwardedPackets = ({ hook }: { readonly hook: NetfilterHook }): boolean =>
+export const isOnForwardingPath = ({ hook }: { readonly hook: NetfilterHook }): boolean =>
   hook !== 'input' && hook !== 'output'
 
 /** A chain that is attached to a netfilter hook, together with the other chains of its table. */

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import type { Lease } from '../../core/addresses/lease.ts'
 import { canInspectProcesses, isProcessNamespacePath } from './containers.ts'
 
-export interface AgentLimitation {
+export interface MissingPrivilege {
   readonly code: 'see-namespaces' | 'see-processes'
   readonly message: string
   readonly mend: string
@@ -27,15 +27,15 @@ let seesAll = false
  * Reports missing privileges that keep the agent from noticing when the containers of these address leases exit. Leases
  * without a namespace path, such as those from the Docker driver, are never affected.
  */
-export async function readLimitations(
+export async function readMissingPrivileges(
   leases: Iterable<Pick<Lease, 'witness'>>,
-): Promise<AgentLimitation[]> {
+): Promise<MissingPrivilege[]> {
   const paths = [...leases].map(({ witness }) => witness.path).filter((path) => path !== '')
   if (paths.length === 0) return []
   const isAmongAll = (await link('/proc/self/ns/pid')) === firstPidNamespace
   // systemd sets this variable for its services. A service can always see its host's processes.
   const isService = process.env.INVOCATION_ID !== undefined
-  const found: AgentLimitation[] = []
+  const found: MissingPrivilege[] = []
   if (
     !paths.every(isProcessNamespacePath) &&
     !(isAmongAll && (await hasFirstMounts())) &&

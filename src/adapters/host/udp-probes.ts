@@ -24,7 +24,7 @@ const turnMax = 32
 /** The approximate receive-buffer overhead of each datagram. */
 const overheadBytes = 800
 
-export class UdpProbes implements ProbeSender {
+export class UdpProbeSender implements ProbeSender {
   readonly #port: number
   readonly #deliver: (event: ProbeEvent) => void
   /**

@@ -6,17 +6,17 @@
 import QuickLRU from 'quick-lru'
 import type { ProblemReport } from '../../core/event.ts'
 import type { EntryBody, NodeId } from '../../core/records/record.ts'
-import { TokenBucket, type TokenRate } from '../../core/step/bucket.ts'
+import { TokenBucket, type TokenBucketRate } from '../../core/step/bucket.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { SignatureRateLimit } from '../../wire/verified.ts'
+import type { SignatureCheckRateLimit } from '../../wire/verified.ts'
 
 export interface PeerRateLimits {
   /** The limit on signature checks, for node records, tombstones and credentials. Each check takes 75 us. */
-  readonly checks: TokenRate
-  readonly identities: TokenRate
+  readonly checks: TokenBucketRate
+  readonly identities: TokenBucketRate
   /** The limit on records and tombstones with an invalid signature. A correct agent never forwards those. */
-  readonly forgeries: TokenRate
+  readonly forgeries: TokenBucketRate
   /** How long a peer is banned after exceeding the `forgeries` limit. */
   readonly banMs: Millis
 }
@@ -50,7 +50,7 @@ const accountsMax = 4_096
 /** The human-readable name of the limit that a peer exceeded. */
 type Excess = 'forged signatures' | 'new nodes' | 'signatures to check'
 
-export class PeerRateLimiter implements SignatureRateLimit {
+export class PeerRateLimiter implements SignatureCheckRateLimit {
   readonly #deps: PeerRateLimitersDeps
   readonly #exceeds: (excess: Excess) => void
   readonly #allowances: PeerRateLimits

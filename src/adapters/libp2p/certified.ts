@@ -37,7 +37,7 @@ const notAdmitted = 'not admitted: '
  * Returns the encryption protocols in order of preference. A node that does not require certificates still presents its
  * own certificate to peers that require one.
  */
-export function createEncrypters(
+export function createConnectionEncrypters(
   noise: Encrypter,
   credentials: HandshakeCredentials | undefined,
   watcher: CertificateCheckListener,

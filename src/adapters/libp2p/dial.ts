@@ -8,8 +8,8 @@ import type { Clock } from '../../ports/clock.ts'
 import { errorCodeOf, errorMessageOf } from '../../ports/errors.ts'
 import { parseRefusalReason } from './certified.ts'
 import { isEncryptionTimeout } from './internals/error-messages.ts'
-import { selfConnectionMessage } from './internals/own-identity.ts'
-import type { SentinelConnections } from './sentinels.ts'
+import { selfConnectionErrorMessage } from './internals/own-identity.ts'
+import type { HungPeerMonitor } from './sentinels.ts'
 
 export type DialOutcome =
   | { readonly type: 'connected'; readonly peer: NodeId }
@@ -39,7 +39,7 @@ export interface DiallerDeps {
   readonly self: NodeId
   /** How many cluster keys this node can offer. */
   readonly keyCount: () => number
-  readonly sentinels: Pick<SentinelConnections, 'post' | 'stands'>
+  readonly sentinels: Pick<HungPeerMonitor, 'post' | 'stands'>
   /**
    * Waits for the peer to prove that it belongs to this cluster. Resolves with undefined on success, or with the reason
    * for the failure.
@@ -362,7 +362,7 @@ const causesOf = (thrown: unknown): unknown[] =>
 const rootOf = (thrown: unknown): unknown => causesOf(thrown)[0]
 
 const isOwnProcess = (thrown: unknown): boolean =>
-  messageOf(rootOf(thrown)).includes(selfConnectionMessage)
+  messageOf(rootOf(thrown)).includes(selfConnectionErrorMessage)
 
 /** True if the peer has this node's identity. */
 const isSelf = (thrown: unknown): boolean => hasName(thrown, 'InvalidPeerIdError')

@@ -10,10 +10,10 @@ import type { Dialler } from './dial.ts'
 import type { DialAllowlist } from './dial-networks.ts'
 import type { PeerLinks } from './links.ts'
 import type { Libp2pOptions } from './options.ts'
-import { isListening, SeedDialler, type SeedDiallerDeps } from './seed-dialler.ts'
+import { isOwnListenAddress, SeedDialler, type SeedDiallerDeps } from './seed-dialler.ts'
 import { parseSeed, type Seed, SeedResolver } from './seeds.ts'
 
-export interface DiallingDeps {
+export interface DiallerFactoryDeps {
   readonly dialler: Dialler
   readonly links: PeerLinks
   readonly networks: DialAllowlist
@@ -31,7 +31,7 @@ type SeedDiallerFactory = (
  */
 export function seedDiallerFactory(
   setting: Libp2pOptions,
-  { dialler, links, deliver }: DiallingDeps,
+  { dialler, links, deliver }: DiallerFactoryDeps,
 ): SeedDiallerFactory {
   const { clock, listen, port, hasMember, publicAddresses = [] } = setting
   const resolver = new SeedResolver(setting.lookUp)
@@ -43,7 +43,8 @@ export function seedDiallerFactory(
       // Do not dial a seed that is already a known cluster member, or every node would stay connected to that seed. The
       // exception is when this node has no connections at all.
       needs: (peer) => !links.has(peer) && !(hasMember(peer) && links.any),
-      isOwn: (ip, at) => at === port && (publicAddresses.includes(ip) || isListening(ip, listen)),
+      isOwn: (ip, at) =>
+        at === port && (publicAddresses.includes(ip) || isOwnListenAddress(ip, listen)),
       report: (report) => deliver({ type: 'problem-reported', report }),
       ...special,
     })
@@ -51,7 +52,7 @@ export function seedDiallerFactory(
 
 export function createSeedDiallers(
   { seeds, defaultPort, memberAt }: Libp2pOptions,
-  { networks, deliver }: DiallingDeps,
+  { networks, deliver }: DiallerFactoryDeps,
   seekerOf: SeedDiallerFactory,
 ): SeedDialler[] {
   const seekers: SeedDialler[] = []
@@ -78,9 +79,9 @@ export function createSeedDiallers(
  * Creates a dialler for a discovered host. It works as for a seed, except that the host's network is not added to the
  * networks that may be dialled.
  */
-export function createNeighbourDialler(
+export function createDiscoveredHostDialler(
   { address, port, isListed }: DiscoveredHost,
-  { networks, deliver }: DiallingDeps,
+  { networks, deliver }: DiallerFactoryDeps,
   seekerOf: SeedDiallerFactory,
 ): SeedDialler {
   const [plain = ''] = address.split('%')

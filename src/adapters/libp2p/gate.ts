@@ -8,13 +8,13 @@ import type { Multiaddr } from '@multiformats/multiaddr'
 import QuickLRU from 'quick-lru'
 import { parseAddress, address as toText } from '../../core/ip/address.ts'
 import type { NodeId } from '../../core/records/record.ts'
-import { TokenBucket, type TokenRate } from '../../core/step/bucket.ts'
+import { TokenBucket, type TokenBucketRate } from '../../core/step/bucket.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { PeerRateLimiters } from './accounts.ts'
 import { type ConcurrencySlotLimits, FairConcurrencyLimiter } from './fair-slots.ts'
 import { socketOf } from './internals/connection.ts'
 
-export interface GateLimits {
+export interface ConnectionGateLimits {
   /**
    * Limits on connections that are still in their handshake. A handshake takes tens of ms, so the oldest connection is
    * the least likely to be genuine and is dropped first.
@@ -25,7 +25,7 @@ export interface GateLimits {
    * established connections.
    */
   readonly strangers: ConcurrencySlotLimits
-  readonly handshakes: TokenRate
+  readonly handshakes: TokenBucketRate
   /**
    * Maximum connections per node. Two nodes that dial each other have two connections, and a node that was cut off
    * opens another when it returns.
@@ -33,10 +33,10 @@ export interface GateLimits {
   readonly ofPeer: number
   readonly handshakeBytes: number
   /** The maximum rate at which each connection is read after its handshake. */
-  readonly bytes: TokenRate
+  readonly bytes: TokenBucketRate
 }
 
-export const gateLimits: GateLimits = {
+export const connectionGateLimits: ConnectionGateLimits = {
   halfOpen: { most: 512, mostEach: 64, loser: 'first' },
   strangers: { most: 1_024, mostEach: 256, loser: 'last' },
   // The burst is large enough for a whole cluster that shares one IP address to dial this node at once.
@@ -68,14 +68,14 @@ const addressesMax = 4_096
 /** The methods implement libp2p's connection gater. */
 export class ConnectionGate {
   readonly #deps: ConnectionGateDeps
-  readonly #limits: GateLimits
+  readonly #limits: ConnectionGateLimits
   readonly #halfOpen: FairConcurrencyLimiter<InboundConnection>
   readonly #strangers: FairConcurrencyLimiter<InboundConnection>
   readonly #handshakes = new QuickLRU<string, TokenBucket>({ maxSize: addressesMax })
   readonly #visitors = new Map<MultiaddrConnection, InboundConnection>()
   readonly #connections = new Map<NodeId, number>()
 
-  constructor(deps: ConnectionGateDeps, limits: GateLimits = gateLimits) {
+  constructor(deps: ConnectionGateDeps, limits: ConnectionGateLimits = connectionGateLimits) {
     this.#deps = deps
     this.#limits = limits
     this.#halfOpen = new FairConcurrencyLimiter(limits.halfOpen)

@@ -18,9 +18,9 @@ import type { Clock } from '../../ports/clock.ts'
 import { countMessages, type TrafficCounters } from '../../ports/traffic.ts'
 import type { TransportEvent } from '../../ports/transport.ts'
 import { decodeEntry } from '../../wire/codec.ts'
-import type { SignatureRateLimit, VerifiedEntryCache } from '../../wire/verified.ts'
+import type { SignatureCheckRateLimit, VerifiedEntryCache } from '../../wire/verified.ts'
 import type { InboundMessageQueue } from './inbox.ts'
-import { openStreamsConcurrently } from './internals/gossip-streams.ts'
+import { patchToOpenStreamsConcurrently } from './internals/gossip-streams.ts'
 
 /** The gossipsub protocol id that all agents of this version support. */
 export const gossipProtocol = multicodec
@@ -29,7 +29,7 @@ export const gossipService =
   (topic: string) =>
   (components: Parameters<ReturnType<typeof gossipsub>>[0]): GossipSub => {
     const router = limited(topic)(components)
-    openStreamsConcurrently(router)
+    patchToOpenStreamsConcurrently(router)
     return router
   }
 
@@ -127,7 +127,7 @@ export interface GossipDeps {
   readonly verified: VerifiedEntryCache
   readonly deliver: (event: TransportEvent) => void
   readonly met: (peer: NodeId) => boolean
-  readonly limitOf: (peer: NodeId) => SignatureRateLimit | undefined
+  readonly limitOf: (peer: NodeId) => SignatureCheckRateLimit | undefined
   readonly traffic: TrafficCounters
 }
 

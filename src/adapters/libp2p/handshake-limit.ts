@@ -5,7 +5,7 @@
 
 import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
-import { handshakeTimeoutSetter } from './internals/handshake-timeout.ts'
+import { createHandshakeTimeoutSetter } from './internals/handshake-timeout.ts'
 
 /** A handshake normally takes tens of ms, but seconds if a whole cluster starts on two cores. */
 export const handshakeTimeoutMs = { usual: 5_000, max: 25_000 } as const
@@ -21,7 +21,7 @@ export class AdaptiveHandshakeTimeout {
 
   constructor(clock: Clock, node: object) {
     this.#clock = clock
-    this.#setTimeout = handshakeTimeoutSetter(node)
+    this.#setTimeout = createHandshakeTimeoutSetter(node)
   }
 
   /** Called on CPU starvation. Extends the timeout by the time that the starvation has lasted so far. */

@@ -15,7 +15,7 @@ import type { Clock } from '../../ports/clock.ts'
 import { countMessages, type TrafficCounters } from '../../ports/traffic.ts'
 import type { TransportEvent } from '../../ports/transport.ts'
 import type { PeerConnection, PeerLink } from './link.ts'
-import { decodeHeartbeat, heartbeatBytes } from './sync-stream.ts'
+import { decodeHeartbeat, heartbeatFrameBytes } from './sync-stream.ts'
 
 export interface HeartbeatDeps {
   readonly clock: Clock
@@ -222,7 +222,7 @@ export class HeartbeatMonitor {
 
   #beat({ outbox }: PeerConnection, kind: 'ping' | 'pong'): void {
     const isSent = outbox.beat({ asks: kind === 'ping', root: this.root })
-    if (isSent) countMessages(this.#deps.traffic.sync.sent.beat, heartbeatBytes)
+    if (isSent) countMessages(this.#deps.traffic.sync.sent.beat, heartbeatFrameBytes)
   }
 
   #noteReceipt(lane: PeerConnection, now: Millis): void {

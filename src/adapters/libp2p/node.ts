@@ -9,13 +9,13 @@ import { CodedError, errorMessageOf } from '../../ports/errors.ts'
 import type { KeyPair } from '../../wire/signature.ts'
 import {
   type CertificateCheckListener,
-  createEncrypters,
+  createConnectionEncrypters,
   type HandshakeCredentials,
 } from './certified.ts'
 import { gossipProtocol, gossipService } from './gossip.ts'
 import { handshakeTimeoutMs } from './handshake-limit.ts'
 import { staticIdentifyService } from './internals/identify.ts'
-import { noiseWithSelfDetection } from './internals/own-identity.ts'
+import { noiseWithSelfDialDetection } from './internals/own-identity.ts'
 import { yamuxWithFewerWindowUpdates } from './internals/window-updates.ts'
 import { clusterKeyProtector, type HandshakeListener } from './protector.ts'
 import { tcpMultiaddr } from './seeds.ts'
@@ -58,8 +58,8 @@ export function createNode(options: NodeOptions) {
     },
     transports: [tcp({ backlog: 1_024 })],
     connectionProtector: clusterKeyProtector(clusterKeys, options.handshakes),
-    connectionEncrypters: createEncrypters(
-      noiseWithSelfDetection(options.selfMet),
+    connectionEncrypters: createConnectionEncrypters(
+      noiseWithSelfDialDetection(options.selfMet),
       options.credentials,
       options,
     ),

@@ -2,7 +2,7 @@
 
 import type { Prefix } from '../../core/ip/prefix.ts'
 import type { Rng } from '../../core/step/rng.ts'
-import type { TransportView } from '../../core/transport-view.ts'
+import type { AgentViewForTransport } from '../../core/transport-view.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { TrafficCounters } from '../../ports/traffic.ts'
 import type { Libp2pNodeSettings } from './node.ts'
@@ -10,8 +10,8 @@ import type { HostnameLookup } from './seeds.ts'
 
 export interface Libp2pOptions
   extends Libp2pNodeSettings,
-    Pick<TransportView, 'knows' | 'hasMember' | 'joins'>,
-    Partial<Pick<TransportView, 'isListed' | 'memberAt' | 'admitsKey'>> {
+    Pick<AgentViewForTransport, 'knows' | 'hasMember' | 'joins'>,
+    Partial<Pick<AgentViewForTransport, 'isListed' | 'memberAt' | 'admitsKey'>> {
   /** The cluster's name. It is included in gossip topic and protocol names, so that different clusters do not mix. */
   readonly cluster: string
   /** This node dials others but cannot be dialled. */

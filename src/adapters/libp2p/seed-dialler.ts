@@ -161,7 +161,7 @@ const unanswered: Fault = {
 }
 
 /** True if `ip` is an address of this host and covered by `listen`. */
-export function isListening(ip: string, listen: readonly string[]): boolean {
+export function isOwnListenAddress(ip: string, listen: readonly string[]): boolean {
   const own = Object.values(networkInterfaces()).some((addresses) =>
     addresses?.some(({ address }) => address === ip),
   )

@@ -15,7 +15,7 @@ const keepAliveMs = 1_000
 /** An unused sentinel connection is closed after this time, which is longer than the interval between probes. */
 const unusedMs = 3 * dialBackoff.maxMs
 
-export interface SentinelConnectionDeps {
+export interface HungPeerMonitorDeps {
   readonly clock: Clock
   /** Returns the current handshake timeout. */
   readonly limitMs: () => Millis
@@ -26,12 +26,12 @@ interface Sentinel {
   cancelEnd?: () => void
 }
 
-export class SentinelConnections {
-  readonly #deps: SentinelConnectionDeps
+export class HungPeerMonitor {
+  readonly #deps: HungPeerMonitorDeps
   readonly #all = new Map<string, Sentinel>()
   #isStopped = false
 
-  constructor(deps: SentinelConnectionDeps) {
+  constructor(deps: HungPeerMonitorDeps) {
     this.#deps = deps
   }
 

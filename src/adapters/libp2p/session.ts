@@ -17,7 +17,7 @@ import type { RefusedPeer } from './certified.ts'
 import { Dialler } from './dial.ts'
 import { DialAllowlist } from './dial-networks.ts'
 import {
-  createNeighbourDialler,
+  createDiscoveredHostDialler,
   createSeedDiallers,
   seedDiallerFactory,
 } from './dialler-factories.ts'
@@ -31,7 +31,7 @@ import type { Libp2pOptions } from './options.ts'
 import type { HandshakeListener } from './protector.ts'
 import { RedialScheduler } from './redial.ts'
 import type { SeedDialler } from './seed-dialler.ts'
-import { SentinelConnections } from './sentinels.ts'
+import { HungPeerMonitor } from './sentinels.ts'
 import { createWantedPeerDialler, dialableAddresses } from './wanted-peers.ts'
 
 export interface TransportSession
@@ -124,7 +124,7 @@ export async function openTransportSession(
     joins: setting.joins,
     traffic: setting.traffic,
   })
-  const sentinels = new SentinelConnections({ clock, limitMs: () => handshakeLimit.ms })
+  const sentinels = new HungPeerMonitor({ clock, limitMs: () => handshakeLimit.ms })
   const dialler = new Dialler({
     clock,
     sentinels,
@@ -232,7 +232,7 @@ export async function openTransportSession(
       const before = new Map(ofNeighbours)
       ofNeighbours.clear()
       for (const neighbour of neighbours) {
-        const made = createNeighbourDialler(neighbour, parts, seekerOf)
+        const made = createDiscoveredHostDialler(neighbour, parts, seekerOf)
         // Skip a host that already has a dialler. For example, a host from the inventory may also be a configured seed.
         if (ofNeighbours.has(made.key) || seekers.some(({ key }) => key === made.key)) continue
         const seeker = before.get(made.key) ?? made

@@ -3,7 +3,7 @@
 import type { Connection } from '@libp2p/interface'
 import { countMessages, type TrafficCounters } from '../../ports/traffic.ts'
 import type { TransportEvent } from '../../ports/transport.ts'
-import { decodeMessage, splitDelta } from '../../wire/codec.ts'
+import { decodeMessage, splitDeltaMessage } from '../../wire/codec.ts'
 import type { VerifiedEntryCache } from '../../wire/verified.ts'
 import type { PeerRateLimiter } from './accounts.ts'
 import {
@@ -46,7 +46,7 @@ export function* readSyncFrame(
   // it has already received.
   const pauses = !deps.joins()
   for (const [at, part] of (pauses
-    ? splitDelta(frame, entriesPerEventLoopTurn)
+    ? splitDeltaMessage(frame, entriesPerEventLoopTurn)
     : [frame]
   ).entries()) {
     if (!source.isConnected()) return

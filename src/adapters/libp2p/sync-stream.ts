@@ -27,10 +27,10 @@ export interface HeartbeatFrame {
 
 /** The first byte of a heartbeat frame. No other message starts with these values. */
 const beatKind = { pong: 0, ping: 1 } as const
-export const heartbeatBytes = 9
+export const heartbeatFrameBytes = 9
 
 export function encodeHeartbeat({ asks, root }: HeartbeatFrame): Uint8Array {
-  const frame = Buffer.alloc(heartbeatBytes)
+  const frame = Buffer.alloc(heartbeatFrameBytes)
   frame[0] = asks ? beatKind.ping : beatKind.pong
   frame.write(root, 1, 'hex')
   return frame
@@ -39,7 +39,7 @@ export function encodeHeartbeat({ asks, root }: HeartbeatFrame): Uint8Array {
 /** Returns undefined if the frame is not a heartbeat. */
 export function decodeHeartbeat(frame: Uint8Array): HeartbeatFrame | undefined {
   const [kind] = frame
-  if (frame.length !== heartbeatBytes || (kind !== beatKind.ping && kind !== beatKind.pong)) {
+  if (frame.length !== heartbeatFrameBytes || (kind !== beatKind.ping && kind !== beatKind.pong)) {
     return undefined
   }
   return { asks: kind === beatKind.ping, root: Buffer.from(frame.subarray(1)).toString('hex') }

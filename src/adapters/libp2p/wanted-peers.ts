@@ -4,13 +4,13 @@ import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import type { WantedPeer } from '../../core/effect.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import type { DialAllowlist } from './dial-networks.ts'
-import type { DiallingDeps } from './dialler-factories.ts'
+import type { DiallerFactoryDeps } from './dialler-factories.ts'
 import type { RedialScheduler } from './redial.ts'
 import { tcpMultiaddr } from './seeds.ts'
 
 /** Keeps one redial task for each wanted peer that this node must dial. */
 export function createWantedPeerDialler(
-  deps: DiallingDeps & { readonly self: NodeId; readonly redial: RedialScheduler },
+  deps: DiallerFactoryDeps & { readonly self: NodeId; readonly redial: RedialScheduler },
 ) {
   const { self, redial, links, dialler, networks, deliver } = deps
   let tasks = new Map<NodeId, string>()

@@ -28,7 +28,7 @@ export interface DecodedAddressMessage {
   readonly addressAt: number
 }
 
-export function readAddress(message: NetlinkMessage): DecodedAddressMessage | undefined {
+export function decodeAddressMessage(message: NetlinkMessage): DecodedAddressMessage | undefined {
   if (message.type !== messageType.newAddress && message.type !== messageType.delAddress) {
     return undefined
   }
@@ -82,7 +82,7 @@ export interface AddressWriteRequest {
   readonly lifetimeMs?: number
 }
 
-export function writeAddress(
+export function encodeAddressChange(
   writer: MessageWriter,
   action: 'add' | 'remove',
   address: AddressWriteRequest,

@@ -9,7 +9,7 @@ import { sysctlName } from '../../core/text/sysctl.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
 import type { LinkDetails } from '../../ports/links.ts'
 import type { BridgePortTracker } from './bridge-ports.ts'
-import { disableAutoconfig, ensureSysctl } from './forwarding.ts'
+import { disableIpv6Autoconfig, ensureSysctl } from './forwarding.ts'
 import type { AddressWithLength, LinkEditor } from './link-editor.ts'
 import type { LinkChange } from './link-message.ts'
 import type { DecodedNeighbourMessage } from './neighbour-message.ts'
@@ -82,7 +82,7 @@ export class BridgeConfigurator {
 
   /** Prevents containers from changing the host's routes or the bridge's MAC address. */
   async #isolate({ ifindex, name, mac: found }: LinkDetails): Promise<void> {
-    if (await disableAutoconfig(name, this.#editor.settings)) await this.#forgetLearned(ifindex)
+    if (await disableIpv6Autoconfig(name, this.#editor.settings)) await this.#forgetLearned(ifindex)
     if (this.#fixed === ifindex) return
     // Pin the current MAC address. It is all zeros if the bridge has lost all its ports; in that case, derive one from
     // the node id.

@@ -37,7 +37,7 @@ export interface ConntrackEntry {
 type Ends = Readonly<Record<'from' | 'to', bigint>>
 
 /** A kernel-side filter that shortens the dump. Older kernels ignore it. */
-export interface ConnectionFilter {
+export interface ConntrackDumpFilter {
   readonly family: Family
   readonly from?: Address
   /** Selects only connections with destination NAT. */
@@ -47,9 +47,9 @@ export interface ConnectionFilter {
 /** The attributes that identify an entry. */
 type Key = (readonly [type: number, value: Uint8Array])[]
 
-export async function removeConnections(
+export async function deleteConntrackEntries(
   socket: RequestSocket,
-  filter: ConnectionFilter,
+  filter: ConntrackDumpFilter,
   isMeant: (connection: ConntrackEntry) => boolean,
 ): Promise<void> {
   const keys = await dumpObjects(
@@ -69,7 +69,7 @@ export async function removeConnections(
 }
 
 /** Checks that the kernel supports conntrack over netlink. Rejects with EINVAL if it does not. */
-export const checkConntrack = (socket: RequestSocket): Promise<void> =>
+export const checkConntrackSupport = (socket: RequestSocket): Promise<void> =>
   socket.perform('cannot read the statistics', (writer) => {
     writer.begin(messageType.statistics)
     writer.header(4)
@@ -77,7 +77,7 @@ export const checkConntrack = (socket: RequestSocket): Promise<void> =>
 
 function writeQuestion(
   writer: MessageWriter,
-  { family, from, isTranslated }: ConnectionFilter,
+  { family, from, isTranslated }: ConntrackDumpFilter,
 ): void {
   writer.begin(messageType.get, messageFlag.dump)
   writer.header(family)

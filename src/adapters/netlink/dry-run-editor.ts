@@ -14,7 +14,7 @@ import type { KernelAddress, KernelReader } from './reader.ts'
 /** Simulated links are numbered downwards from this index, which no real link reaches. */
 const firstIndex = 0x7fff_ffff
 
-export class DryRunEditor implements LinkEditor {
+export class DryRunLinkEditor implements LinkEditor {
   readonly protocol: number
   readonly settings: SysctlAccess
   readonly #reader: KernelReader

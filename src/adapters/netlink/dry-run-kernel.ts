@@ -4,7 +4,7 @@
  */
 
 import { routeKeyString } from '../../core/kernel/kernel-routes.ts'
-import type { ResourceOutcome, WireguardState } from '../../core/kernel/resources.ts'
+import type { ResourceReconcileResult, WireguardState } from '../../core/kernel/resources.ts'
 import type {
   KernelDump,
   KernelRoute,
@@ -17,7 +17,7 @@ import { wireguardDeviceNameFor } from '../../core/text/device-names.ts'
 import type { Kernel } from '../../ports/kernel.ts'
 import { BridgeConfigurator } from './bridge.ts'
 import { BridgePortTracker } from './bridge-ports.ts'
-import { DryRunEditor } from './dry-run-editor.ts'
+import { DryRunLinkEditor } from './dry-run-editor.ts'
 import { ensureForwardingEnabled } from './forwarding.ts'
 import { AddressInterner, toLinkSummary } from './interner.ts'
 import { hostAddressOf, type NetlinkOptions } from './kernel.ts'
@@ -25,7 +25,7 @@ import { KernelReader } from './reader.ts'
 import { RouteScopeFilter, serializeKernelScope } from './scope.ts'
 import { RequestSocket } from './socket.ts'
 import { bringUpTunnelDevice, configureTunnel } from './tunnel.ts'
-import { locateUplink, uplinkNames } from './uplink.ts'
+import { locateUplink, possibleUplinkNames } from './uplink.ts'
 import { formatEndpoint } from './wireguard/control.ts'
 
 /** The maximum size of one datagram of a netlink dump. */
@@ -41,7 +41,7 @@ export class DryRunKernel implements Kernel {
   readonly #record: (command: string, isUndone?: 'undone') => void
   readonly #socket = new RequestSocket(dumpPartBytes)
   readonly #reader: KernelReader
-  readonly #editor: DryRunEditor
+  readonly #editor: DryRunLinkEditor
   readonly #bridges: BridgeConfigurator
   readonly #routes = new Map<string, KernelRoute>()
   readonly #removed = new Set<string>()
@@ -63,7 +63,7 @@ export class DryRunKernel implements Kernel {
       interner: new AddressInterner(),
       protocol,
     })
-    this.#editor = new DryRunEditor(this.#reader, protocol, record)
+    this.#editor = new DryRunLinkEditor(this.#reader, protocol, record)
     const ports = new BridgePortTracker(options.uplink.bridge)
     this.#bridges = new BridgeConfigurator(this.#editor, ports, options.node)
   }
@@ -133,7 +133,7 @@ export class DryRunKernel implements Kernel {
   /**
    * Records commands for all peers, not just the differences, because reading the device would expose its private key.
    */
-  async configureWireguard(wanted: WireguardState | undefined): Promise<ResourceOutcome> {
+  async configureWireguard(wanted: WireguardState | undefined): Promise<ResourceReconcileResult> {
     const name = wireguardDeviceNameFor(this.#options.scope.protocol)
     const find = async () => (await this.#editor.links()).find((link) => link.name === name)
     if (wanted && !(await find())) await this.#editor.write('', { type: 'wireguard', name })
@@ -154,7 +154,7 @@ export class DryRunKernel implements Kernel {
   }
 
   checkForwarding: Kernel['checkForwarding'] = (families, links) => {
-    const uplinks = async () => uplinkNames(await this.#reader.links(), this.#located)
+    const uplinks = async () => possibleUplinkNames(await this.#reader.links(), this.#located)
     return ensureForwardingEnabled({ families, links, uplinks }, this.#editor.settings)
   }
 

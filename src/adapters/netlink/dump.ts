@@ -1,6 +1,6 @@
 /** Reads all objects of a kind from the kernel. */
 
-import { errnoOf, type NetlinkMessage, type WriteRequest } from './message.ts'
+import { errnoOf, type NetlinkMessage, type NetlinkRequestEncoder } from './message.ts'
 import * as rt from './rtnetlink.ts'
 import { errorName, NetlinkError, type RequestSocket } from './socket.ts'
 
@@ -12,7 +12,7 @@ const dumpTries = 3
 
 export async function dumpObjects<T>(
   socket: RequestSocket,
-  write: WriteRequest,
+  write: NetlinkRequestEncoder,
   read: (message: NetlinkMessage) => T | undefined,
 ): Promise<T[]> {
   for (let tries = 1; ; tries += 1) {
@@ -34,8 +34,8 @@ export async function dumpObjects<T>(
 }
 
 /** Builds a request to dump all objects of a type. `rest` holds the header's 32-bit words after the family. */
-export const dumpRequest =
-  (type: number, family: rt.NetlinkFamilyName, ...rest: readonly number[]): WriteRequest =>
+export const dumpRequestEncoder =
+  (type: number, family: rt.NetlinkFamilyName, ...rest: readonly number[]): NetlinkRequestEncoder =>
   (writer) => {
     writer.begin(type, rt.messageFlag.dump)
     writer.header(family, ...rest)

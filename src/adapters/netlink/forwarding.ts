@@ -66,7 +66,10 @@ const autoconfigSysctls = [
  * Disables router advertisements, autoconfiguration and redirects on the bridge. Returns true if advertisements were
  * accepted before.
  */
-export async function disableAutoconfig(bridge: string, settings: SysctlAccess): Promise<boolean> {
+export async function disableIpv6Autoconfig(
+  bridge: string,
+  settings: SysctlAccess,
+): Promise<boolean> {
   let believed = false
   for (const belief of autoconfigSysctls) {
     const [family, name] = belief.split(' ')

@@ -9,7 +9,7 @@ import type { Address, Family } from '../../core/ip/address.ts'
 import { isEncapsulating } from '../../core/kernel/route.ts'
 import { formatIpRoute } from '../../core/kernel/route-text.ts'
 import type {
-  InboundRouteResult,
+  InboundRouteLookupResult,
   NeighbourState,
   RouteLookup,
 } from '../../core/paths/explain/lookup.ts'
@@ -17,16 +17,16 @@ import { errorCodeOf } from '../../ports/errors.ts'
 import type { HostInspector } from '../../ports/inspection.ts'
 import type { KernelRouteScope } from '../../ports/kernel.ts'
 import { AddressInterner } from './interner.ts'
-import { readLink, writeLinkQuery } from './link-message.ts'
-import type { NetlinkMessage, WriteRequest } from './message.ts'
-import { readNeighbour, writeNeighbourRequest } from './neighbour-message.ts'
+import { decodeLinkMessage, encodeLinkQuery } from './link-message.ts'
+import type { NetlinkMessage, NetlinkRequestEncoder } from './message.ts'
+import { decodeNeighbourMessage, encodeNeighbourRequest } from './neighbour-message.ts'
 import { solicitNeighbours } from './neighbours.ts'
-import { readRouteLookupReply, writeRouteLookup } from './route-message.ts'
+import { decodeRouteLookupReply, encodeRouteLookup } from './route-message.ts'
 import { neighbourState, nextHopFlag, routeType } from './rtnetlink.ts'
 import { RouteScopeFilter, serializeKernelScope } from './scope.ts'
 import { kernelErrorOf, RequestSocket } from './socket.ts'
 
-export interface KernelInspection extends Omit<HostInspector, 'firewall' | 'answers'> {
+export interface KernelInspector extends Omit<HostInspector, 'firewall' | 'answers'> {
   stop(): Promise<void>
 }
 
@@ -36,7 +36,7 @@ const answerBytes = 16_384
 const neighbourTimeoutMs = 3_500
 const everyMs = 50
 
-export function createKernelInspector(scope: KernelRouteScope): KernelInspection {
+export function createKernelInspector(scope: KernelRouteScope): KernelInspector {
   // The netlink socket is opened on first use, because most agents never serve `starling explain`.
   let opened: Inspector | undefined
   const inspector = () => {
@@ -65,8 +65,8 @@ class Inspector {
 
   async lookUp(to: Address): Promise<RouteLookup> {
     const { answer, error } = await this.#ask(
-      (writer) => writeRouteLookup(writer, { destination: to, answer: 'entry' }),
-      readRouteLookupReply,
+      (writer) => encodeRouteLookup(writer, { destination: to, answer: 'entry' }),
+      decodeRouteLookupReply,
     )
     if (!answer) return { ...nowhere, error: error || 'ENETUNREACH' }
     const { family, type, oif, gatewayAt, flags, message } = answer
@@ -91,11 +91,11 @@ class Inspector {
     }
   }
 
-  async comeIn({ from, to, ifindex }: Incoming): Promise<InboundRouteResult | undefined> {
+  async comeIn({ from, to, ifindex }: Incoming): Promise<InboundRouteLookupResult | undefined> {
     const { answer, error } = await this.#ask(
       (writer) =>
-        writeRouteLookup(writer, { destination: to, answer: 'route', input: { from, ifindex } }),
-      readRouteLookupReply,
+        encodeRouteLookup(writer, { destination: to, answer: 'route', input: { from, ifindex } }),
+      decodeRouteLookupReply,
     )
     if (answer) return { ok: true }
     // Older kernels return EXDEV when the reverse path filter rejects a packet, but Linux 6.13 returns EINVAL for every
@@ -123,8 +123,8 @@ class Inspector {
 
   async #neighbour(address: Address, ifindex: number): Promise<NeighbourState> {
     const { answer = 0 } = await this.#ask(
-      (writer) => writeNeighbourRequest(writer, 'getNeighbour', { address, ifindex }),
-      (message) => readNeighbour(message, address.family)?.state,
+      (writer) => encodeNeighbourRequest(writer, 'getNeighbour', { address, ifindex }),
+      (message) => decodeNeighbourMessage(message, address.family)?.state,
     )
     if ((answer & neighbourState.failed) !== 0) return 'silent'
     if ((answer & neighbourState.noArp) !== 0) return 'none'
@@ -135,13 +135,16 @@ class Inspector {
 
   async #linkName(ifindex: number): Promise<string> {
     if (ifindex === 0) return ''
-    const { answer } = await this.#ask((writer) => writeLinkQuery(writer, { ifindex }), readLink)
+    const { answer } = await this.#ask(
+      (writer) => encodeLinkQuery(writer, { ifindex }),
+      decodeLinkMessage,
+    )
     return answer?.name ?? `if${ifindex}`
   }
 
   /** Sends one request. Never rejects: on failure, `answer` is undefined and `error` holds the code. */
   async #ask<T>(
-    write: WriteRequest,
+    write: NetlinkRequestEncoder,
     read: (message: NetlinkMessage) => T | undefined,
   ): Promise<{ answer: T | undefined; error: string | undefined }> {
     let answer: T | undefined

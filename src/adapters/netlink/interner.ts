@@ -9,7 +9,7 @@ import type { HostAddress, KernelRoute, Link, RouteTarget } from '../../core/ker
 import type { LinkDetails } from '../../ports/links.ts'
 import type { DecodedAddressMessage } from './address-message.ts'
 import { walkAttributes } from './message.ts'
-import { type DecodedRouteMessage, multipathGatewayByteOffsets } from './route-message.ts'
+import { type DecodedRouteMessage, offsetsOfMultipathGateways } from './route-message.ts'
 import { encapsulationAttribute, routeType } from './rtnetlink.ts'
 import type { RouteScopeFilter } from './scope.ts'
 
@@ -64,7 +64,7 @@ export class AddressInterner {
     if (tunnel) return { ...tunnel, ...limit }
     const other = { ifindex: oif === 0 ? undefined : oif, text: this.#kindText(facts) }
     if (!owned || !facts.multipath) return { type: 'other', ...other }
-    const nextHops = multipathGatewayByteOffsets(facts).map((at) =>
+    const nextHops = offsetsOfMultipathGateways(facts).map((at) =>
       this.address(facts.message.data, facts.family, at),
     )
     return { type: 'other', ...other, nextHops }

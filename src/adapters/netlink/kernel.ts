@@ -21,16 +21,16 @@ import { KnownLinks } from './known-links.ts'
 import { createLinkEditor, type LinkEditor } from './link-editor.ts'
 import { KernelMonitor, nativeMonitorPath } from './monitor.ts'
 import type { NotificationBatch } from './monitor-queue.ts'
-import { writeNeighbourRequest } from './neighbour-message.ts'
-import { probeNeighbours, scanBridge } from './neighbours.ts'
-import { readNotifications } from './notification.ts'
+import { encodeNeighbourRequest } from './neighbour-message.ts'
+import { probeNeighbours, scanBridgeNeighbours } from './neighbours.ts'
+import { decodeNotifications } from './notification.ts'
 import { OwnRouteWriteLog } from './own-write-log.ts'
 import { type KernelAddress, KernelReader } from './reader.ts'
 import { NetlinkRouteWriter, type RouteWriteOutcome } from './route-writer.ts'
 import { RouteScopeFilter, serializeKernelScope, watchedPrefixKey } from './scope.ts'
 import { RequestSocket } from './socket.ts'
 import { configureTunnel } from './tunnel.ts'
-import { locateUplink, type UplinkOptions, uplinkNames } from './uplink.ts'
+import { locateUplink, possibleUplinkNames, type UplinkOptions } from './uplink.ts'
 import type { WireguardDevice } from './wireguard/device.ts'
 
 export interface NetlinkOptions {
@@ -173,7 +173,7 @@ export class NetlinkKernel implements Kernel {
 
   checkForwarding: Kernel['checkForwarding'] = (families, links) => {
     const uplinks = async () =>
-      uplinkNames(this.#links.all ?? (await this.#reader.links()), this.#located)
+      possibleUplinkNames(this.#links.all ?? (await this.#reader.links()), this.#located)
     return ensureForwardingEnabled({ families, links, uplinks })
   }
 
@@ -191,7 +191,7 @@ export class NetlinkKernel implements Kernel {
     const addresses = ifindex === 0 ? [] : [...this.#staleNeighbours.values()]
     this.#staleNeighbours.clear()
     return this.#socket.requestEach(addresses, (writer, address) =>
-      writeNeighbourRequest(writer, 'delNeighbour', { address, ifindex }),
+      encodeNeighbourRequest(writer, 'delNeighbour', { address, ifindex }),
     )
   })
 
@@ -203,7 +203,7 @@ export class NetlinkKernel implements Kernel {
   }
 
   scanBridge: Kernel['scanBridge'] = (questions) =>
-    scanBridge(questions, this.#reader, {
+    scanBridgeNeighbours(questions, this.#reader, {
       ifindex: this.#ports.bridge,
       forget: async (addresses) => this.forgetNeighbours(addresses),
     })
@@ -225,7 +225,7 @@ export class NetlinkKernel implements Kernel {
   }
 
   #processNotifications(news: NotificationBatch): void {
-    const notifications = readNotifications(news.notifications, {
+    const notifications = decodeNotifications(news.notifications, {
       interner: this.#interner,
       filter: this.#filter,
       protocol: this.#scope.protocol,

@@ -6,19 +6,23 @@ import type { HostAddress, Link } from '../../core/kernel/route.ts'
 import { unreachable } from '../../core/step/invariant.ts'
 import { formatMissingModules } from '../../core/text/kernel-modules.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
-import { type AddressWriteRequest, writeAddress } from './address-message.ts'
+import { type AddressWriteRequest, encodeAddressChange } from './address-message.ts'
 import { kernelSysctls, type SysctlAccess } from './forwarding.ts'
 import {
+  encodeLinkChange,
+  encodeLinkRemoval,
+  encodeNewLink,
   type LinkChange,
   type NewLink,
-  writeLinkChange,
-  writeLinkRemoval,
-  writeNewLink,
 } from './link-message.ts'
-import type { WriteRequest } from './message.ts'
-import { writeProxiedNeighbour, writeProxyArp, writeZeroProxyDelay } from './neighbour-message.ts'
+import type { NetlinkRequestEncoder } from './message.ts'
+import {
+  encodeProxyArpSetting,
+  encodeProxyNeighbourChange,
+  encodeZeroProxyDelay,
+} from './neighbour-message.ts'
 import type { KernelReader } from './reader.ts'
-import { writeAdvertisedRouteRemoval, writeBroadcastRouteRemoval } from './route-message.ts'
+import { encodeAdvertisedRouteRemoval, encodeBroadcastRouteRemoval } from './route-message.ts'
 import type { RequestSocket } from './socket.ts'
 
 export interface LinkEditor
@@ -46,7 +50,7 @@ export type LinkEdit =
       ))
   | {
       readonly type: 'forget-route'
-      readonly route: Parameters<typeof writeAdvertisedRouteRemoval>[1]
+      readonly route: Parameters<typeof encodeAdvertisedRouteRemoval>[1]
     }
   /** Removes the broadcast route for an address. Errors are ignored, because most kernels have no such route. */
   | { readonly type: 'forget-broadcast'; readonly address: Address }
@@ -85,29 +89,29 @@ export const createLinkEditor = (
 })
 
 const encoder =
-  (edit: LinkEdit, protocol: number): WriteRequest =>
+  (edit: LinkEdit, protocol: number): NetlinkRequestEncoder =>
   (writer) => {
     switch (edit.type) {
       case 'bridge':
       case 'vxlan':
       case 'wireguard':
-        return writeNewLink(writer, edit)
+        return encodeNewLink(writer, edit)
       case 'remove':
-        return writeLinkRemoval(writer, edit.ifindex)
+        return encodeLinkRemoval(writer, edit.ifindex)
       case 'change':
-        return writeLinkChange(writer, edit.ifindex, edit.change)
+        return encodeLinkChange(writer, edit.ifindex, edit.change)
       case 'address':
-        return writeAddress(writer, edit.action, { ...edit, ...edit.address, protocol })
+        return encodeAddressChange(writer, edit.action, { ...edit, ...edit.address, protocol })
       case 'proxy':
-        return writeProxiedNeighbour(writer, edit.action, { ...edit, protocol })
+        return encodeProxyNeighbourChange(writer, edit.action, { ...edit, protocol })
       case 'proxy-arp':
-        return writeProxyArp(writer, edit)
+        return encodeProxyArpSetting(writer, edit)
       case 'prompt-proxy':
-        return writeZeroProxyDelay(writer, edit)
+        return encodeZeroProxyDelay(writer, edit)
       case 'forget-route':
-        return writeAdvertisedRouteRemoval(writer, edit.route)
+        return encodeAdvertisedRouteRemoval(writer, edit.route)
       case 'forget-broadcast':
-        return writeBroadcastRouteRemoval(writer, edit.address)
+        return encodeBroadcastRouteRemoval(writer, edit.address)
       default:
         return unreachable(edit)
     }

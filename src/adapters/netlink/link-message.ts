@@ -13,7 +13,7 @@ const linkHeaderBytes = 16
  * is true if either IFF_RUNNING or IFF_LOWER_UP is set, because the kernel marks routes as dead only when both are
  * clear.
  */
-export function readLink(message: NetlinkMessage): LinkDetails | undefined {
+export function decodeLinkMessage(message: NetlinkMessage): LinkDetails | undefined {
   if (message.type !== rt.messageType.newLink && message.type !== rt.messageType.delLink)
     return undefined
   const { view, data } = message
@@ -51,7 +51,7 @@ export function readLink(message: NetlinkMessage): LinkDetails | undefined {
       if (inner !== rt.linkDataAttribute || (kind !== 'vxlan' && kind !== 'bridge')) return
       walkAttributes(view, { from: innerFrom, end: innerEnd }, (detail, at) => {
         if (kind === 'vxlan' && detail === rt.vxlanAttribute.port) udpPort = view.getUint16(at)
-        if (kind === 'bridge' && rt.bridgeFilterAttributes.includes(detail))
+        if (kind === 'bridge' && rt.bridgeNetfilterAttributes.includes(detail))
           filteredFamilies += view.getUint8(at)
       })
     })
@@ -76,7 +76,7 @@ export function readLink(message: NetlinkMessage): LinkDetails | undefined {
 const noBytes = new Uint8Array()
 
 /** Writes a link query. `ifindex` 0 requests all links, and `namespaceId` selects another network namespace. */
-export function writeLinkQuery(
+export function encodeLinkQuery(
   writer: MessageWriter,
   { ifindex, namespaceId }: { ifindex: number; namespaceId?: number } = { ifindex: 0 },
 ): void {
@@ -100,7 +100,7 @@ export type NewLink =
  * Writes a request that creates a link, initially down. The kernel loads the module for the link type if it is
  * available.
  */
-export function writeNewLink(writer: MessageWriter, link: NewLink): void {
+export function encodeNewLink(writer: MessageWriter, link: NewLink): void {
   writer.begin(rt.messageType.newLink, rt.messageFlag.create | rt.messageFlag.exclusive)
   writer.header('any', 0, 0, 0)
   writer.attributeText(rt.linkAttribute.name, link.name)
@@ -117,7 +117,7 @@ export function writeNewLink(writer: MessageWriter, link: NewLink): void {
   })
 }
 
-export function writeLinkRemoval(writer: MessageWriter, ifindex: number): void {
+export function encodeLinkRemoval(writer: MessageWriter, ifindex: number): void {
   writer.begin(rt.messageType.delLink)
   writer.header('any', ifindex, 0, 0)
 }
@@ -136,7 +136,7 @@ export interface LinkChange {
   readonly isFiltered?: boolean
 }
 
-export function writeLinkChange(
+export function encodeLinkChange(
   writer: MessageWriter,
   ifindex: number,
   { up, mac, master, mtu, isFiltered }: LinkChange,
@@ -151,7 +151,7 @@ export function writeLinkChange(
     writer.attributeNested(rt.linkAttribute.linkInfo, () => {
       writer.attributeBytes(rt.linkKindAttribute, Buffer.from('bridge'))
       writer.attributeNested(rt.linkDataAttribute, () => {
-        for (const flag of rt.bridgeFilterAttributes)
+        for (const flag of rt.bridgeNetfilterAttributes)
           writer.attributeBytes(flag, Uint8Array.of(Number(isFiltered)))
       })
     })

@@ -128,7 +128,7 @@ export class MessageWriter {
   }
 }
 
-export type WriteRequest = (writer: MessageWriter) => void
+export type NetlinkRequestEncoder = (writer: MessageWriter) => void
 
 export interface NetlinkMessage {
   readonly data: Buffer

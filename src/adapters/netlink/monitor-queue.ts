@@ -1,9 +1,9 @@
 /** A bounded queue that keeps the latest notification about each route, link or address until the core reads it. */
 
-import { readAddress } from './address-message.ts'
-import { readLink } from './link-message.ts'
+import { decodeAddressMessage } from './address-message.ts'
+import { decodeLinkMessage } from './link-message.ts'
 import type { NetlinkMessage } from './message.ts'
-import { readRoute } from './route-message.ts'
+import { decodeRouteMessage } from './route-message.ts'
 import { headerBytes, messageFlag, messageType } from './rtnetlink.ts'
 
 /**
@@ -29,7 +29,7 @@ export interface NotificationBatch {
   readonly notifications: readonly KernelNotification[]
 }
 
-export class MonitorQueue {
+export class KernelNotificationQueue {
   /** The pending notification for each kernel object, oldest first. */
   readonly #waiting = new Map<string, KernelNotification>()
   /** The last known state of each link. */
@@ -102,7 +102,7 @@ export class MonitorQueue {
       this.#seq = message.seq
       return
     }
-    const facts = readRoute(message)
+    const facts = decodeRouteMessage(message)
     if (facts === undefined) return
     const { family, length, metric, protocol, type, oif, table, destinationAt, gatewayAt } = facts
     const bytes = family === 4 ? 4 : 16
@@ -116,7 +116,7 @@ export class MonitorQueue {
   }
 
   #offerLink(message: NetlinkMessage): void {
-    const link = readLink(message)
+    const link = decodeLinkMessage(message)
     if (link === undefined) return
     const { ifindex, removed, up, carrier, name, master, mtu } = link
     const state = removed ? 'removed' : up ? (carrier ? 'up' : 'up, no carrier') : 'down'
@@ -130,7 +130,7 @@ export class MonitorQueue {
   }
 
   #offerAddress(message: NetlinkMessage): void {
-    const facts = readAddress(message)
+    const facts = decodeAddressMessage(message)
     if (facts === undefined) return
     const { ifindex, length, family, addressAt, removed } = facts
     const text = message.data.toString('hex', addressAt, addressAt + (family === 4 ? 4 : 16))

@@ -11,7 +11,7 @@ import { type Backoff, backoffMs } from '../../core/step/backoff.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import { encodeMonitorConfig, type MonitorConfig } from './monitor-config.ts'
 import { type MonitorExit, MonitorProcess, type MonitorProcessHandlers } from './monitor-process.ts'
-import { MonitorQueue, type NotificationBatch } from './monitor-queue.ts'
+import { KernelNotificationQueue, type NotificationBatch } from './monitor-queue.ts'
 
 export interface MonitorHandlers {
   /** Returns the current configuration and the sequence number of our last write. */
@@ -52,7 +52,7 @@ export class KernelMonitor {
   /** True once any monitor process has started successfully. */
   #hasRead = false
   readonly #handlers: MonitorHandlers
-  readonly #queue = new MonitorQueue()
+  readonly #queue = new KernelNotificationQueue()
   #reader: MonitorProcess | undefined
   /** The configuration update that is in flight. `ready` is called when the monitor acknowledges it. */
   #beginning: Promise<unknown> | undefined

@@ -25,7 +25,7 @@ export interface DecodedNeighbourMessage {
 
 export type NeighbourTable = 4 | 6 | 'bridge'
 
-export function writeNeighbourRequest(
+export function encodeNeighbourRequest(
   writer: MessageWriter,
   type: 'getNeighbour' | 'delNeighbour',
   { address, ifindex }: { address: Address; ifindex: number },
@@ -36,7 +36,7 @@ export function writeNeighbourRequest(
 }
 
 /** Decodes an entry of `table`. Returns undefined for any other message. */
-export function readNeighbour(
+export function decodeNeighbourMessage(
   message: NetlinkMessage,
   table: NeighbourTable,
 ): DecodedNeighbourMessage | undefined {
@@ -59,7 +59,7 @@ const settingProxyArp = 3
 const inetConfiguration = 1
 
 /** Switches proxy ARP on or off. Uses netlink, because /proc/sys may be read-only in a container. */
-export function writeProxyArp(
+export function encodeProxyArpSetting(
   writer: MessageWriter,
   { ifindex, on }: { ifindex: number; on: boolean },
 ): void {
@@ -75,7 +75,7 @@ export function writeProxyArp(
 }
 
 /** Sets a link's proxy delay to zero. By default, the kernel delays proxy ARP and NDP replies by up to 0.8 s. */
-export function writeZeroProxyDelay(
+export function encodeZeroProxyDelay(
   writer: MessageWriter,
   { family, ifindex }: { family: 4 | 6; ifindex: number },
 ): void {
@@ -88,7 +88,7 @@ export function writeZeroProxyDelay(
   })
 }
 
-export function writeProxiedNeighbour(
+export function encodeProxyNeighbourChange(
   writer: MessageWriter,
   action: 'add' | 'remove',
   { address, ifindex, protocol }: { address: Address; ifindex: number; protocol: number },
@@ -100,10 +100,10 @@ export function writeProxiedNeighbour(
   )
   // Make the entry permanent. Other entries are flushed on carrier loss, which happens when the bridge's last container
   // stops.
-  writer.header(address.family, ifindex, rt.neighbourState.permanent | shiftedNeighbourProxyFlag)
+  writer.header(address.family, ifindex, rt.neighbourState.permanent | ndmsgProxyFlagMask)
   writer.attributeAddress(rt.neighbourAttribute.destination, address.family, address.value)
   if (adding) writer.attributeBytes(rt.neighbourAttribute.protocol, Uint8Array.of(protocol))
 }
 
 /** NTF_PROXY, shifted to its position in the last 32-bit word of struct ndmsg. */
-export const shiftedNeighbourProxyFlag = rt.neighbourFlagProxy << 16
+export const ndmsgProxyFlagMask = rt.neighbourFlagProxy << 16

@@ -3,7 +3,11 @@
 import { createSocket, type Socket } from 'node:dgram'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Address } from '../../core/ip/address.ts'
-import type { BridgeScan, NeighbourProbeResults, NeighbourQuery } from '../../core/kernel/route.ts'
+import type {
+  BridgeNeighbourScan,
+  NeighbourProbeResults,
+  NeighbourQuery,
+} from '../../core/kernel/route.ts'
 import type { KernelReader } from './reader.ts'
 import { neighbourState } from './rtnetlink.ts'
 
@@ -38,11 +42,11 @@ export function probeNeighbours(
   return withSenders(questions, reader, (askable) => ask(askable, reader))
 }
 
-export function scanBridge(
+export function scanBridgeNeighbours(
   questions: readonly NeighbourQuery[],
   reader: KernelReader,
   bridge: { readonly ifindex: number; forget(addresses: readonly Address[]): Promise<void> },
-): Promise<BridgeScan> {
+): Promise<BridgeNeighbourScan> {
   return withSenders(questions, reader, async (askable) => {
     const ports = (await reader.links()).filter(
       ({ master, carrier, kind }) =>

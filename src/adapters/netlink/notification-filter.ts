@@ -2,7 +2,7 @@
 
 import type { NetlinkMessage } from './message.ts'
 import type { MonitorConfig } from './monitor-config.ts'
-import { type DecodedRouteMessage, readRoute } from './route-message.ts'
+import { type DecodedRouteMessage, decodeRouteMessage } from './route-message.ts'
 import { headerBytes, messageType } from './rtnetlink.ts'
 import { RouteScopeFilter } from './scope.ts'
 
@@ -59,7 +59,7 @@ export class NotificationFilter {
   }
 
   #concerns(message: NetlinkMessage): boolean {
-    const facts = readRoute(message)
+    const facts = decodeRouteMessage(message)
     if (facts === undefined) return false
     if (this.#filter?.admits(facts)) return true
     if (!isLinkLocal(facts)) this.#foreign += 1

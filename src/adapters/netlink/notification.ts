@@ -2,12 +2,12 @@
 
 import type { KernelChange } from '../../core/kernel/route.ts'
 import type { LinkDetails } from '../../ports/links.ts'
-import { readAddress } from './address-message.ts'
+import { decodeAddressMessage } from './address-message.ts'
 import { type AddressInterner, toLinkSummary } from './interner.ts'
-import { readLink } from './link-message.ts'
+import { decodeLinkMessage } from './link-message.ts'
 import { type NetlinkMessage, walkMessages } from './message.ts'
 import type { KernelNotification } from './monitor-queue.ts'
-import { readRoute } from './route-message.ts'
+import { decodeRouteMessage } from './route-message.ts'
 import { messageType } from './rtnetlink.ts'
 import type { RouteScopeFilter } from './scope.ts'
 
@@ -25,7 +25,7 @@ interface NotificationDeps {
   linkSeen(link: LinkDetails): void
 }
 
-export function readNotifications(
+export function decodeNotifications(
   notifications: readonly KernelNotification[],
   vocabulary: NotificationDeps,
 ): Notified[] {
@@ -43,7 +43,7 @@ function changeOf(
   message: NetlinkMessage,
   { interner, filter, protocol, linkSeen }: NotificationDeps,
 ): KernelChange | undefined {
-  const facts = readRoute(message)
+  const facts = decodeRouteMessage(message)
   if (facts) {
     // Filter again here. The monitor process passes on routes from all routing tables, because it does not know which
     // tables the policy rules use.
@@ -53,7 +53,7 @@ function changeOf(
   }
   const bare = bareChanges.get(message.type)
   if (bare) return bare
-  const link = readLink(message)
+  const link = decodeLinkMessage(message)
   if (link) {
     linkSeen(link)
     const { ifindex, name } = link
@@ -61,7 +61,7 @@ function changeOf(
       ? { type: 'link-removed', ifindex, name }
       : { type: 'link-changed', link: toLinkSummary(link) }
   }
-  const address = readAddress(message)
+  const address = decodeAddressMessage(message)
   if (!address) return undefined
   const type = address.removed ? 'address-removed' : 'address-added'
   return { type, address: interner.hostAddress(address, protocol) }

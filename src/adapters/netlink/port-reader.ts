@@ -5,7 +5,7 @@
 
 import type { Clock } from '../../ports/clock.ts'
 import type { LinkCache, LinkDetails } from '../../ports/links.ts'
-import { readLink, writeLinkQuery } from './link-message.ts'
+import { decodeLinkMessage, encodeLinkQuery } from './link-message.ts'
 import { dumpLinks } from './reader.ts'
 import type { RequestSocket } from './socket.ts'
 
@@ -109,14 +109,14 @@ export class BridgePortReader {
   /** Sends one link query for each of `links`. The results are keyed by those links' indexes. */
   async #ask(
     links: readonly LinkDetails[],
-    subjectOf: (link: LinkDetails) => Parameters<typeof writeLinkQuery>[1],
+    subjectOf: (link: LinkDetails) => Parameters<typeof encodeLinkQuery>[1],
   ): Promise<Map<number, LinkDetails>> {
     const answers = new Map<number, LinkDetails>()
     await this.#socket.requestEach(
       links,
-      (writer, link) => writeLinkQuery(writer, subjectOf(link)),
+      (writer, link) => encodeLinkQuery(writer, subjectOf(link)),
       (message, { ifindex }) => {
-        const answer = readLink(message)
+        const answer = decodeLinkMessage(message)
         if (answer) answers.set(ifindex, answer)
       },
     )

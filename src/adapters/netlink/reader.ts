@@ -12,25 +12,25 @@ import type {
 } from '../../core/kernel/route.ts'
 import { formatIpRoute } from '../../core/kernel/route-text.ts'
 import type { LinkDetails } from '../../ports/links.ts'
-import { readAddress } from './address-message.ts'
-import { dumpObjects, dumpRequest } from './dump.ts'
+import { decodeAddressMessage } from './address-message.ts'
+import { dumpObjects, dumpRequestEncoder } from './dump.ts'
 import type { AddressInterner } from './interner.ts'
-import { readLink, writeLinkQuery } from './link-message.ts'
+import { decodeLinkMessage, encodeLinkQuery } from './link-message.ts'
 import type { NetlinkMessage } from './message.ts'
 import {
   type DecodedNeighbourMessage,
+  decodeNeighbourMessage,
   type NeighbourTable,
-  readNeighbour,
-  shiftedNeighbourProxyFlag,
+  ndmsgProxyFlagMask,
 } from './neighbour-message.ts'
 import {
+  decodeRouteLookupReply,
+  decodeRouteMessage,
+  decodeRouterAdvertisedRoute,
+  decodeTableIdFromIpRule,
+  encodeRouteLookup,
   type RouteQuery,
   type RouterAdvertisedRoute,
-  readRoute,
-  readRouteLookupReply,
-  readRouterAdvertisedRoute,
-  readTableOfPolicyRule,
-  writeRouteLookup,
 } from './route-message.ts'
 import * as rt from './rtnetlink.ts'
 import type { RouteScopeFilter } from './scope.ts'
@@ -83,10 +83,10 @@ export class KernelReader {
   /** Dumps the routes that concern the agent, from every routing table that a policy rule currently refers to. */
   async routes(): Promise<KernelRoute[]> {
     this.#filter.tables = new Set(
-      await this.#dumpBoth(rt.messageType.getRule, [0, 0], readTableOfPolicyRule),
+      await this.#dumpBoth(rt.messageType.getRule, [0, 0], decodeTableIdFromIpRule),
     )
     return this.#dumpBoth(rt.messageType.getRoute, [0, 0], (message, family) => {
-      const facts = readRoute(message)
+      const facts = decodeRouteMessage(message)
       // Check the family, because a kernel without IPv6 answers an IPv6 dump with IPv4 routes.
       if (facts?.family !== family || !this.#filter.admits(facts)) return undefined
       return this.#interner.route(facts, this.#filter)
@@ -102,7 +102,7 @@ export class KernelReader {
 
   addresses(): Promise<KernelAddress[]> {
     return this.#dumpBoth(rt.messageType.getAddress, [0], (message, family) => {
-      const facts = readAddress(message)
+      const facts = decodeAddressMessage(message)
       if (facts?.family !== family) return undefined
       return {
         ...this.#interner.hostAddress(facts, this.#protocol),
@@ -122,15 +122,15 @@ export class KernelReader {
   learned(): Promise<RouterAdvertisedRoute[]> {
     return dumpObjects(
       this.#socket,
-      dumpRequest(rt.messageType.getRoute, 6, 0, 0),
-      readRouterAdvertisedRoute,
+      dumpRequestEncoder(rt.messageType.getRoute, 6, 0, 0),
+      decodeRouterAdvertisedRoute,
     )
   }
 
   /** Returns the proxy NDP entries of all links. */
   proxied(): Promise<DecodedNeighbourMessage[]> {
-    const proxies = dumpRequest(rt.messageType.getNeighbour, 6, 0, shiftedNeighbourProxyFlag)
-    return dumpObjects(this.#socket, proxies, (message) => readNeighbour(message, 6))
+    const proxies = dumpRequestEncoder(rt.messageType.getNeighbour, 6, 0, ndmsgProxyFlagMask)
+    return dumpObjects(this.#socket, proxies, (message) => decodeNeighbourMessage(message, 6))
   }
 
   /** Looks up the route to each destination. The results are in the same order. */
@@ -179,7 +179,7 @@ export class KernelReader {
     let shortage: string | undefined
     await this.#socket.requestEach(
       [...questions.entries()],
-      (writer, [, question]) => writeRouteLookup(writer, { ...question, answer }),
+      (writer, [, question]) => encodeRouteLookup(writer, { ...question, answer }),
       (message, [place]) => {
         const failure = kernelErrorOf(message)
         if (failure === 'ENOMEM' || failure === 'ENOBUFS') shortage = failure
@@ -194,7 +194,7 @@ export class KernelReader {
 
   /** Decodes a lookup result. Returns undefined for an error, which the caller treats as "no route". */
   #readLookup(message: NetlinkMessage): RouteLookupResult | undefined {
-    const facts = readRouteLookupReply(message)
+    const facts = decodeRouteLookupReply(message)
     if (facts === undefined) return undefined
     const { family, type, oif, gatewayAt, plain, preferredSourceAt } = facts
     const source =
@@ -209,7 +209,7 @@ export class KernelReader {
   #readEntry(message: NetlinkMessage): RouteEntry | undefined {
     const failure = kernelErrorOf(message)
     if (failure !== undefined) return { type: 'none', error: failure }
-    const facts = readRouteLookupReply(message)
+    const facts = decodeRouteLookupReply(message)
     if (facts === undefined) return undefined
     return {
       type: 'entry',
@@ -229,7 +229,7 @@ export class KernelReader {
     read: (message: NetlinkMessage, family: Family) => T | undefined,
   ): Promise<T[]> {
     const of = (family: Family) =>
-      dumpObjects(this.#socket, dumpRequest(type, family, ...rest), (message) =>
+      dumpObjects(this.#socket, dumpRequestEncoder(type, family, ...rest), (message) =>
         read(message, family),
       )
     return (await of(4)).concat(await of(6))
@@ -237,15 +237,15 @@ export class KernelReader {
 }
 
 export const dumpLinks = (socket: RequestSocket): Promise<LinkDetails[]> =>
-  dumpObjects(socket, writeLinkQuery, readLink)
+  dumpObjects(socket, encodeLinkQuery, decodeLinkMessage)
 
 /** Dumps a neighbour table, without permanent entries such as a bridge's own addresses. */
 export const dumpNeighbours = (
   socket: RequestSocket,
   table: NeighbourTable,
 ): Promise<DecodedNeighbourMessage[]> =>
-  dumpObjects(socket, dumpRequest(rt.messageType.getNeighbour, table, 0, 0), (message) => {
-    const facts = readNeighbour(message, table)
+  dumpObjects(socket, dumpRequestEncoder(rt.messageType.getNeighbour, table, 0, 0), (message) => {
+    const facts = decodeNeighbourMessage(message, table)
     return facts && (facts.state & rt.neighbourState.permanent) === 0 ? facts : undefined
   })
 

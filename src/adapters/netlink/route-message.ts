@@ -46,7 +46,7 @@ export interface DecodedRouteMessage {
  * Decodes a route message. Returns undefined for other messages, and for routes that cannot conflict with ours: cloned,
  * local, broadcast, TOS-specific and source-specific routes.
  */
-export function readRoute(message: NetlinkMessage): DecodedRouteMessage | undefined {
+export function decodeRouteMessage(message: NetlinkMessage): DecodedRouteMessage | undefined {
   if (message.type !== rt.messageType.newRoute && message.type !== rt.messageType.delRoute)
     return undefined
   const { view } = message
@@ -60,8 +60,8 @@ export function readRoute(message: NetlinkMessage): DecodedRouteMessage | undefi
   return readFacts(message, family)
 }
 
-/** Decodes the response to a route lookup. Unlike `readRoute`, it accepts cloned routes and every route type. */
-export function readRouteLookupReply(message: NetlinkMessage): DecodedRouteMessage | undefined {
+/** Decodes the response to a route lookup. Unlike `decodeRouteMessage`, it accepts cloned routes and every route type. */
+export function decodeRouteLookupReply(message: NetlinkMessage): DecodedRouteMessage | undefined {
   if (message.type !== rt.messageType.newRoute) return undefined
   const at = message.start + rt.headerBytes
   if (at + routeHeaderBytes > message.end) return undefined
@@ -155,10 +155,10 @@ export interface RouterAdvertisedRoute {
  * Decodes a route if it came from a router advertisement. Such routes are recognized by their expiry time, which other
  * IPv6 routes have only if it was set by hand.
  */
-export function readRouterAdvertisedRoute(
+export function decodeRouterAdvertisedRoute(
   message: NetlinkMessage,
 ): RouterAdvertisedRoute | undefined {
-  const facts = readRoute(message)
+  const facts = decodeRouteMessage(message)
   if (facts?.family !== 6) return undefined
   const { view, data } = message
   const at = message.start + rt.headerBytes
@@ -184,7 +184,7 @@ const identifying: ReadonlySet<number> = new Set([
   rt.routeAttribute.table,
 ])
 
-export function writeAdvertisedRouteRemoval(
+export function encodeAdvertisedRouteRemoval(
   writer: MessageWriter,
   { header, attributes }: RouterAdvertisedRoute,
 ): void {
@@ -194,7 +194,7 @@ export function writeAdvertisedRouteRemoval(
 }
 
 /** Returns the positions of the gateways of a route with several next hops (struct rtnexthop). */
-export function multipathGatewayByteOffsets({ message, multipath }: DecodedRouteMessage): number[] {
+export function offsetsOfMultipathGateways({ message, multipath }: DecodedRouteMessage): number[] {
   const { view } = message
   const found: number[] = []
   for (let at = multipath?.from ?? 0; at + nextHopHeaderBytes <= (multipath?.end ?? 0); ) {
@@ -221,7 +221,7 @@ export function canEncodeRouteChange(change: RouteChange): boolean {
  * Encodes a route change. An addition never replaces an existing route, and a removal matches only routes with our
  * protocol number.
  */
-export function writeRouteChange(
+export function encodeRouteChange(
   writer: MessageWriter,
   change: RouteChange,
   { table, protocol }: { table: number; protocol: number },
@@ -257,7 +257,7 @@ function writeTarget(writer: MessageWriter, target: RouteTarget): void {
   if ('mtu' in target) writeMtu(writer, target.mtu)
 }
 
-export function writeBroadcastRouteRemoval(writer: MessageWriter, { value }: Address): void {
+export function encodeBroadcastRouteRemoval(writer: MessageWriter, { value }: Address): void {
   const localTable = 255
   const kernelProtocol = 2
   writer.begin(rt.messageType.delRoute)
@@ -312,13 +312,13 @@ export interface RouteQuery {
   readonly input?: { readonly from: Address; readonly ifindex: number }
 }
 
-export function writeRouteLookup(writer: MessageWriter, question: RouteQuery): void {
+export function encodeRouteLookup(writer: MessageWriter, question: RouteQuery): void {
   const { destination, oif, answer, input } = question
   const bits = addressBits(destination.family)
   writer.begin(rt.messageType.getRoute)
   writer.u8(rt.familyNumber[destination.family], bits, input ? bits : 0, 0)
   writer.u32(0)
-  writer.u32(answer === 'entry' ? rt.fibMatchFlag | rt.reportTableIdFlag : 0)
+  writer.u32(answer === 'entry' ? rt.fibMatchFlag | rt.includeTableIdInReplyFlag : 0)
   writer.attributeAddress(rt.routeAttribute.destination, destination.family, destination.value)
   if (oif) writer.attributeU32(rt.routeAttribute.oif, oif)
   if (input) {
@@ -330,12 +330,12 @@ export function writeRouteLookup(writer: MessageWriter, question: RouteQuery): v
 /** Size of struct fib_rule_hdr. */
 const ruleHeaderBytes = 12
 
-export function readTableOfPolicyRule(message: NetlinkMessage): number | undefined {
+export function decodeTableIdFromIpRule(message: NetlinkMessage): number | undefined {
   if (message.type !== rt.messageType.newRule) return undefined
   const { view } = message
   const at = message.start + rt.headerBytes
   if (at + ruleHeaderBytes > message.end) return undefined
-  if (view.getUint8(at + 7) !== rt.tableLookupRuleAction) return undefined
+  if (view.getUint8(at + 7) !== rt.ipRuleActionLookup) return undefined
   let table = view.getUint8(at + 4)
   walkAttributes(view, { from: at + ruleHeaderBytes, end: message.end }, (type, value) => {
     if (type === rt.ruleAttribute.table) table = view.getUint32(value, true)

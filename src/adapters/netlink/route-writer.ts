@@ -2,7 +2,7 @@
 
 import type { RouteChange, RouteResult } from '../../core/kernel/route.ts'
 import { MessageWriter } from './message.ts'
-import { canEncodeRouteChange, writeRouteChange } from './route-message.ts'
+import { canEncodeRouteChange, encodeRouteChange } from './route-message.ts'
 import { kernelErrorOf, NetlinkError, type RequestSocket } from './socket.ts'
 
 /**
@@ -94,7 +94,7 @@ export class NetlinkRouteWriter {
       }
       lastSeq = (firstSeq + index) >>> 0
       this.#writer.seq = lastSeq
-      writeRouteChange(this.#writer, change, this.#scope)
+      encodeRouteChange(this.#writer, change, this.#scope)
     }
     if (lastSeq !== undefined) this.#writer.acknowledgeLast()
     return lastSeq

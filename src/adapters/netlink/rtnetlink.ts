@@ -78,7 +78,7 @@ export const clonedRouteFlag = 0x200
 /** Makes a lookup return the matching table entry. */
 export const fibMatchFlag = 0x2000
 /** Makes a lookup report which routing table it used. Without this flag, the kernel always reports the main table. */
-export const reportTableIdFlag = 0x1000
+export const includeTableIdInReplyFlag = 0x1000
 export const nextHopFlag = { dead: 0x1, linkDown: 0x10 } as const
 export const routeScope = { universe: 0, link: 253, nowhere: 255 } as const
 export const routeAttribute = {
@@ -129,7 +129,7 @@ export const linkAttribute = {
 export const linkKindAttribute = 1
 export const linkDataAttribute = 2
 /** The bridge attributes nf_call_iptables and nf_call_ip6tables, which send bridged packets through netfilter. */
-export const bridgeFilterAttributes: readonly number[] = [36, 37]
+export const bridgeNetfilterAttributes: readonly number[] = [36, 37]
 export const vxlanAttribute = { learning: 7, port: 15, collectMetadata: 25, gpe: 27 } as const
 export const linkFlagUp = 0x1
 /** IFF_RUNNING: the link is operationally up, and can pass packets. */
@@ -149,7 +149,7 @@ export const addressAttribute = {
 } as const
 /** Attributes that follow struct fib_rule_hdr. */
 export const ruleAttribute = { table: 15 } as const
-export const tableLookupRuleAction = 1
+export const ipRuleActionLookup = 1
 export const neighbourAttribute = { destination: 1, macAddress: 2, protocol: 12 } as const
 export const neighbourFlagProxy = 0x08
 export const neighbourTableAttribute = { name: 1, parameters: 6 } as const

@@ -10,7 +10,7 @@ import {
   errnoOf,
   MessageWriter,
   type NetlinkMessage,
-  type WriteRequest,
+  type NetlinkRequestEncoder,
   walkMessages,
 } from './message.ts'
 import { messageType, netlinkRouteProtocol } from './rtnetlink.ts'
@@ -84,7 +84,7 @@ export class RequestSocket {
   }
 
   /** Sends one request. If the kernel rejects it, rejects with a NetlinkError whose message starts with `failing`. */
-  async perform(failing: string, write: WriteRequest): Promise<void> {
+  async perform(failing: string, write: NetlinkRequestEncoder): Promise<void> {
     let failure: string | undefined
     await this.request(write, (message) => {
       failure = kernelErrorOf(message)
@@ -113,7 +113,7 @@ export class RequestSocket {
     return first
   }
 
-  request(write: WriteRequest, visit?: (message: NetlinkMessage) => void): Promise<void> {
+  request(write: NetlinkRequestEncoder, visit?: (message: NetlinkMessage) => void): Promise<void> {
     return this.requestEach([undefined], write, visit)
   }
 

@@ -245,7 +245,10 @@ const isLanLink = ({ ifindex, kind }: LinkDetails): boolean =>
  * Returns the interfaces that may lead to routers rather than containers. Always includes `located`, the index of the
  * uplink.
  */
-export const uplinkNames = (links: readonly LinkDetails[], located: number): readonly string[] =>
+export const possibleUplinkNames = (
+  links: readonly LinkDetails[],
+  located: number,
+): readonly string[] =>
   links
     .filter((link) => link.ifindex === located || isLanLink(link) || isLanBridge(link, links))
     .map(({ name }) => name)

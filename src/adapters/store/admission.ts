@@ -9,12 +9,12 @@ import type { OwnNodeState } from '../../core/effect.ts'
 import type { Address } from '../../core/ip/address.ts'
 import { ignoreMissingFile } from '../../ports/errors.ts'
 import {
-  certifyWithToken,
   createCredentialVerifier,
   matchesNamePattern,
   parseCredentials,
+  parseJoinToken,
   parseOperatorKey,
-  parseToken,
+  signCertificateWithJoinToken,
 } from '../../wire/credential.ts'
 import { parseCredentialFileLines } from '../../wire/files/credentials.ts'
 import type { KeyPair } from '../../wire/signature.ts'
@@ -71,7 +71,7 @@ async function selfCertified(
   const text = joinToken ?? (await contentsOf(joinTokenFile))
   if (text === undefined) return undefined
   const where = joinToken === undefined ? joinTokenFile : 'joinToken'
-  const token = parseToken(text)
+  const token = parseJoinToken(text)
   if (!token) return `${where} holds no join token: write what starling admin token printed`
   const { grant } = token
   if (grant.cluster !== cluster) {
@@ -80,7 +80,7 @@ async function selfCertified(
   if (!matchesNamePattern(name, grant.names)) {
     return `the join token is for names like ${grant.names}, and this node is ${name}: set --name`
   }
-  return certifyWithToken(token, keys.id, name)
+  return signCertificateWithJoinToken(token, keys.id, name)
 }
 
 /** Returns undefined if the file does not exist, which may be intended. Rejects on other errors. */

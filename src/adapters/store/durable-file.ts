@@ -8,7 +8,7 @@ import { link, open, readdir, readFile, rename, rm, stat, writeFile } from 'node
 import { join } from 'node:path'
 import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
-import { writerPidOf } from './state-files.ts'
+import { pidFromTemporaryFileName } from './state-files.ts'
 import { unreadableError, unwritableError } from './store-error.ts'
 
 export class DurableFile {
@@ -74,7 +74,7 @@ export async function createStateFile(place: FileLocation, contents: Uint8Array)
 /** Removes temporary files of dead processes. */
 export async function removeStaleTemporaryFiles(directory: string): Promise<void> {
   for (const name of await listDirectory(directory)) {
-    const writer = writerPidOf(name)
+    const writer = pidFromTemporaryFileName(name)
     if (writer && !isRunning(writer)) await discard(join(directory, name))
   }
 }

@@ -5,13 +5,13 @@
 
 import { crc32 } from 'node:zlib'
 import { credentialLimits } from '../../core/admission/credential.ts'
-import type { RotationProgress } from '../../core/admission/keyring.ts'
+import type { KeyRotationProgress } from '../../core/admission/keyring.ts'
 import type { OwnNodeState } from '../../core/effect.ts'
 import type { LinkAddress } from '../../core/kernel/route.ts'
 import type { StoredRelayChoice } from '../../core/paths/path.ts'
 import { type NodeId, recordLimits } from '../../core/records/record.ts'
 import type { EntryWithTtl } from '../../core/sync-message.ts'
-import { decodeEntry, decodeEntryWithLifetime, packEntryWithLifetime } from '../../wire/codec.ts'
+import { decodeEntry, decodeEntryWithTtl, packEntryWithTtl } from '../../wire/codec.ts'
 import { packWithHeader, unpack } from '../../wire/packing.ts'
 import {
   expectBytes,
@@ -98,7 +98,7 @@ const damaged = (fact: string): StateFileDecodeResult => ({ ok: false, code: 'da
  * The limit on the node records and tombstones that are cached on disk. It fits the largest cluster that the settings
  * allow. Any excess is dropped, and fetched from peers again.
  */
-export const knownEntriesMax = 81_920
+export const maxCachedNodeEntries = 81_920
 
 /**
  * The limit on stored gateway addresses, which are the host's own addresses on the container bridge. It includes
@@ -118,7 +118,7 @@ export const packOwnState = (own: OwnNodeState): unknown => ({
   papers: own.credentials ?? [],
   ...(own.detours && {
     detours: own.detours
-      .slice(0, knownEntriesMax)
+      .slice(0, maxCachedNodeEntries)
       .map(({ node, family, relay }) => [node, family, relay]),
   }),
   ...(own.rotation && { rotation: own.rotation }),
@@ -136,7 +136,7 @@ export function decodeOwnState(contents: unknown): OwnNodeState {
     gateways: expectList(fields.gateways ?? [], gatewaysMax, 'gateways', gatewayFrom),
     ...credentialsFrom(fields),
     ...(fields.detours !== undefined && {
-      detours: expectList(fields.detours, knownEntriesMax, 'detours', detourFrom),
+      detours: expectList(fields.detours, maxCachedNodeEntries, 'detours', detourFrom),
     }),
     ...(fields.rotation !== undefined && { rotation: rotationFrom(fields.rotation) }),
     ...(fields.inEffect !== undefined && {
@@ -145,12 +145,12 @@ export function decodeOwnState(contents: unknown): OwnNodeState {
   }
 }
 
-function rotationFrom(value: unknown): RotationProgress {
+function rotationFrom(value: unknown): KeyRotationProgress {
   const { keyId, sharedKeyId, awaited } = expectMap(value, 'the rotation')
   return {
     keyId: shortText(keyId),
     sharedKeyId: shortText(sharedKeyId),
-    awaited: expectList(awaited, knownEntriesMax, 'awaited nodes', (each) => {
+    awaited: expectList(awaited, maxCachedNodeEntries, 'awaited nodes', (each) => {
       const { tag, id, name } = expectMap(each, 'an awaited node')
       return { tag: shortText(tag), id: shortText(id), name: shortText(name) }
     }),
@@ -196,18 +196,18 @@ function gatewayFrom(value: unknown): LinkAddress {
   }
 }
 
-export const packKnownEntries = (known: readonly EntryWithTtl[]): unknown =>
-  known.slice(0, knownEntriesMax).map(packEntryWithLifetime)
+export const packCachedNodeEntries = (known: readonly EntryWithTtl[]): unknown =>
+  known.slice(0, maxCachedNodeEntries).map(packEntryWithTtl)
 
 /**
  * Decodes the cached node records and tombstones. Any that this version cannot read are skipped, because their nodes
  * will send them again.
  */
-export function decodeKnownEntries(contents: unknown): EntryWithTtl[] {
+export function decodeCachedNodeEntries(contents: unknown): EntryWithTtl[] {
   const verified = new VerifiedEntryCache()
-  const first = Array.isArray(contents) ? contents.slice(0, knownEntriesMax) : contents
-  return expectList(first, knownEntriesMax, 'known entries', (item) =>
-    decodeEntryWithLifetime(item, verified),
+  const first = Array.isArray(contents) ? contents.slice(0, maxCachedNodeEntries) : contents
+  return expectList(first, maxCachedNodeEntries, 'known entries', (item) =>
+    decodeEntryWithTtl(item, verified),
   ).filter((carried) => carried !== undefined)
 }
 

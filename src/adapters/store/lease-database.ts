@@ -20,9 +20,9 @@ import {
   leaseDetailKinds,
   type SerializedLeaseDetails,
   serializeLeaseDetails,
-  withStoredDetails,
+  withStoredLeaseDetails,
 } from './lease-details.ts'
-import { LeaseFileError, leaseFileError, shortReasonOf } from './store-error.ts'
+import { errnoNameOrMessage, LeaseFileError, leaseFileError } from './store-error.ts'
 
 /** The SQLite application id: "STLG" in ASCII. */
 const application = 0x53_54_4c_47
@@ -127,7 +127,7 @@ export class LeaseDatabase {
       const plain = leaseFromRow(row)
       const lease =
         plain &&
-        withStoredDetails(plain, {
+        withStoredLeaseDetails(plain, {
           names: meta.get(keyOf('names', plain)),
           details: meta.get(keyOf('details', plain)),
         })
@@ -298,7 +298,7 @@ const corrupt = [11, 26]
 function sqliteError(file: string, error: unknown): LeaseFileError {
   const code = error instanceof Error && 'errcode' in error ? Number(error.errcode) & 0xff : 0
   const kind = corrupt.includes(code) ? 'damaged' : 'unreadable'
-  return leaseFileError(kind, file, shortReasonOf(error))
+  return leaseFileError(kind, file, errnoNameOrMessage(error))
 }
 
 export interface LeaseDatabaseOptions {

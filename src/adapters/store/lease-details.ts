@@ -40,7 +40,7 @@ export function serializeLeaseDetails({
   }
 }
 
-export function withStoredDetails(
+export function withStoredLeaseDetails(
   lease: Lease,
   { names = '', details = '' }: SerializedLeaseDetails,
 ): Lease {

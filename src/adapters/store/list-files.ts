@@ -4,7 +4,7 @@
 
 import { mkdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { StoredLists } from '../../core/effect.ts'
+import type { StoredContainerLists } from '../../core/effect.ts'
 import { listLimits } from '../../core/lists/pages.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
@@ -15,15 +15,16 @@ import { DurableFile, listDirectory, pathOf, readIfPresent } from './durable-fil
 import { decodeStateFile, encodeStateFile } from './frame.ts'
 import { unwritableError } from './store-error.ts'
 
-export const listsDirectory = (stateDirectory: string): string => join(stateDirectory, 'lists')
+export const containerListsDirectory = (stateDirectory: string): string =>
+  join(stateDirectory, 'lists')
 
 /** Stores one node's published container lists, or removes its file if it has none. Rejects with a StoreError. */
-export async function writeLists(
+export async function writeContainerLists(
   stateDirectory: string,
   owner: NodeId,
-  { node, lists }: StoredLists,
+  { node, lists }: StoredContainerLists,
 ): Promise<void> {
-  const place = { directory: listsDirectory(stateDirectory), name: node }
+  const place = { directory: containerListsDirectory(stateDirectory), name: node }
   try {
     if (lists.length === 0) return await rm(pathOf(place), { force: true })
     // Not recursive, because that would bring back a state directory that `starling down` has removed.
@@ -40,9 +41,12 @@ export async function writeLists(
  * version or under another node identity. That is safe, because the lists can be rebuilt from the leases and from
  * peers. Rejects with a StoreError.
  */
-export async function readLists(stateDirectory: string, owner: NodeId): Promise<StoredLists[]> {
-  const directory = listsDirectory(stateDirectory)
-  const all: StoredLists[] = []
+export async function readContainerLists(
+  stateDirectory: string,
+  owner: NodeId,
+): Promise<StoredContainerLists[]> {
+  const directory = containerListsDirectory(stateDirectory)
+  const all: StoredContainerLists[] = []
   for (const node of (await listDirectory(directory)).filter(isNodeId)) {
     const bytes = await readIfPresent({ directory, name: node })
     const unframed = bytes && decodeStateFile(bytes, { kind: 'lists', owner })
@@ -51,7 +55,7 @@ export async function readLists(stateDirectory: string, owner: NodeId): Promise<
   return all
 }
 
-function listsFrom(contents: unknown): StoredLists['lists'] {
+function listsFrom(contents: unknown): StoredContainerLists['lists'] {
   try {
     return expectList(contents, listLimits.lists, 'lists', decodePagedList)
   } catch {

@@ -20,7 +20,7 @@ export const isStateFile = (name: string): boolean => lasting.test(name) || temp
 
 const ofList = new RegExp(`^${nodeId}(?:\\.[0-9a-f.]+\\.tmp)?$`)
 
-export const isListFile = (name: string): boolean => ofList.test(name)
+export const isContainerListFile = (name: string): boolean => ofList.test(name)
 
 /** Returns the pid of the process that created a temporary file, or NaN for any other file. */
-export const writerPidOf = (name: string): number => Number(temporary.exec(name)?.[1])
+export const pidFromTemporaryFileName = (name: string): number => Number(temporary.exec(name)?.[1])

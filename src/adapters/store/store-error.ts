@@ -58,15 +58,24 @@ export const unwritableError = (file: string, thrown: unknown): StoreError =>
  * Builds the error for an unusable lease file. Until the problem is fixed, the agent grants no addresses, because it
  * cannot tell which are already in use.
  */
-export function leaseFileError(code: LeaseFileCode, file: string, fact: string): LeaseFileError {
+export function leaseFileError(
+  code: LeaseFileErrorCode,
+  file: string,
+  fact: string,
+): LeaseFileError {
   return new LeaseFileError(`${file} ${leaseProblems[code](fact)}: ${leaseFixes[code]}`)
 }
 
-export type LeaseFileCode = 'damaged' | 'newer-version' | 'foreign-key' | 'missing' | 'unreadable'
+export type LeaseFileErrorCode =
+  | 'damaged'
+  | 'newer-version'
+  | 'foreign-key'
+  | 'missing'
+  | 'unreadable'
 
 export class LeaseFileError extends Error {}
 
-const leaseProblems: Readonly<Record<LeaseFileCode, (fact: string) => string>> = {
+const leaseProblems: Readonly<Record<LeaseFileErrorCode, (fact: string) => string>> = {
   ...faults,
   missing: () => 'is gone, though addresses were granted',
   unreadable: (why) => `cannot be read (${why})`,
@@ -75,7 +84,7 @@ const leaseProblems: Readonly<Record<LeaseFileCode, (fact: string) => string>> =
 const rebuild =
   'restore it from a backup, or rebuild it from the running containers: starling ip adopt'
 
-const leaseFixes: Readonly<Record<LeaseFileCode, string>> = {
+const leaseFixes: Readonly<Record<LeaseFileErrorCode, string>> = {
   damaged: rebuild,
   'newer-version': 'run that version',
   'foreign-key': `it came with a copied state directory: ${rebuild}`,
@@ -84,13 +93,13 @@ const leaseFixes: Readonly<Record<LeaseFileCode, string>> = {
 }
 
 function systemError(code: 'unreadable' | 'unwritable', file: string, thrown: unknown): StoreError {
-  const name = shortReasonOf(thrown)
+  const name = errnoNameOrMessage(thrown)
   const what = `cannot be ${code === 'unreadable' ? 'read' : 'written'} (${name})`
   return new StoreError(code, { file, what, fix: fixes.get(name) ?? 'check the disk' })
 }
 
 /** Returns the system's name of an error, such as ENOSPC, or else its message. */
-export const shortReasonOf = (thrown: unknown): string =>
+export const errnoNameOrMessage = (thrown: unknown): string =>
   /^E[A-Z]+$/.test(errorCodeOf(thrown)) ? errorCodeOf(thrown) : errorMessageOf(thrown)
 
 const permissions = 'give the user that the agent runs as permission, or run it as root'

@@ -18,15 +18,15 @@ import {
   removeStaleTemporaryFiles,
 } from './durable-file.ts'
 import {
-  decodeKnownEntries,
+  decodeCachedNodeEntries,
   decodeOwnState,
   decodeStateFile,
   encodeStateFile,
-  packKnownEntries,
+  packCachedNodeEntries,
   packOwnState,
   type StateFileKind,
 } from './frame.ts'
-import { listsDirectory, readLists, writeLists } from './list-files.ts'
+import { containerListsDirectory, readContainerLists, writeContainerLists } from './list-files.ts'
 import { invalidContentError } from './store-error.ts'
 
 /**
@@ -35,7 +35,7 @@ import { invalidContentError } from './store-error.ts'
  */
 export async function openStore(directory: string, self: NodeId): Promise<Store> {
   await removeStaleTemporaryFiles(directory)
-  await removeStaleTemporaryFiles(listsDirectory(directory))
+  await removeStaleTemporaryFiles(containerListsDirectory(directory))
   const own = new DurableFile({ directory, name: 'own' }, new ReservedDiskSpace(directory))
   const known = new DurableFile({ directory, name: 'known' })
   const framed = (kind: StateFileKind, contents: unknown) =>
@@ -43,12 +43,12 @@ export async function openStore(directory: string, self: NodeId): Promise<Store>
   return {
     load: async () => {
       const stored = await readStoredState(directory, self)
-      const lists = await readLists(directory, self)
+      const lists = await readContainerLists(directory, self)
       return { ...stored, ...(lists.length > 0 && { lists }) }
     },
     persistOwn: (state) => own.replace(() => framed('own', packOwnState(state))),
-    persistKnown: (entries) => known.replace(() => framed('known', packKnownEntries(entries))),
-    persistLists: (lists) => writeLists(directory, self, lists),
+    persistKnown: (entries) => known.replace(() => framed('known', packCachedNodeEntries(entries))),
+    persistLists: (lists) => writeContainerLists(directory, self, lists),
   }
 }
 
@@ -66,7 +66,7 @@ export async function readStoredState(
     )
   return {
     own: own ?? { entry: undefined, incarnation: 0, announced: [], gateways: [] },
-    known: (await read({ directory, name: 'known' }, self, decodeKnownEntries)) ?? [],
+    known: (await read({ directory, name: 'known' }, self, decodeCachedNodeEntries)) ?? [],
   }
 }
 

@@ -15,7 +15,7 @@ export interface SuppressedLogSummary {
   readonly windowMs: number
 }
 
-export interface BurstLimiter {
+export interface LogBurstLimiter {
   admit(note: Note, level: SeverityLevel): boolean
   close(): void
 }
@@ -24,10 +24,10 @@ export interface BurstLimiter {
  * Creates a rate limiter for log lines. Each event code has an overall limit per time window, and a limit for each
  * subject. When a window ends, `summarise` reports how many lines were suppressed. Suppressed lines take no memory.
  */
-export function createBurstLimiter(
+export function createLogBurstLimiter(
   clock: Clock,
   summarise: (summary: SuppressedLogSummary) => void,
-): BurstLimiter {
+): LogBurstLimiter {
   const windows = new Map<Note['code'], Window>()
   const end = (code: Note['code'], window: Window): void => {
     window.cancel()

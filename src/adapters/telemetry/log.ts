@@ -4,12 +4,12 @@ import { Writable } from 'node:stream'
 import { isatty } from 'node:tty'
 import { type DestinationStream, pino } from 'pino'
 import pretty from 'pino-pretty'
-import type { CodeDescription, SeverityLevel } from '../../core/codes/code.ts'
+import type { DiagnosticMessage, SeverityLevel } from '../../core/codes/code.ts'
 import type { Note } from '../../core/note.ts'
 import { toPrintable } from '../../core/text/printable.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Telemetry } from '../../ports/telemetry.ts'
-import { createBurstLimiter } from './bursts.ts'
+import { createLogBurstLimiter } from './bursts.ts'
 import { type LogOutput, logOutputTo } from './log-output.ts'
 
 type Fields = Readonly<Record<string, unknown>>
@@ -32,7 +32,7 @@ export interface LogOptions {
   readonly level: 'trace' | 'debug' | 'info' | 'warn' | 'error'
   readonly format: 'auto' | 'json' | 'pretty'
   readonly clock: Clock
-  describe(note: Note): CodeDescription
+  describe(note: Note): DiagnosticMessage
   /** The file descriptor to write to. 2 is stderr. */
   readonly fd?: number
 }
@@ -60,7 +60,7 @@ export function createLogger({ level, format, clock, describe, fd = 2 }: LogOpti
     logger.warn({ lost: lost - reportedLost }, text)
     if (outlet.lost === lost) reportedLost = lost
   }
-  const bursts = createBurstLimiter(clock, ({ code, level: at, suppressed, windowMs }) =>
+  const bursts = createLogBurstLimiter(clock, ({ code, level: at, suppressed, windowMs }) =>
     write(at, `${suppressed} more of ${code} in ${windowMs / 1_000} s`, { code, suppressed }),
   )
   return {

@@ -5,18 +5,18 @@
 
 import type { Note } from '../../core/note.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
-import type { Telemetry, TimestampedNote } from '../../ports/telemetry.ts'
+import type { Telemetry, TimestampedLogEvent } from '../../ports/telemetry.ts'
 
-export type NoteFanOut = Telemetry & Pick<AgentControl, 'watch'>
+export type LogEventFanOut = Telemetry & Pick<AgentControl, 'watch'>
 
 /**
  * Forwards each note to all sinks and listeners. If a listener throws, `lost` is called and the other listeners still
  * get the note.
  */
-export function createNoteFanOut(
+export function createLogEventFanOut(
   sinks: readonly Telemetry[],
   lost: (thrown: unknown) => void,
-): NoteFanOut {
+): LogEventFanOut {
   const listeners = new Set<(note: Note) => void>()
   return {
     note: (note) => {
@@ -40,13 +40,13 @@ export function createNoteFanOut(
   }
 }
 
-export interface NoteHistory extends Telemetry {
-  last(count: number): readonly TimestampedNote[]
+export interface LogEventHistory extends Telemetry {
+  last(count: number): readonly TimestampedLogEvent[]
 }
 
-export function createNoteHistory(wallMs: () => number, most = notesMax): NoteHistory {
+export function createLogEventHistory(wallMs: () => number, most = notesMax): LogEventHistory {
   // A ring buffer. Once it is full, `next` is the oldest note.
-  const ring: TimestampedNote[] = []
+  const ring: TimestampedLogEvent[] = []
   let next = 0
   return {
     note: (note: Note) => {

@@ -14,17 +14,17 @@ export interface WebEndpoint {
   readonly port: number
   /** The names to accept in the Host header. `localhost` and IP addresses are always accepted. */
   readonly names: readonly string[]
-  readonly tls: WebTls | undefined
+  readonly tls: WebTlsConfig | undefined
 }
 
-export interface WebTls {
+export interface WebTlsConfig {
   readonly certificate: string
   readonly key: string
   /** Clients need a certificate from this authority. Undefined if they need none. */
   readonly clientCa: string | undefined
 }
 
-export class WebError extends CodedError<'listener-unusable'> {
+export class HttpListenError extends CodedError<'listener-unusable'> {
   constructor(problem: string, fix: string) {
     super('listener-unusable', `${problem}: ${fix}`)
   }
@@ -32,7 +32,7 @@ export class WebError extends CodedError<'listener-unusable'> {
 
 /**
  * Starts the server, which passes only GET and HEAD requests to `answer`. `flag` is the setting to mention in errors.
- * Rejects with a WebError if it cannot listen.
+ * Rejects with a HttpListenError if it cannot listen.
  */
 export async function startHttpServer(
   { host, port, names, tls }: WebEndpoint,
@@ -67,7 +67,7 @@ export async function startHttpServer(
     }
   })
   await once(server.listen({ host, port }), 'listening').catch((thrown) => {
-    throw new WebError(...describeListenError(thrown, { host, port }, flag))
+    throw new HttpListenError(...describeListenError(thrown, { host, port }, flag))
   })
   // Once the server is listening, errors affect only single clients and can be ignored.
   server.on('error', () => {})
@@ -109,7 +109,7 @@ function isOwnHost(host: string, names: readonly string[]): boolean {
   )
 }
 
-function tlsServer({ certificate, key, clientCa }: WebTls, flag: string): Server {
+function tlsServer({ certificate, key, clientCa }: WebTlsConfig, flag: string): Server {
   const files = { cert: read(certificate), key: read(key) }
   const clients = clientCa
     ? { ca: read(clientCa), requestCert: true, rejectUnauthorized: true }
@@ -117,7 +117,7 @@ function tlsServer({ certificate, key, clientCa }: WebTls, flag: string): Server
   try {
     return createTlsServer({ ...files, ...clients, maxHeaderSize: headerBytesMax })
   } catch (thrown) {
-    throw new WebError(
+    throw new HttpListenError(
       `the certificate for ${flag} cannot be used (${errorMessageOf(thrown)})`,
       'check --web-cert-file, --web-key-file and --web-client-ca-file: they must be PEM',
     )
@@ -128,7 +128,7 @@ function read(file: string): Buffer {
   try {
     return Buffer.from(decodeText(readFileSync(file)))
   } catch (thrown) {
-    throw new WebError(
+    throw new HttpListenError(
       `cannot read ${file} (${errorMessageOf(thrown)})`,
       'name a PEM file that the agent can read',
     )

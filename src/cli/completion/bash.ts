@@ -1,8 +1,8 @@
 /** Generates the completion script for bash. */
 
 import {
+  type ArgumentCompletion,
   type CommandGrammar,
-  type CompletionValue,
   createCompletionFormatter,
   type FlagGrammar,
   flattenCommands,
@@ -111,7 +111,7 @@ const optionCases = ({ path, flags }: CommandGrammar): string[] =>
     return `  ${patterns}) kind='${kindOf(value)}' ;;`
   })
 
-const takesValue = (flag: FlagGrammar): flag is FlagGrammar & { value: CompletionValue } =>
+const takesValue = (flag: FlagGrammar): flag is FlagGrammar & { value: ArgumentCompletion } =>
   flag.value !== undefined
 
 /**

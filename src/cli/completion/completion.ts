@@ -1,8 +1,8 @@
 /** Implements `starling completion`, which prints a shell's completion script. */
 
-import { schemaOf } from '../../config/schema.ts'
+import { settingsSchemaOf } from '../../config/schema.ts'
 import { catalogueOf } from '../../messages/catalogue.ts'
-import type { CommandRunner } from '../command-runner.ts'
+import type { CommandRegistrationContext } from '../command-runner.ts'
 import { allMessageCodes } from '../help.ts'
 import { exitCode } from '../session.ts'
 import { addSettingsHelp } from '../settings-help.ts'
@@ -15,16 +15,16 @@ const scripts = { bash: bashScript, zsh: zshScript, fish: fishScript } as const
 
 export type Shell = keyof typeof scripts
 
-export function printCompletionScript(runner: CommandRunner, shell: Shell): number {
+export function printCompletionScript(runner: CommandRegistrationContext, shell: Shell): number {
   process.stdout.write(completionScript(runner, shell))
   return exitCode.fine
 }
 
 /** Generates the script for a shell. Adds the settings' flags to `program`, which must not have them yet. */
 export function completionScript(
-  { program, features }: Pick<CommandRunner, 'program' | 'features'>,
+  { program, features }: Pick<CommandRegistrationContext, 'program' | 'features'>,
   shell: Shell,
 ): string {
-  addSettingsHelp(program, schemaOf(features))
+  addSettingsHelp(program, settingsSchemaOf(features))
   return scripts[shell](grammarOf(program, allMessageCodes(catalogueOf(features))))
 }

@@ -2,7 +2,7 @@
 
 import type { Argument, Command, Option } from 'commander'
 
-export type CompletionValue =
+export type ArgumentCompletion =
   | { readonly type: 'anything' | 'file' | 'directory' }
   | { readonly type: 'one-of'; readonly words: readonly string[] }
   /** Values that `starling complete` fetches from the running agent. */
@@ -15,7 +15,7 @@ export interface FlagGrammar {
   readonly names: readonly string[]
   readonly about: string
   /** Undefined if the flag takes no value. */
-  readonly value: CompletionValue | undefined
+  readonly value: ArgumentCompletion | undefined
   readonly isRepeatable: boolean
 }
 
@@ -25,7 +25,7 @@ export interface CommandGrammar {
   readonly about: string
   readonly steps: readonly CommandGrammar[]
   readonly flags: readonly FlagGrammar[]
-  readonly values: readonly CompletionValue[]
+  readonly values: readonly ArgumentCompletion[]
   /** True if the last positional argument may be repeated. */
   readonly isVariadic: boolean
 }
@@ -48,7 +48,7 @@ interface Notation extends Readonly<Record<'anything' | 'file' | 'directory', st
 
 export const createCompletionFormatter =
   (notation: Notation) =>
-  (word: CompletionValue): string => {
+  (word: ArgumentCompletion): string => {
     if (word.type === 'one-of') return notation.oneOf(word.words.join(' '))
     return word.type === 'from-agent' ? notation.fromAgent(word.what) : notation[word.type]
   }
@@ -65,7 +65,7 @@ export const flattenCommands = (step: CommandGrammar): CommandGrammar[] => [
 function stepOf(
   command: Command,
   path: readonly string[],
-  known: ReadonlyMap<string, CompletionValue>,
+  known: ReadonlyMap<string, ArgumentCompletion>,
 ): CommandGrammar {
   const name = path.join(' ')
   const { registeredArguments: values } = command
@@ -99,13 +99,13 @@ function flagOf(option: Option): FlagGrammar {
 }
 
 /** Derives the type of a flag's value from its placeholder in the help, such as `<path>`. */
-function flagWord(name: string): CompletionValue {
+function flagWord(name: string): ArgumentCompletion {
   if (name === 'path' || name === 'file') return { type: 'file' }
   if (name === 'directory') return { type: 'directory' }
   return name.includes('|') ? oneOf(name.split('|')) : { type: 'anything' }
 }
 
-function valueWord(command: string, argument: Argument): CompletionValue {
+function valueWord(command: string, argument: Argument): ArgumentCompletion {
   if (argument.argChoices) return oneOf(argument.argChoices)
   if (command === 'evict') return { type: 'from-agent', what: 'nodes' }
   if (command === 'withdraw') return { type: 'from-agent', what: 'announced' }
@@ -113,4 +113,4 @@ function valueWord(command: string, argument: Argument): CompletionValue {
   return argument.name() === 'file' ? { type: 'file' } : { type: 'anything' }
 }
 
-const oneOf = (words: readonly string[]): CompletionValue => ({ type: 'one-of', words })
+const oneOf = (words: readonly string[]): ArgumentCompletion => ({ type: 'one-of', words })

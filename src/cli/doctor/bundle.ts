@@ -41,7 +41,7 @@ export interface BundleOptions {
 }
 
 /** Returns an error message if `path` already exists, or else undefined. */
-export const checkBundlePath = (path: string): string | undefined =>
+export const checkBundlePathIsFree = (path: string): string | undefined =>
   existsSync(path) ? `${path} is there already: remove it, or name another file` : undefined
 
 /** Writes the bundle. Resolves with an error message, or with undefined on success. */
@@ -103,7 +103,7 @@ export async function writeBundle(options: BundleOptions): Promise<string | unde
     return undefined
   } catch (thrown) {
     const code = errorCodeOf(thrown)
-    if (code === 'EEXIST') return checkBundlePath(path)
+    if (code === 'EEXIST') return checkBundlePathIsFree(path)
     return `${path} cannot be written (${code}): name a file where you may write`
   }
 }

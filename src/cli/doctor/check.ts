@@ -90,7 +90,7 @@ export interface DoctorFacts {
   /**
    * The results of probing other nodes' subnets. Undefined if nothing was probed, in which case `unprobed` says why.
    */
-  readonly reachability: Reachability | undefined
+  readonly reachability: GatewayReachability | undefined
   readonly unprobed: string | undefined
 }
 
@@ -121,7 +121,7 @@ export interface SeedFacts {
   readonly answer: TcpProbeResult | undefined
 }
 
-export interface Reachability {
+export interface GatewayReachability {
   readonly from: readonly string[]
   readonly probed: readonly GatewayProbe[]
   /** The number of nodes that were not probed. */

@@ -1,7 +1,7 @@
 /** Checks the agent's state and whether other hosts are reachable. */
 
 import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
-import { nestedProblems } from '../../messages/status/problems.ts'
+import { nestProblemsUnderCauses } from '../../messages/status/problems.ts'
 import {
   type AgentFacts,
   type CheckFinding,
@@ -107,7 +107,7 @@ function ifAgentRuns(evaluate: (agent: AgentFacts) => CheckFinding): DoctorCheck
 }
 
 function checkProblems({ status }: AgentFacts): CheckFindings {
-  const nested = nestedProblems(status.problems, problemsMax)
+  const nested = nestProblemsUnderCauses(status.problems, problemsMax)
   const shown = nested.filter(({ code }) => !clockCodes.includes(code))
   const findings = shown.map(({ code, level, message, mend: fix, depth }): CheckFinding => {
     const text = `${message} [${code}]`

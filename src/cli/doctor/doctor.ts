@@ -30,7 +30,7 @@ export async function doctorCommand(
   const loaded = loadConfigOrReport(rest, ['--json', '--all', '--anonymize', '--bundle'], features)
   if (!loaded) return exitCode.usage
   const packer = bundle === undefined ? undefined : await import('./bundle.ts')
-  const taken = bundle === undefined ? undefined : packer?.checkBundlePath(bundle)
+  const taken = bundle === undefined ? undefined : packer?.checkBundlePathIsFree(bundle)
   if (taken) return reportFailure(wanted, 'bundle-unwritable', taken)
   const settings = loaded.settings.map(stringifySetting)
   const facts = await gatherFacts(

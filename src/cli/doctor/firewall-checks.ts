@@ -9,7 +9,7 @@ import {
 import { evaluateIgnoringUnknownRules } from '../../adapters/firewall/verdict.ts'
 import { overlaps } from '../../core/ip/prefix.ts'
 import { formatShortList } from '../../core/text/listed.ts'
-import { unlimitedForwardingFix, unlimitedForwardingWarning } from '../unlimited-forwarding.ts'
+import { openRouterAdvice, openRouterWarning } from '../unlimited-forwarding.ts'
 import {
   type CheckFindings,
   type DoctorCheck,
@@ -93,9 +93,7 @@ export const firewallChecks: readonly DoctorCheck[] = [
     // Report a warning or nothing, but never `ok`. When run in a container, the doctor cannot tell whether starling
     // enabled forwarding, so an empty `unlimited` list does not prove that the host is safe.
     evaluate: ({ unlimited }) =>
-      unlimited.length > 0
-        ? warningFinding(unlimitedForwardingWarning(unlimited), unlimitedForwardingFix)
-        : [],
+      unlimited.length > 0 ? warningFinding(openRouterWarning(unlimited), openRouterAdvice) : [],
   },
 ]
 

@@ -3,7 +3,7 @@
 import { access, constants } from 'node:fs/promises'
 import {
   evaluateForwardChains,
-  findFamiliesWithOpenForwarding,
+  findOpenRouterIpFamilies,
   readIptables,
 } from '../../adapters/doctor/forwarding.ts'
 import { readKernelModules } from '../../adapters/doctor/modules.ts'
@@ -19,7 +19,7 @@ import {
   readNetworkdFacts,
   readNetworkManagerFacts,
 } from '../../adapters/doctor/services.ts'
-import { measureFsync, readStateDirectory } from '../../adapters/doctor/state-directory.ts'
+import { measureFsync, readStateDirectorySpace } from '../../adapters/doctor/state-directory.ts'
 import { ownTablesOf } from '../../adapters/firewall/own-tables.ts'
 import {
   mapConcurrently,
@@ -41,7 +41,7 @@ import {
   parseDoctorSettings,
   type SeedFacts,
 } from './check.ts'
-import { crossCheckWithAgent, probeGateways } from './reachability.ts'
+import { crossCheckWithAgentProbes, probeGateways } from './reachability.ts'
 
 /** Collects all facts. Uses the running agent's settings, or `given` if no agent responds. */
 export async function gatherFacts(
@@ -65,7 +65,7 @@ export async function gatherFacts(
   const places = seeds.flatMap(({ addresses }) => addresses)
   const uplink =
     answering?.status.uplink || setup.interface || guessUplink(routes.routes, places, setup.bridge)
-  const state = await readStateDirectory(setup.stateDir)
+  const state = await readStateDirectorySpace(setup.stateDir)
   const present = [uplink, setup.bridge].filter((link) => links.has(link))
   const reachability = answering?.isHere
     ? await probeGateways(answering, setup.port, all)
@@ -109,10 +109,10 @@ export async function gatherFacts(
     iptables,
     forwarding,
     seeds,
-    unlimited: await findFamiliesWithOpenForwarding(ownTablesOf(features)),
+    unlimited: await findOpenRouterIpFamilies(ownTablesOf(features)),
     reachability:
       answering && typeof reachability === 'object'
-        ? await crossCheckWithAgent(reachability, answering, () => askAgent(socket, features))
+        ? await crossCheckWithAgentProbes(reachability, answering, () => askAgent(socket, features))
         : undefined,
     unprobed: typeof reachability === 'string' ? reachability : undefined,
   }

@@ -2,9 +2,9 @@
 
 import type { KernelModule, ModuleAvailability } from '../../adapters/doctor/modules.ts'
 import {
+  consequencesOfMissingModules,
   formatMissingModules,
   type MissingModules,
-  missingModuleImpacts,
   missingModulesAdvice,
   moduleInstallAdvice,
   parseMissingModules,
@@ -43,21 +43,24 @@ function needsOf({
 }: DoctorSettings): ModuleRequirement[] {
   const guarding = [...natModules, 'nft_masq', 'nft_nat', 'nft_ct', 'nft_fib_inet'] as const
   const needs: (ModuleRequirement | false)[] = [
-    bridge !== '' && { modules: ['bridge', 'veth'], loss: missingModuleImpacts.bridge },
-    masquerades && { modules: [...natModules, 'nft_masq'], loss: missingModuleImpacts.masquerade },
+    bridge !== '' && { modules: ['bridge', 'veth'], loss: consequencesOfMissingModules.bridge },
+    masquerades && {
+      modules: [...natModules, 'nft_masq'],
+      loss: consequencesOfMissingModules.masquerade,
+    },
     // These modules are not always needed. Legacy iptables works without nft_compat, and a host whose firewall already
     // passes container traffic needs neither.
     opens && {
       modules: ['nft_compat', 'xt_comment'],
-      loss: missingModuleImpacts.opening,
+      loss: consequencesOfMissingModules.opening,
       mayDoWithout: true,
     },
     wraps && {
       modules: ['vxlan', ...guarding],
-      loss: missingModuleImpacts.tunnel,
+      loss: consequencesOfMissingModules.tunnel,
       mayDoWithout: written.get('tunnel') !== 'always',
     },
-    wireguardPort > 0 && { modules: guarding, loss: missingModuleImpacts.encryption },
+    wireguardPort > 0 && { modules: guarding, loss: consequencesOfMissingModules.encryption },
     wireguardPort > 0 && {
       modules: ['wireguard'],
       loss: 'encryption needs the slower wireguard-go',

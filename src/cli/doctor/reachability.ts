@@ -8,7 +8,7 @@ import { mapConcurrently, probeTcp } from '../../adapters/host/probe.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
 import type { ClaimMessage } from '../../wire/proto/starling.ts'
-import type { AgentFacts, GatewayProbe, Reachability } from './check.ts'
+import type { AgentFacts, GatewayProbe, GatewayReachability } from './check.ts'
 
 /**
  * How many gateways are probed without `--all`. This is enough to detect a network that drops packets, and takes only
@@ -20,7 +20,7 @@ export async function probeGateways(
   { status, claims, peers }: Pick<AgentFacts, 'status' | 'claims' | 'peers'>,
   port: number,
   all: boolean,
-): Promise<Reachability | string> {
+): Promise<GatewayReachability | string> {
   const own = status.claims.filter(({ state }) => state === 'confirmed')
   if (own.length === 0) return 'this node has no confirmed subnet to send tests from'
   // The nodes to probe: all whose hosts should be up. That includes hosts whose agent is stopped, because a refused
@@ -60,11 +60,11 @@ const noticeMs = 8_000
  * own probes to it keep succeeding. The remote host's INPUT rules may drop the test connection even though container
  * traffic passes.
  */
-export async function crossCheckWithAgent(
-  reachability: Reachability,
+export async function crossCheckWithAgentProbes(
+  reachability: GatewayReachability,
   agent: AgentFacts,
   askAgain: () => Promise<AgentFacts | string>,
-): Promise<Reachability> {
+): Promise<GatewayReachability> {
   const working = ({ routes }: AgentFacts, { outcome, gateway }: GatewayProbe) =>
     outcome === 'silent'
       ? routes.find((route) => route.path?.state === 'works' && gatewayOfClaim(route) === gateway)

@@ -1,12 +1,12 @@
 /** Formats the doctor's findings by group. The verdict comes last, where it stays on the screen. */
 
 import { colourize, formatTable, type TableColumn, wrapText } from '../layout.ts'
-import type { CheckVerdict, GatewayProbe, Reachability, ReportLine } from './check.ts'
+import type { CheckVerdict, GatewayProbe, GatewayReachability, ReportLine } from './check.ts'
 import { checkGroups, worstVerdict } from './checks.ts'
 
 export function formatReport(
   lines: readonly ReportLine[],
-  reachability: Reachability | undefined,
+  reachability: GatewayReachability | undefined,
 ): string[] {
   const printed = checkGroups.flatMap((group) => {
     const own = lines.filter((line) => line.group === group)
@@ -30,7 +30,7 @@ function lineText({ verdict, code, message, mend: fix }: ReportLine): string[] {
   return [...wrapText(head, message), ...(fix === '' ? [] : wrapText(`${margin}-> `, fix))]
 }
 
-function reachabilityText(reachability: Reachability | undefined): string[] {
+function reachabilityText(reachability: GatewayReachability | undefined): string[] {
   if (!reachability || reachability.probed.length === 0) return []
   const worst = [...reachability.probed].sort((a, b) => severityOf(b) - severityOf(a))
   const more = worst.length - shownMax

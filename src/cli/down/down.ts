@@ -3,15 +3,15 @@
  * command is safe to repeat.
  */
 
-import { findFamiliesWithOpenForwarding } from '../../adapters/doctor/forwarding.ts'
+import { findOpenRouterIpFamilies } from '../../adapters/doctor/forwarding.ts'
 import { ownTablesOf } from '../../adapters/firewall/own-tables.ts'
-import { schemaOf } from '../../config/schema.ts'
+import { settingsSchemaOf } from '../../config/schema.ts'
 import { formatShortList } from '../../core/text/listed.ts'
-import { type CliFeatures, loadRuntimes } from '../feature.ts'
+import { type CliFeatures, loadContainerRuntimes } from '../feature.ts'
 import type { RuntimeLeftovers } from '../runtime.ts'
 import { CommandError, exitCode, parseOutputFlags, printJson } from '../session.ts'
 import { StepReporter } from '../steps.ts'
-import { unlimitedForwardingWarning } from '../unlimited-forwarding.ts'
+import { openRouterWarning } from '../unlimited-forwarding.ts'
 import { disableService, isServiceActiveOrEnabled } from '../up/service.ts'
 import { installDirectory, isTarballInstalled } from '../up/tarball.ts'
 import { findInstallation, type Installation, removeSettings } from './installation.ts'
@@ -25,7 +25,7 @@ export async function downCommand(args: readonly string[], features: CliFeatures
   if (process.getuid?.() !== 0)
     throw new CommandError('not-removed', 'only root can take this host down: use sudo')
   const installation = await findInstallation(
-    schemaOf(features),
+    settingsSchemaOf(features),
     args.filter((arg) => !flags.includes(arg)),
     flags,
   )
@@ -47,7 +47,7 @@ async function takeDown(
   steps: StepReporter,
 ): Promise<void> {
   const remains: RuntimeLeftovers[] = []
-  for (const runtime of await loadRuntimes(features))
+  for (const runtime of await loadContainerRuntimes(features))
     remains.push(await runtime.findLeftovers(installation))
   await refuseWhileInUse(installation, remains)
   await withAgentRunning(installation, steps, async () => {
@@ -61,9 +61,9 @@ async function takeDown(
   // On a host without Docker, forwarding is left on because another program may rely on it. Warn if no firewall
   // restricts it.
   const unlimited =
-    steps.all.length > 0 ? await findFamiliesWithOpenForwarding(ownTablesOf(features)) : []
+    steps.all.length > 0 ? await findOpenRouterIpFamilies(ownTablesOf(features)) : []
   if (unlimited.length > 0)
-    steps.print('firewall', `${unlimitedForwardingWarning(unlimited)} until its next boot`)
+    steps.print('firewall', `${openRouterWarning(unlimited)} until its next boot`)
 }
 
 async function refuseWhileInUse(

@@ -3,12 +3,12 @@
 import { existsSync } from 'node:fs'
 import { readdir, readFile, rm, rmdir, writeFile } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
-import { isListFile, isStateFile } from '../../adapters/store/state-files.ts'
+import { isContainerListFile, isStateFile } from '../../adapters/store/state-files.ts'
 import { ApiError, withApiClient } from '../../api/client.ts'
 import { loadConfig } from '../../config/config.ts'
 import type { Config } from '../../config/derived.ts'
 import type { Environment } from '../../config/environment.ts'
-import { readKeysFile } from '../../config/file.ts'
+import { readKeyListFile } from '../../config/file.ts'
 import { readFlags } from '../../config/flags.ts'
 import { keyChangesFileOf } from '../../config/key-changes.ts'
 import { configFileVariable, flagNameOf } from '../../config/names.ts'
@@ -18,7 +18,7 @@ import { errorCodeOf } from '../../ports/errors.ts'
 import { normalizeEnvironment } from '../../wire/files/text.ts'
 import type { InstalledAgent } from '../runtime.ts'
 import { CommandError, fetchStatus, queryTimeoutMs } from '../session.ts'
-import { draftFilePathOf } from '../settings-file.ts'
+import { temporaryFilePathOf } from '../settings-file.ts'
 import type { StepReporter } from '../steps.ts'
 import {
   defaultSettingsPath,
@@ -127,7 +127,7 @@ export async function removeSettings(
     ...(path ? [path] : []),
     ...[...ownKeys].flatMap((each) => [each, keyChangesFileOf(each)]),
   ]
-    .flatMap((each) => [each, draftFilePathOf(each)])
+    .flatMap((each) => [each, temporaryFilePathOf(each)])
     .filter(existsSync)
   const named = [clusterKeyFile, clusterKeyAcceptFile, joinTokenFile].flatMap((each) => each ?? [])
   const others = [
@@ -176,7 +176,7 @@ async function keyFilesIn(directory: string): Promise<string[]> {
     .filter((entry) => entry.isFile())
     .map(({ name }) => join(directory, name))
     .filter((file) => {
-      const keys = readKeysFile(file, file)
+      const keys = readKeyListFile(file, file)
       return !('mend' in keys) && keys.length > 0
     })
 }
@@ -194,6 +194,6 @@ async function removeFiles(paths: readonly string[]): Promise<void> {
  */
 async function removeLists(directory: string): Promise<void> {
   const names = await readdir(directory)
-  for (const name of names.filter(isListFile)) await rm(join(directory, name))
-  if (names.every(isListFile)) await rmdir(directory)
+  for (const name of names.filter(isContainerListFile)) await rm(join(directory, name))
+  if (names.every(isContainerListFile)) await rmdir(directory)
 }

@@ -1,16 +1,16 @@
 /** Removes what an agent has left in the kernel. */
 
 import { readProgramOutput } from '../../adapters/doctor/fact.ts'
-import { findFirewallLeftovers, removeRules } from '../../adapters/firewall/leftovers.ts'
+import { findFirewallLeftovers, removeOwnFirewallRules } from '../../adapters/firewall/leftovers.ts'
 import type { Config } from '../../config/derived.ts'
-import type { TableDefinition } from '../../core/kernel/tables/table.ts'
+import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import {
   firewallTableName,
   isOwnBridge,
   tunnelDeviceName,
   wireguardDeviceNameFor,
 } from '../../core/text/device-names.ts'
-import { nftCrashFix } from '../../core/text/nft-crash.ts'
+import { adviceIfNftCrashed } from '../../core/text/nft-crash.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import { CommandError } from '../session.ts'
 import type { StepReporter } from '../steps.ts'
@@ -30,7 +30,7 @@ export async function bridgePorts(config: Config): Promise<string[]> {
 
 export async function removeKernelState(
   config: Config,
-  ownTables: readonly TableDefinition[],
+  ownTables: readonly NftTableDefinition[],
   steps: StepReporter,
 ): Promise<void> {
   const { protocol, table, bridge } = config
@@ -63,11 +63,11 @@ export async function removeKernelState(
       ip('link', 'set', 'dev', bridge, 'type', 'bridge', ...unfiltered),
     )
   await steps.perform('firewall', ['remove', "starling's rules"], () =>
-    removeRules(name, ownTables).catch((thrown) => {
+    removeOwnFirewallRules(name, ownTables).catch((thrown) => {
       const parts = [
         'cannot remove the firewall rules',
         errorMessageOf(thrown),
-        nftCrashFix(errorMessageOf(thrown)),
+        adviceIfNftCrashed(errorMessageOf(thrown)),
       ]
       throw new CommandError('not-removed', parts.filter(Boolean).join(': '))
     }),

@@ -8,7 +8,7 @@ import { ApiError, withApiClient } from '../../api/client.ts'
 import type { Config } from '../../config/derived.ts'
 import { pollUntil } from '../../ports/clock.ts'
 import { systemClock } from '../../ports/system-clock.ts'
-import { actionTimeoutMs, CommandError, fetchStatus, queryTimeoutMs } from '../session.ts'
+import { CommandError, fetchStatus, mutatingCallTimeoutMs, queryTimeoutMs } from '../session.ts'
 import type { StepReporter } from '../steps.ts'
 import { stopService } from '../up/service.ts'
 import type { Installation } from './installation.ts'
@@ -65,7 +65,7 @@ export async function leaveCluster({ config }: Installation, steps: StepReporter
       const left = await agent.call(
         'Leave',
         { force: hasOwnBridge(config) },
-        actionTimeoutMs + queryTimeoutMs,
+        mutatingCallTimeoutMs + queryTimeoutMs,
       )
       // `unconfirmed` means that no peer confirmed the leave. Older agents never set it, so also keep what `hasPeer`
       // found above.

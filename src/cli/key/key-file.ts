@@ -4,7 +4,7 @@ import { readIdentity } from '../../adapters/store/identity.ts'
 import { ApiError, withApiClient } from '../../api/client.ts'
 import { formatKeyChanges, keyChangesFileOf } from '../../config/key-changes.ts'
 import type { KeyHistory } from '../../wire/key-history.ts'
-import { actionTimeoutMs, CommandError, type CommonOptions } from '../session.ts'
+import { CommandError, type CommonOptions, mutatingCallTimeoutMs } from '../session.ts'
 import { findSettingsFile, rewriteFile, settingNotInFileError } from '../settings-file.ts'
 
 export interface KeyFile extends KeyHistory {
@@ -53,7 +53,7 @@ export async function writeKeyFile({ path }: KeyFile, { key, changes }: KeyHisto
 
 export async function reloadKey(socket: string): Promise<void> {
   const answer = await withApiClient(socket, (agent) =>
-    agent.call('ReloadKey', {}, actionTimeoutMs),
+    agent.call('ReloadKey', {}, mutatingCallTimeoutMs),
   )
   if (!(answer instanceof ApiError)) return
   throw new CommandError(

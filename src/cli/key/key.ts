@@ -13,8 +13,8 @@ import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
 import {
   encodeKeyChange,
   type KeyChange,
+  keyedNodeIdHashesOf,
   parseKeyChange,
-  shortNodeTagsOf,
 } from '../../wire/cluster-key.ts'
 import { decodeText } from '../../wire/files/text.ts'
 import {
@@ -99,7 +99,7 @@ export async function switchKey(word: string, options: KeyOptions): Promise<numb
   return exitCode.fine
 }
 
-export async function showKeySwitchCommand(options: CommonOptions): Promise<number> {
+export async function printCommandToSwitchKey(options: CommonOptions): Promise<number> {
   const change = (await findKeyFile(options)).changes.at(-1)
   if (!change)
     throw new CommandError(
@@ -212,7 +212,7 @@ async function apply(
   if (!file.isRunning)
     return steps.print('service', 'no agent runs; it takes the key when it starts')
   if (!steps.isDry) await reloadKey(file.socket)
-  const tags = shortNodeTagsOf(change.key, idsOf(nodes))
+  const tags = keyedNodeIdHashesOf(change.key, idsOf(nodes))
   const roster = new Set(change.roster)
   const remaining = new Set((await fetchNodes(file.socket)).map(({ node }) => node))
   const dropped = nodes.filter(({ node, self }, at) =>

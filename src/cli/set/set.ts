@@ -3,13 +3,13 @@
 import { ApiError, withApiClient } from '../../api/client.ts'
 import { stringifySetting } from '../../config/config.ts'
 import type { SettingEdits } from '../../config/edit.ts'
-import { schemaOf } from '../../config/schema.ts'
-import { isSubnet } from '../../core/ip/pool.ts'
+import { settingsSchemaOf } from '../../config/schema.ts'
+import { isSubnetOfPool } from '../../core/ip/pool.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
 import { formatCountedNoun } from '../../core/text/listed.ts'
 import { summarizeStatus } from '../../messages/status/verdict.ts'
 import type { StatusResponse } from '../../wire/proto/starling.ts'
-import { loadRuntimes } from '../feature.ts'
+import { loadContainerRuntimes } from '../feature.ts'
 import { CommandError, type CommonOptions, exitCode, fetchStatus, printJson } from '../session.ts'
 import {
   findSettingsFile,
@@ -23,9 +23,9 @@ import { connectRuntimes, type DetectedRuntime } from '../up/runtimes.ts'
 import {
   hasServiceFailed,
   isServiceActiveOrEnabled,
-  lastLogError,
-  restartCommand,
+  readLastJournalError,
   restartService,
+  serviceRestartCommand,
 } from '../up/service.ts'
 import { parseEdits, planEdits, type SettingsChangePlan } from './plan.ts'
 
@@ -41,7 +41,10 @@ export async function changeSettings(
   options: SetOptions,
 ): Promise<number> {
   const steps = StepReporter.of(options)
-  const edits = parseEdits(schemaOf(options.features), { assignments, unset: options.unset ?? [] })
+  const edits = parseEdits(settingsSchemaOf(options.features), {
+    assignments,
+    unset: options.unset ?? [],
+  })
   const run = () => change(edits, options, steps)
   const { code, needsRestart } = await (steps.isDry ? run() : withSettingsLock(options.socket, run))
   if (options.json)
@@ -89,7 +92,7 @@ async function change(
   let status: StatusResponse | undefined
   try {
     if (isCurrent) steps.print('service', 'the agent already runs with these settings')
-    else await steps.perform('service', ['run', restartCommand.join(' ')], restartService)
+    else await steps.perform('service', ['run', serviceRestartCommand.join(' ')], restartService)
     if (!steps.isDry) status = await wait()
   } catch (thrown) {
     throw thrown instanceof CommandError && text !== undefined ? await restore(file, plan) : thrown
@@ -140,7 +143,7 @@ async function refuseLostSubnets({ config }: SettingsChangePlan, socket: string)
   if (status instanceof ApiError) return
   for (const { prefix: text, used } of status.subnets) {
     const prefix = parsePrefix(text)
-    if (used === 0 || !prefix || config.pools.some((pool) => isSubnet(pool, prefix))) continue
+    if (used === 0 || !prefix || config.pools.some((pool) => isSubnetOfPool(pool, prefix))) continue
     throw new CommandError(
       'leases-live',
       `nothing was changed, because this host would lose ${text}, and with it ${formatCountedNoun(used, 'address', 'addresses')} in use: see "Change the pool" in docs/guides/operations.md`,
@@ -153,7 +156,7 @@ async function restore(
   { path }: SettingsFile,
   { before }: SettingsChangePlan,
 ): Promise<CommandError> {
-  const cause = await lastLogError(performance.timeOrigin)
+  const cause = await readLastJournalError(performance.timeOrigin)
   await rewriteFile(path, before)
   const isBack = await restartService().then(
     async () => !(await hasServiceFailed()),
@@ -171,7 +174,7 @@ async function outdatedRuntimes(
   { features }: CommonOptions,
 ): Promise<DetectedRuntime[]> {
   const found: DetectedRuntime[] = []
-  for (const runtime of config.bridge === '' ? [] : await loadRuntimes(features)) {
+  for (const runtime of config.bridge === '' ? [] : await loadContainerRuntimes(features)) {
     const connection = await runtime.refresh?.(config)
     if (connection) found.push({ ...connection, runtime })
   }

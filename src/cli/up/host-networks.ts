@@ -14,7 +14,7 @@ import { guessUplink } from '../doctor/gather.ts'
  * Returns the prefixes that this host uses: its routes, addresses and name servers, and Docker's configured address
  * pools.
  */
-export async function usedNetworks(): Promise<Prefix[]> {
+export async function readPrefixesUsedByHost(): Promise<Prefix[]> {
   const [{ routes }, docker] = await Promise.all([readRoutes(), readDockerFacts(new Map())])
   const own = Object.values(networkInterfaces()).flatMap((all = []) =>
     all.map(({ cidr }) => cidr ?? ''),
@@ -32,7 +32,7 @@ export async function usedNetworks(): Promise<Prefix[]> {
 /**
  * Predicts the agent's next hops: the addresses of this host through which other hosts will route to its containers.
  */
-export async function likelyNextHops(config: Config): Promise<string[]> {
+export async function guessOwnNextHops(config: Config): Promise<string[]> {
   if (config.nextHops.length > 0) return config.nextHops.map(({ text }) => text)
   const routes = (await readRoutes()).routes.filter(
     ({ link }) => !/^(docker|podman|veth|br-)/.test(link),

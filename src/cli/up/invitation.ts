@@ -5,17 +5,17 @@
 import { resolveName } from '../../adapters/host/probe.ts'
 import { isExplicitlySet } from '../../config/config.ts'
 import {
+  clusterWideSettingKeys,
   encodeInvitation,
   keyChangesFieldName,
-  mustMatchSettingKeys,
-  sharedSettingKeys,
+  settingKeysThatMustMatch,
 } from '../../config/invitation.ts'
 import { formatKeyChanges } from '../../config/key-changes.ts'
 import { parseAddress } from '../../core/ip/address.ts'
 import { unfinishedKeyChanges } from '../../wire/key-history.ts'
 import type { PeerMessage, StatusResponse } from '../../wire/proto/starling.ts'
 import { parseSeedEndpoint } from '../../wire/seed.ts'
-import { effectiveValues, type UpPlan } from './plan.ts'
+import { effectiveSettingValues, type UpCommandPlan } from './plan.ts'
 
 const seedsMax = 3
 const addressesMax = 64
@@ -24,8 +24,8 @@ const addressesMax = 64
  * Builds the invitation, or returns an empty string if this host has no usable address. `status` is undefined if no
  * agent is running.
  */
-export function buildInvitation(
-  plan: UpPlan,
+export function buildJoinInvitation(
+  plan: UpCommandPlan,
   nextHops: readonly string[],
   seeds: readonly string[],
   status?: Pick<StatusResponse, 'keyIds' | 'staged'>,
@@ -34,12 +34,13 @@ export function buildInvitation(
     (text) => !text.startsWith('fe80:'),
   )
   if (own === undefined) return ''
-  const keys = sharedSettingKeys(plan.schema).filter(
+  const keys = clusterWideSettingKeys(plan.schema).filter(
     (key) =>
       isExplicitlySet(plan, key) ||
-      (mustMatchSettingKeys(plan.schema).includes(key) && effectiveValues(plan, key).length > 0),
+      (settingKeysThatMustMatch(plan.schema).includes(key) &&
+        effectiveSettingValues(plan, key).length > 0),
   )
-  const values = new Map(keys.map((key) => [key, effectiveValues(plan, key)]))
+  const values = new Map(keys.map((key) => [key, effectiveSettingValues(plan, key)]))
   const { keyChanges, staged } = plan.config
   // Include only those rollouts of settings (`staged`) and key rotations that are still in progress. A new host does
   // not need the finished ones, and older versions of starling would reject them.

@@ -10,12 +10,12 @@ import {
   loadConfig,
   stringifySetting,
 } from '../../config/config.ts'
-import { hasSmallSubnets, pairPoolsWithSubnetLengths } from '../../config/derived.ts'
+import { hasUndersizedSubnets, pairPoolsWithSubnetLengths } from '../../config/derived.ts'
 import { toDisplayValue } from '../../config/effective.ts'
 import { type Environment, readEnvironment } from '../../config/environment.ts'
 import { formatSettingsFile } from '../../config/file.ts'
 import { readFlags } from '../../config/flags.ts'
-import { keyChangesFieldName, mustMatchSettingKeys } from '../../config/invitation.ts'
+import { keyChangesFieldName, settingKeysThatMustMatch } from '../../config/invitation.ts'
 import { keyChangesFileOf, parseKeyChanges } from '../../config/key-changes.ts'
 import { configFileVariable, environmentVariableOf, flagNameOf } from '../../config/names.ts'
 import type { SettingsSchema } from '../../config/schema.ts'
@@ -27,14 +27,14 @@ import {
   type SettingsSource,
 } from '../../config/source.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
-import { findUnusedPool, poolClashesWith } from '../../core/ip/unused-pool.ts'
+import { findUnusedPool, isPoolInConflictWith } from '../../core/ip/unused-pool.ts'
 import { quoteShellWord } from '../../core/text/shell-word.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
 import { normalizeEnvironment } from '../../wire/files/text.ts'
 import { CommandError } from '../session.ts'
 import { defaultSettingsPath, serviceEnvironmentFile } from './service.ts'
 
-export interface UpRequest {
+export interface UpCommandRequest {
   readonly schema: SettingsSchema
   /** The command's arguments and environment. `others` lists the command's own flags, which are not settings. */
   readonly args: readonly string[]
@@ -47,7 +47,7 @@ export interface UpRequest {
   readonly used: readonly Prefix[]
 }
 
-export interface UpPlan extends LoadedConfig {
+export interface UpCommandPlan extends LoadedConfig {
   /**
    * The path of the settings file. Undefined if the systemd service is configured only through environment variables.
    */
@@ -60,11 +60,11 @@ export interface UpPlan extends LoadedConfig {
  * Combines the flags, the invitation and the host's existing settings. Throws a CommandError if they are invalid or
  * conflict.
  */
-export function planSettings(request: UpRequest): UpPlan {
+export function planSettings(request: UpCommandRequest): UpCommandPlan {
   const { schema, serviceEnv } = request
   const invitation = request.invitation && new Map(request.invitation)
   invitation?.delete(keyChangesFieldName)
-  const essential = mustMatchSettingKeys(schema)
+  const essential = settingKeysThatMustMatch(schema)
   const env = normalizeEnvironment(request.env)
   const flags = readFlags(schema, withBareValues(request), request.others)
   const given = valuesIn([readEnvironment(schema, env), flags])
@@ -109,7 +109,7 @@ export function planSettings(request: UpRequest): UpPlan {
 }
 
 /** Fills in the implied value of flags given without one: for example, `--encrypt` becomes `--encrypt=required`. */
-const withBareValues = ({ schema, args }: UpRequest): string[] =>
+const withBareValues = ({ schema, args }: UpCommandRequest): string[] =>
   args.map((word, at) => {
     const key = schema.keysWhere(({ bare }) => bare).find((each) => flagNameOf(each) === word)
     return key && (args[at + 1] ?? '-').startsWith('-')
@@ -120,8 +120,8 @@ const withBareValues = ({ schema, args }: UpRequest): string[] =>
 function newSettings(
   values: Map<string, readonly string[]>,
   path: string,
-  { schema, serviceEnv, used, invitation }: UpRequest,
-): UpPlan {
+  { schema, serviceEnv, used, invitation }: UpCommandRequest,
+): UpCommandPlan {
   const requestedConfig = load(schema, values, serviceEnv)
   const { seeds, stateDir, clusterKey } = requestedConfig.config
   if (
@@ -165,9 +165,12 @@ function newSettings(
   }
   // Write the subnet length to the file, so that it stays the same if the pool is widened later. Do not do this for
   // very small subnets, which probably come from a typo in the pool.
-  const isSmall = requestedConfig.config.pools.some(hasSmallSubnets)
+  const isSmall = requestedConfig.config.pools.some(hasUndersizedSubnets)
   if (values.has('pool') && !isExplicitlySet(requestedConfig, 'prefixLength') && !isSmall)
-    values.set('prefixLength', effectiveValues(load(schema, values, serviceEnv), 'prefixLength'))
+    values.set(
+      'prefixLength',
+      effectiveSettingValues(load(schema, values, serviceEnv), 'prefixLength'),
+    )
   const loaded = load(schema, values, serviceEnv)
   const files = new Map<string, string>()
   if (values.delete('clusterKey')) {
@@ -187,7 +190,7 @@ function newSettings(
     `# Written by starling up. Change it with starling set. See docs/reference/configuration.md.\n${formatSettingsFile(schema, values)}`,
   )
   const clashes = used.filter((each) =>
-    loaded.config.pools.some(({ prefix }) => poolClashesWith(prefix, each)),
+    loaded.config.pools.some(({ prefix }) => isPoolInConflictWith(prefix, each)),
   )
   const warnings = clashes
     .slice(0, 1)
@@ -211,7 +214,7 @@ function exists(path: string): boolean {
 }
 
 /** Returns a setting's effective value, with secrets unmasked. */
-export function effectiveValues(
+export function effectiveSettingValues(
   { config, settings }: LoadedConfig,
   key: string,
 ): readonly string[] {
@@ -232,7 +235,7 @@ function refuseChanges(
     const requestedValue = requestedValues.get(key)
     return (
       requestedValue &&
-      effectOf(has, key, requestedValue).join() !== effectiveValues(has, key).join()
+      effectOf(has, key, requestedValue).join() !== effectiveSettingValues(has, key).join()
     )
   })
   if (differing.length === 0) return
@@ -268,7 +271,7 @@ function fixOf(
 
 const invitationPlace = 'the invitation'
 
-/** Normalizes the `written` values of a setting, so that they can be compared with the result of `effectiveValues`. */
+/** Normalizes the `written` values of a setting, so that they can be compared with the result of `effectiveSettingValues`. */
 function effectOf(
   { schema, config }: LoadedConfig,
   key: string,
@@ -290,7 +293,7 @@ function effectOf(
  * file, whichever applies on this host.
  */
 export function commandToChangeSetting(
-  { settings, path }: UpPlan,
+  { settings, path }: UpCommandPlan,
   key: string,
   value: string,
 ): string {

@@ -12,7 +12,7 @@ import type { PeerMessage, StatusResponse } from '../../wire/proto/starling.ts'
 import { type CliFeatures, loadFeatureProtos } from '../feature.ts'
 import { CommandError, fetchStatus, queryTimeoutMs } from '../session.ts'
 import type { StepReporter } from '../steps.ts'
-import { effectiveValues, type UpPlan } from './plan.ts'
+import { effectiveSettingValues, type UpCommandPlan } from './plan.ts'
 
 /**
  * Returns true if the agent is running with the planned settings, and false if it is not running. Throws if its
@@ -23,7 +23,7 @@ export async function isRunningWithPlannedSettings({
   config,
   settings,
   files,
-}: UpPlan): Promise<boolean> {
+}: UpCommandPlan): Promise<boolean> {
   const answer = await withApiClient(config.socket, (agent) =>
     agent.call('Settings', {}, queryTimeoutMs),
   )
@@ -58,13 +58,13 @@ export async function isRunningWithPlannedSettings({
  * Whether the running agent's cluster key differs from the configured key. Older agents report no key id, so for them
  * this checks whether the key file changed after they started.
  */
-export function usesDifferentClusterKey(
-  plan: UpPlan,
+export function hasDifferentClusterKey(
+  plan: UpCommandPlan,
   { keyIds, uptimeMs }: StatusResponse,
 ): boolean {
   const { clusterKey } = plan.config
   if (clusterKey && keyIds.length > 0) return keyIds[0] !== clusterKeyOf(clusterKey).id
-  return effectiveValues(plan, 'clusterKeyFile').some(
+  return effectiveSettingValues(plan, 'clusterKeyFile').some(
     (file) => statSync(file).mtimeMs > Date.now() - uptimeMs,
   )
 }
@@ -87,7 +87,7 @@ export async function waitUntilUp(
     const isLate = performance.now() >= until
     if (
       !(status instanceof ApiError) &&
-      (isLate || isNetworkUp(status) || isEncryptionRefusedByAll(status))
+      (isLate || isNetworkUp(status) || hasNoEncryptionCompatiblePeer(status))
     )
       return status
     if (isLate || (status instanceof ApiError && (await hasFailed())))
@@ -130,7 +130,7 @@ export function isNetworkUp({
 }
 
 /** True if this host's `encrypt` setting is incompatible with every other host's. */
-export function isEncryptionRefusedByAll({ problems, nodes }: StatusResponse): boolean {
+export function hasNoEncryptionCompatiblePeer({ problems, nodes }: StatusResponse): boolean {
   const code: ProblemCode = 'encryption-refused'
   return nodes > 1 && problems.filter((problem) => problem.code === code).length >= nodes - 1
 }

@@ -6,12 +6,12 @@
 import { execFile } from 'node:child_process'
 import type { Config } from '../../config/derived.ts'
 import type { LoadedConfig } from '../../config/source.ts'
-import { type CliFeatures, loadRuntimes } from '../feature.ts'
-import type { ContainerRuntime, RuntimeSetup } from '../runtime.ts'
+import { type CliFeatures, loadContainerRuntimes } from '../feature.ts'
+import type { ContainerRuntime, RuntimeSetupPlan } from '../runtime.ts'
 import { exitCode } from '../session.ts'
 import type { StepReporter } from '../steps.ts'
 
-export type DetectedRuntime = RuntimeSetup & { readonly runtime: ContainerRuntime }
+export type DetectedRuntime = RuntimeSetupPlan & { readonly runtime: ContainerRuntime }
 
 export async function findRuntimes(
   config: Config,
@@ -19,7 +19,7 @@ export async function findRuntimes(
 ): Promise<DetectedRuntime[]> {
   if (config.bridge === '') return []
   const found: DetectedRuntime[] = []
-  for (const runtime of await loadRuntimes(features)) {
+  for (const runtime of await loadContainerRuntimes(features)) {
     const connection = await runtime.find(config)
     if (connection) found.push({ ...connection, runtime })
   }

@@ -3,7 +3,7 @@
 import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { parseEnv, promisify } from 'node:util'
-import { readProgramOutput, readText } from '../../adapters/doctor/fact.ts'
+import { readFileAsFact, readProgramOutput } from '../../adapters/doctor/fact.ts'
 import type { Environment } from '../../config/environment.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import { parseObjectOrEmpty } from '../../wire/files/foreign-json.ts'
@@ -11,7 +11,7 @@ import { CommandError } from '../session.ts'
 
 export const serviceEnvironmentFile = '/etc/default/starling'
 export const defaultSettingsPath = '/etc/starling/starling.yaml'
-export const startCommand = ['systemctl', 'enable', '--now', 'starling'] as const
+export const serviceStartCommand = ['systemctl', 'enable', '--now', 'starling'] as const
 
 /**
  * Returns the service's environment variables. Returns undefined if systemd is not running or the unit is missing. Set
@@ -28,7 +28,7 @@ export async function readServiceEnvironment({
     'starling',
   )
   if (!shown.isKnown || (!installs && /^LoadState=not-found$/m.test(shown.value))) return undefined
-  const text = await readText(serviceEnvironmentFile)
+  const text = await readFileAsFact(serviceEnvironmentFile)
   if (!text.isKnown) throw new CommandError('unreadable', `${text.why}: run it as root`)
   // The unit may have variables of its own, added with `systemctl edit`. The variables file overrides them.
   const ofUnit = shown.value.match(/(?<=")STARLING_[^"]*|STARLING_\S*/g) ?? []
@@ -38,7 +38,7 @@ export async function readServiceEnvironment({
 const hasSystemd = (): boolean => existsSync('/run/systemd/system')
 
 /** Returns the path of the service's unit file, or undefined if it is not installed. */
-export async function unitFile(): Promise<string | undefined> {
+export async function findUnitFilePath(): Promise<string | undefined> {
   const shown = await readProgramOutput(
     'systemctl',
     'show',
@@ -56,11 +56,11 @@ export async function reloadService(): Promise<void> {
   await change(['systemctl', 'try-restart', 'starling'], 'restart')
 }
 
-export const startService = (): Promise<void> => change(startCommand, 'start')
+export const startService = (): Promise<void> => change(serviceStartCommand, 'start')
 
-export const restartCommand = ['systemctl', 'restart', 'starling'] as const
+export const serviceRestartCommand = ['systemctl', 'restart', 'starling'] as const
 
-export const restartService = (): Promise<void> => change(restartCommand, 'restart')
+export const restartService = (): Promise<void> => change(serviceRestartCommand, 'restart')
 
 /** True if the agent has exited since `restartService`, even if systemd keeps restarting it. */
 export async function hasServiceFailed(): Promise<boolean> {
@@ -74,7 +74,7 @@ export async function hasServiceFailed(): Promise<boolean> {
 }
 
 /** Returns the last error that the agent logged to the journal after `sinceMs`, or an empty string. */
-export async function lastLogError(sinceMs: number): Promise<string> {
+export async function readLastJournalError(sinceMs: number): Promise<string> {
   const since = `--since=@${Math.floor(sinceMs / 1_000)}`
   const shown = await readProgramOutput('journalctl', '--unit=starling', since, '--output=cat')
   const entries = shown.isKnown ? shown.value.split('\n').map(parseObjectOrEmpty) : []

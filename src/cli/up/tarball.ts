@@ -12,7 +12,7 @@ import type { CliFeatures } from '../feature.ts'
 import { limitForwarding } from '../limit-forwarding.ts'
 import { CommandError } from '../session.ts'
 import type { StepReporter } from '../steps.ts'
-import { reloadService, unitFile } from './service.ts'
+import { findUnitFilePath, reloadService } from './service.ts'
 
 export const installDirectory = '/opt/starling'
 const command = '/usr/local/bin/starling'
@@ -25,7 +25,7 @@ const ownHome = dirname(import.meta.dirname)
  */
 const record = join(installDirectory, 'installed')
 
-export const runsFromTarball = (): boolean => existsSync(join(ownHome, 'system/build'))
+export const isRunningFromTarball = (): boolean => existsSync(join(ownHome, 'system/build'))
 
 export const isTarballInstalled = (): boolean => existsSync(join(record, 'files'))
 
@@ -61,7 +61,7 @@ export async function installTarball(steps: StepReporter, features: CliFeatures)
 async function refuseOtherInstallation(files: readonly string[]): Promise<void> {
   const refusal = (text: string) =>
     new CommandError('usage', `nothing was changed, because ${text}`)
-  const unit = await unitFile()
+  const unit = await findUnitFilePath()
   if (unit !== undefined)
     throw refusal(
       `${unit} belongs to another installation: use its own starling up, or remove it first`,

@@ -2,13 +2,13 @@
 
 import { appendFile, mkdir, readFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { findFamiliesWithOpenForwarding } from '../../adapters/doctor/forwarding.ts'
+import { findOpenRouterIpFamilies } from '../../adapters/doctor/forwarding.ts'
 import { ownTablesOf } from '../../adapters/firewall/own-tables.ts'
 import { createFile } from '../../adapters/host/atomic-file.ts'
 import { extractOption } from '../../config/flags.ts'
 import { parseInvitation } from '../../config/invitation.ts'
 import { configFileVariable, invitationVariable } from '../../config/names.ts'
-import { type SettingsSchema, schemaOf } from '../../config/schema.ts'
+import { type SettingsSchema, settingsSchemaOf } from '../../config/schema.ts'
 import type { RawSettingValues } from '../../config/source.ts'
 import { formatPool } from '../../core/ip/pool.ts'
 import { toPrintable } from '../../core/text/printable.ts'
@@ -18,27 +18,27 @@ import type { StatusResponse } from '../../wire/proto/starling.ts'
 import type { CliFeatures } from '../feature.ts'
 import { CommandError, exitCode, parseOutputFlags, printJson } from '../session.ts'
 import { StepReporter } from '../steps.ts'
-import { unlimitedForwardingFix, unlimitedForwardingWarning } from '../unlimited-forwarding.ts'
-import { hasLink, likelyNextHops, usedNetworks } from './host-networks.ts'
-import { buildInvitation, replaceDeadSeeds } from './invitation.ts'
-import { commandToChangeSetting, planSettings, type UpPlan } from './plan.ts'
+import { openRouterAdvice, openRouterWarning } from '../unlimited-forwarding.ts'
+import { guessOwnNextHops, hasLink, readPrefixesUsedByHost } from './host-networks.ts'
+import { buildJoinInvitation, replaceDeadSeeds } from './invitation.ts'
+import { commandToChangeSetting, planSettings, type UpCommandPlan } from './plan.ts'
 import {
   fetchNodes,
-  isEncryptionRefusedByAll,
+  hasDifferentClusterKey,
+  hasNoEncryptionCompatiblePeer,
   isNetworkUp,
   isRunningWithPlannedSettings,
   printNetworkStatus,
-  usesDifferentClusterKey,
   waitUntilUp,
 } from './running-agent.ts'
 import { connectRuntimes, type DetectedRuntime, findRuntimes } from './runtimes.ts'
 import {
   readServiceEnvironment,
   serviceEnvironmentFile,
-  startCommand,
+  serviceStartCommand,
   startService,
 } from './service.ts'
-import { installTarball, runsFromTarball } from './tarball.ts'
+import { installTarball, isRunningFromTarball } from './tarball.ts'
 
 const others = ['--json', '--dry-run', '--join', '--join-file', '--timeout']
 
@@ -79,7 +79,7 @@ interface Options {
 }
 
 async function readOptions(args: readonly string[], features: CliFeatures): Promise<Options> {
-  const schema = schemaOf(features)
+  const schema = settingsSchemaOf(features)
   const word = extractOption(args, '--join')
   const file = extractOption(word.rest, '--join-file')
   const { value: seconds = '60', rest } = extractOption(file.rest, '--timeout')
@@ -111,8 +111,11 @@ async function bringUp(
   options: Options,
   steps: StepReporter,
 ): Promise<{ invitation: string; agentCommand: string; dockerDns?: string[]; code: number }> {
-  const installs = runsFromTarball()
-  const [service, used] = await Promise.all([readServiceEnvironment({ installs }), usedNetworks()])
+  const installs = isRunningFromTarball()
+  const [service, used] = await Promise.all([
+    readServiceEnvironment({ installs }),
+    readPrefixesUsedByHost(),
+  ])
   const plan = planSettings({
     ...options,
     others,
@@ -138,7 +141,7 @@ async function bringUp(
   if (isRunning) steps.print('service', 'the agent is running')
   else if (!service)
     steps.print('service', 'not started: systemd does not run here, or lacks starling.service')
-  else await steps.perform('service', ['run', startCommand.join(' ')], startService)
+  else await steps.perform('service', ['run', serviceStartCommand.join(' ')], startService)
   const agentCommand = isRunning || service ? '' : `starling agent --config ${plan.path}`
   if (steps.isDry)
     return {
@@ -148,16 +151,16 @@ async function bringUp(
     }
   if (agentCommand)
     return {
-      invitation: buildInvitation(plan, await likelyNextHops(plan.config), plan.config.seeds),
+      invitation: buildJoinInvitation(plan, await guessOwnNextHops(plan.config), plan.config.seeds),
       agentCommand,
       code: exitCode.fine,
     }
   // Wait for the network to come up before setting up the container runtimes. Until the host has reached its cluster,
   // its subnet may still change.
   const status = await awaitPath(plan, { ...options, hasService: service !== undefined }, steps)
-  const unlimited = await findFamiliesWithOpenForwarding(ownTablesOf(options.features))
+  const unlimited = await findOpenRouterIpFamilies(ownTablesOf(options.features))
   if (unlimited.length > 0)
-    steps.print('firewall', `${unlimitedForwardingWarning(unlimited)} -> ${unlimitedForwardingFix}`)
+    steps.print('firewall', `${openRouterWarning(unlimited)} -> ${openRouterAdvice}`)
   const { nextHops, natAddress } = status
   const seeds = await replaceDeadSeeds(plan.config.seeds, await fetchNodes(plan.config.socket))
   const runtimes = await findRuntimes(plan.config, options.features)
@@ -165,14 +168,19 @@ async function bringUp(
   return {
     // If this host is behind NAT, put the seeds before its own addresses, because hosts outside its LAN cannot reach a
     // private address.
-    invitation: buildInvitation(plan, [...(natAddress ? seeds : []), ...nextHops], seeds, status),
+    invitation: buildJoinInvitation(
+      plan,
+      [...(natAddress ? seeds : []), ...nextHops],
+      seeds,
+      status,
+    ),
     agentCommand,
     dockerDns: connected.flatMap(({ runtime }) => runtime.advice?.(status) ?? []),
     code: await connectAll(runtimes, plan, steps),
   }
 }
 
-async function writeSettings(plan: UpPlan, steps: StepReporter): Promise<void> {
+async function writeSettings(plan: UpCommandPlan, steps: StepReporter): Promise<void> {
   const { config, files, path = serviceEnvironmentFile } = plan
   if (files.size === 0) steps.print('settings', `kept ${path}`)
   else
@@ -205,20 +213,20 @@ const writing = (path: string, write: () => Promise<void>): Promise<void> =>
   })
 
 async function awaitPath(
-  plan: UpPlan,
+  plan: UpCommandPlan,
   { timeoutMs, features, hasService }: Options & { readonly hasService: boolean },
   steps: StepReporter,
 ): Promise<StatusResponse> {
   const status = await waitUntilUp(plan.config.socket, timeoutMs, features)
   printNetworkStatus(status, steps)
-  if (usesDifferentClusterKey(plan, status))
+  if (hasDifferentClusterKey(plan, status))
     steps.print(
       'warning',
       'the key file is newer than the agent: restart the agent before you invite a host',
     )
   if (isNetworkUp(status)) return status
   const fix = 'fix what starling status names, and run starling up again'
-  if (isEncryptionRefusedByAll(status)) {
+  if (hasNoEncryptionCompatiblePeer(status)) {
     if (status.encryption) throw new CommandError('not-up', `no other host encrypts: ${fix}`)
     const set = commandToChangeSetting(plan, 'encrypt', 'required')
     const steps = hasService
@@ -231,7 +239,7 @@ async function awaitPath(
 
 function connectAll(
   runtimes: readonly DetectedRuntime[],
-  plan: UpPlan,
+  plan: UpCommandPlan,
   steps: StepReporter,
 ): Promise<number> {
   if (runtimes.length === 0)

@@ -3,24 +3,24 @@
 import type { DuplicateIdentityGuard } from '../gossip/identity.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
-import { type Claim, recordOfEntry } from '../records/record.ts'
+import { recordOfEntry, type SubnetClaim } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import { Ipam } from './ipam.ts'
-import { KeptAddressTracker, type KeptAddressTrackerDeps } from './kept.ts'
+import { LostSubnetAddressTracker, type LostSubnetAddressTrackerDeps } from './kept.ts'
 import { LeaseLeakDetector } from './leaks.ts'
 import type { StoredLeases } from './lease.ts'
 import { UnleasedAddressScanner } from './unleased.ts'
 
-interface ContainerAddressesDeps extends Omit<KeptAddressTrackerDeps, 'ipam'> {
+interface ContainerAddressesDeps extends Omit<LostSubnetAddressTrackerDeps, 'ipam'> {
   readonly identity: DuplicateIdentityGuard
   readonly store: OwnStateStore
 }
 
-export class ContainerAddresses {
+export class ContainerAddressManager {
   readonly ipam: Ipam
   readonly leaks: LeaseLeakDetector
   readonly unleased: UnleasedAddressScanner
-  readonly keeping: KeptAddressTracker
+  readonly keeping: LostSubnetAddressTracker
   readonly #context: Context
   readonly #deps: ContainerAddressesDeps
 
@@ -31,7 +31,7 @@ export class ContainerAddresses {
     this.ipam = ipam
     this.leaks = new LeaseLeakDetector(context, ipam)
     this.unleased = new UnleasedAddressScanner(context, ipam)
-    this.keeping = new KeptAddressTracker(
+    this.keeping = new LostSubnetAddressTracker(
       context,
       { ...deps, ipam },
       recordOfEntry(deps.store.stored.entry),
@@ -70,7 +70,7 @@ export class ContainerAddresses {
       this.#deps.cluster.records.record(self),
       recordOfEntry(this.#deps.store.stored.entry),
     ]
-    const isThis = (claim: Claim) => claim.prefix.text === prefix.text
+    const isThis = (claim: SubnetClaim) => claim.prefix.text === prefix.text
     const isConfirmed = records.every((record) =>
       record?.claims.some((claim) => isThis(claim) && claim.state === 'confirmed'),
     )

@@ -1,6 +1,6 @@
 /** Chooses the addresses that a request gets, from the subnets that this node serves. */
 
-import { type RefusedCommand, refusalResult } from '../effect.ts'
+import { type CommandRefusal, refusalResult } from '../effect.ts'
 import type { Address, Family } from '../ip/address.ts'
 import { containsAddress, type Prefix } from '../ip/prefix.ts'
 import type { Context } from '../step/context.ts'
@@ -68,7 +68,7 @@ export class AddressAllocator {
   plan(
     request: LeaseRequest,
     held: readonly Lease[],
-  ): readonly AllocatedAddress[] | RefusedCommand {
+  ): readonly AllocatedAddress[] | CommandRefusal {
     const missing = request.addresses.filter(
       (requested) => !held.some(({ address }) => address.text === requested.text),
     )
@@ -84,7 +84,7 @@ export class AddressAllocator {
       (family) => !had.some((address) => address.family === family),
     )
     const absent = open.find((family) => !served.includes(family))
-    if (absent || served.length === 0) return noSubnetRefusal(absent)
+    if (absent || served.length === 0) return noSubnetErrorResult(absent)
     const takes: AllocatedAddress[] = []
     for (const wanted of [...missing, ...open]) {
       const taken = typeof wanted === 'number' ? this.#take(wanted, request) : this.#claim(wanted)
@@ -109,7 +109,7 @@ export class AddressAllocator {
     this.free(address)?.giveBack({ address, rest: undefined })
   }
 
-  refusal(requested: Address): RefusedCommand | undefined {
+  refusal(requested: Address): CommandRefusal | undefined {
     const free = this.free(requested)
     if (!(free && this.serving.some(({ text }) => text === free.subnet.text))) {
       const subnets = textOf(this.serving)
@@ -155,15 +155,17 @@ export class AddressAllocator {
     return free?.holds(address) ? free : undefined
   }
 
-  #claim(requested: Address): AllocatedAddress | RefusedCommand {
+  #claim(requested: Address): AllocatedAddress | CommandRefusal {
     const refused = this.refusal(requested)
     if (!refused) this.vacate(requested)
-    return refused ?? this.free(requested)?.claim(requested) ?? noSubnetRefusal(requested.family)
+    return (
+      refused ?? this.free(requested)?.claim(requested) ?? noSubnetErrorResult(requested.family)
+    )
   }
 
-  #take(family: Family, { name, within }: LeaseRequest): AllocatedAddress | RefusedCommand {
+  #take(family: Family, { name, within }: LeaseRequest): AllocatedAddress | CommandRefusal {
     const free = this.#subnets.get(family)
-    if (!free) return noSubnetRefusal(family)
+    if (!free) return noSubnetErrorResult(family)
     const isHeld = (text: string) => this.#book.holder(text) !== undefined
     const last = this.#book.lastOf(name, family)
     const isFree =
@@ -178,7 +180,7 @@ export class AddressAllocator {
     return taken ?? this.#exhaust(free.subnet, within)
   }
 
-  #exhaust({ family, text: prefix }: Prefix, within: Prefix | undefined): RefusedCommand {
+  #exhaust({ family, text: prefix }: Prefix, within: Prefix | undefined): CommandRefusal {
     if (within) {
       const message = `every address of ${within.text} is held: ask for another part of the subnet`
       return refusalResult('exhausted', message)
@@ -220,7 +222,7 @@ const exhausted = (family: Family): string => `exhausted/${family}`
 
 const textOf = (subnets: readonly Prefix[]): string => subnets.map(({ text }) => text).join(', ')
 
-export function noSubnetRefusal(family: Family | undefined): RefusedCommand {
+export function noSubnetErrorResult(family: Family | undefined): CommandRefusal {
   const what = family ? `IPv${family} subnet` : 'subnet'
   const message = `this node has no confirmed ${what} to grant addresses from: starling status says why`
   return refusalResult('no-subnet', message)

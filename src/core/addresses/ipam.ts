@@ -5,18 +5,18 @@
 
 import { refusalResult } from '../effect.ts'
 import type { Address } from '../ip/address.ts'
-import { type AddressList, packAddresses } from '../ip/address-list.ts'
+import { type PackedAddressList, packAddresses } from '../ip/address-list.ts'
 import { containsAddress, type Prefix } from '../ip/prefix.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Timer } from '../step/timer.ts'
 import type { IpamView } from '../view.ts'
-import { AddressAllocator, addressesWithin, noSubnetRefusal } from './allocator.ts'
+import { AddressAllocator, addressesWithin, noSubnetErrorResult } from './allocator.ts'
 import type { AllocatedAddress } from './free-addresses.ts'
 import {
   type AddressInUse,
-  type Attachment,
   attachmentKey,
+  type ContainerAttachment,
   type ContainerLeases,
   type Lease,
   type LeaseDetails,
@@ -28,13 +28,13 @@ import {
 } from './lease.ts'
 import { compareLeasesByAddress, LeaseIndex } from './lease-index.ts'
 import {
-  adoptedResult,
   formatLeaseAddresses,
-  grantedResult,
   LeaseWriteQueue,
+  leasesAdoptedResult,
+  leasesGrantedResult,
+  leasesReleasedResult,
   type PendingReply,
-  releasedResult,
-  slowDiskRefusal,
+  slowDiskErrorResult,
 } from './lease-writes.ts'
 
 /**
@@ -108,7 +108,7 @@ export class Ipam {
   }
 
   /** Returns the addresses in use in `subnet` as a packed list, truncated to fit in `bytesMax`. */
-  taken(subnet: Prefix, bytesMax: number): AddressList {
+  taken(subnet: Prefix, bytesMax: number): PackedAddressList {
     const addresses = this.#leaseIndex
       .taken()
       .sort(compareLeasesByAddress)
@@ -137,12 +137,12 @@ export class Ipam {
     const takes = this.allocator.plan(request, held)
     if ('code' in takes) return this.#writes.answer(id, takes)
     if (takes.length === 0) {
-      const waiting = { id, result: grantedResult(held) }
+      const waiting = { id, result: leasesGrantedResult(held) }
       if (earlier?.holds) this.#writes.join(earlier, waiting)
       else this.#writes.answer(id, waiting.result)
     } else if (this.#writes.isSlow) {
       this.allocator.giveBack(takes)
-      this.#writes.answer(id, slowDiskRefusal)
+      this.#writes.answer(id, slowDiskErrorResult)
     } else this.#grant(id, { request, held, takes })
   }
 
@@ -150,7 +150,7 @@ export class Ipam {
    * Releases the attachment's addresses, or just the address `only`. Like `allocate`, replies after any write has
    * finished.
    */
-  release(id: number, attachment: Attachment, only: Address | undefined): void {
+  release(id: number, attachment: ContainerAttachment, only: Address | undefined): void {
     const writes = this.#writes
     if (this.#readError)
       return writes.answer(id, refusalResult('leases-unreadable', this.#readError))
@@ -161,8 +161,8 @@ export class Ipam {
       return writes.answer(id, refusalResult('other-address', message))
     }
     if (held.length === 0) return this.#releaseAgain(id, attachment, only)
-    if (writes.isSlow) return writes.answer(id, slowDiskRefusal)
-    this.#release(held, [{ id, result: releasedResult(held) }])
+    if (writes.isSlow) return writes.answer(id, slowDiskErrorResult)
+    this.#release(held, [{ id, result: leasesReleasedResult(held) }])
   }
 
   /**
@@ -171,8 +171,8 @@ export class Ipam {
    */
   adopt(id: number, held: readonly AddressInUse[]): void {
     if (this.allocator.serving.length === 0)
-      return this.#writes.answer(id, noSubnetRefusal(undefined))
-    if (this.#writes.isSlow) return this.#writes.answer(id, slowDiskRefusal)
+      return this.#writes.answer(id, noSubnetErrorResult(undefined))
+    if (this.#writes.isSlow) return this.#writes.answer(id, slowDiskErrorResult)
     const takes: AllocatedAddress[] = []
     const leases: Lease[] = []
     for (const found of held) {
@@ -186,7 +186,7 @@ export class Ipam {
       leases.push(lease)
       this.#leaseIndex.beginGrant(lease)
     }
-    const result = adoptedResult(leases)
+    const result = leasesAdoptedResult(leases)
     if (leases.length === 0 && this.#readError === undefined) return this.#writes.answer(id, result)
     const done = () => {
       this.#readError = undefined
@@ -260,7 +260,7 @@ export class Ipam {
   }
 
   /** Adds details to a lease. Does nothing if the address has since been granted to another container. */
-  describe(attachment: Attachment, address: Address, details: LeaseDetails): void {
+  describe(attachment: ContainerAttachment, address: Address, details: LeaseDetails): void {
     const before = this.#leaseIndex
       .of(attachment)
       .find((each) => each.address.text === address.text)
@@ -360,7 +360,7 @@ export class Ipam {
     }
     const undo = () => this.#cancelGrant(takes)
     const changes = leases.map((lease) => ({ type: 'grant', lease }) as const)
-    const waiting = [{ id, result: grantedResult(holds) }]
+    const waiting = [{ id, result: leasesGrantedResult(holds) }]
     this.#writes.add(changes, { waiting, attachments: [key], holds, done, undo })
   }
 
@@ -384,12 +384,12 @@ export class Ipam {
    * Handles a repeated release request. If the first release is still being written, the reply waits for that write.
    * The write may yet fail, and a caller that was told of success would never retry.
    */
-  #releaseAgain(id: number, attachment: Attachment, only: Address | undefined): void {
+  #releaseAgain(id: number, attachment: ContainerAttachment, only: Address | undefined): void {
     const release = this.#writes.last(attachmentKey(attachment))
     const leaving = this.#leaseIndex
       .leaving(attachment)
       .filter(({ address }) => !only || address.text === only.text)
-    const waiting = { id, result: releasedResult(leaving) }
+    const waiting = { id, result: leasesReleasedResult(leaving) }
     if (release && leaving.length > 0) this.#writes.join(release, waiting)
     else this.#writes.answer(id, waiting.result)
   }

@@ -18,14 +18,19 @@ import type { RecordPublisher } from '../gossip/publisher.ts'
 import type { HostKernel } from '../host/kernel.ts'
 import { type Address, compareAddresses } from '../ip/address.ts'
 import {
-  type AddressList,
   addressesIn,
   areAddressListsEqual,
+  type PackedAddressList,
   packAddresses,
 } from '../ip/address-list.ts'
 import { containsAddress, hostPrefix, overlaps, type Prefix } from '../ip/prefix.ts'
 import { type NeighbourProxyConfig, noNeighbourProxy } from '../kernel/route.ts'
-import { type AddressAward, type NodeId, type NodeRecord, recordLimits } from '../records/record.ts'
+import {
+  type AddressOwnershipAward,
+  type NodeId,
+  type NodeRecord,
+  recordLimits,
+} from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import type { Ipam } from './ipam.ts'
 import type { Lease } from './lease.ts'
@@ -36,16 +41,16 @@ import type { Lease } from './lease.ts'
  */
 const deferredPublishMs = 5_000
 
-export interface LostSubnetLease {
+export interface LeaseInLostSubnet {
   readonly lease: Lease
   /** The node that won the address, if containers on two nodes have it. Undefined if this node keeps the address. */
   readonly lostTo: NodeId | undefined
 }
 
 interface Kept {
-  readonly leases: readonly LostSubnetLease[]
+  readonly leases: readonly LeaseInLostSubnet[]
   /** The addresses of these leases, as published in this node's record. */
-  readonly lists: readonly AddressList[]
+  readonly lists: readonly PackedAddressList[]
 }
 
 /** An address in this node's subnet that another node still uses. `owner` is the node that gets the address. */
@@ -54,7 +59,7 @@ interface AssignedAddress {
   readonly owner: NodeId
 }
 
-export interface KeptAddressTrackerDeps {
+export interface LostSubnetAddressTrackerDeps {
   readonly cluster: ClusterState
   readonly ipam: Ipam
   readonly claimant: SubnetClaimant
@@ -62,20 +67,20 @@ export interface KeptAddressTrackerDeps {
   readonly publisher: Pick<RecordPublisher, 'publishCalmlyIn'>
 }
 
-export class KeptAddressTracker {
+export class LostSubnetAddressTracker {
   readonly #context: Context
-  readonly #deps: KeptAddressTrackerDeps
+  readonly #deps: LostSubnetAddressTrackerDeps
   /**
    * The addresses that this node's containers still used in lost subnets, according to its record from before the
    * restart. They are published again while the stored leases are unreadable.
    */
-  readonly #keptBeforeRestart: readonly AddressList[]
+  readonly #keptBeforeRestart: readonly PackedAddressList[]
   #kept: Kept = { leases: [], lists: [] }
   /**
    * Which node owns each address in this node's subnets that another node still uses, as published in this node's
    * record.
    */
-  #awarded: readonly AddressAward[]
+  #awarded: readonly AddressOwnershipAward[]
   #leftTo: ReadonlySet<NodeId> = new Set()
   /** True if other nodes may have changed the `kept` or `awarded` addresses in their records. */
   #haveRecordsChanged = true
@@ -84,7 +89,7 @@ export class KeptAddressTracker {
 
   constructor(
     context: Context,
-    deps: KeptAddressTrackerDeps,
+    deps: LostSubnetAddressTrackerDeps,
     former: Pick<NodeRecord, 'kept' | 'awarded'> | undefined,
   ) {
     this.#context = context
@@ -93,7 +98,7 @@ export class KeptAddressTracker {
     this.#awarded = former?.awarded ?? []
   }
 
-  get leases(): readonly LostSubnetLease[] {
+  get leases(): readonly LeaseInLostSubnet[] {
     return this.#kept.leases
   }
 
@@ -203,7 +208,7 @@ export class KeptAddressTracker {
     const before = ownersIn(this.#awarded)
     // Keep the previous assignments until this node is in sync with the cluster and can read its leases.
     if (!isInSync || ipam.isUnreadable) return ipam.allocator.withhold(this.#leftBefore())
-    const awards: AddressAward[] = []
+    const awards: AddressOwnershipAward[] = []
     const contested: AssignedAddress[] = []
     for (const prefix of this.#claimed) {
       const owned = this.#ownedIn(prefix, before)
@@ -265,14 +270,14 @@ export class KeptAddressTracker {
     prefix: Prefix,
     owned: readonly AssignedAddress[],
     before: ReadonlyMap<string, NodeId>,
-  ): AddressAward[] {
+  ): AddressOwnershipAward[] {
     if (owned.length === 0) return []
     const { self } = this.#context.config
     const sorted = [...owned].sort((a, b) => compareAddresses(a.address, b.address))
     const others = new Set(sorted.map(({ owner }) => owner))
     others.delete(self)
     let room = Math.floor(recordLimits.awardedBytes / this.#claimed.length)
-    const awards: AddressAward[] = []
+    const awards: AddressOwnershipAward[] = []
     // The address lists must fit in this node's record. Nodes that were awarded addresses before get space first, and
     // each new node gets only a share of the space that remains.
     const known = new Set(before.values())
@@ -342,14 +347,14 @@ export class KeptAddressTracker {
   }
 }
 
-const isSame = (leases: readonly Lease[], before: readonly LostSubnetLease[]): boolean =>
+const isSame = (leases: readonly Lease[], before: readonly LeaseInLostSubnet[]): boolean =>
   leases.length === before.length && leases.every((lease, at) => lease === before[at]?.lease)
 
-const isLost = ({ lostTo }: LostSubnetLease): boolean => lostTo !== undefined
+const isLost = ({ lostTo }: LeaseInLostSubnet): boolean => lostTo !== undefined
 
-function listsOf(leases: readonly Lease[]): AddressList[] {
+function listsOf(leases: readonly Lease[]): PackedAddressList[] {
   const subnets = new Map(leases.map(({ subnet }) => [subnet.text, subnet]))
-  const lists: AddressList[] = []
+  const lists: PackedAddressList[] = []
   let room: number = recordLimits.keptBytes
   for (const subnet of [...subnets.values()].slice(0, recordLimits.kept)) {
     const inside = leases
@@ -371,7 +376,7 @@ function subnetsOf({ leases, lists }: Kept): Prefix[] {
 const isContainerAddress = ({ value }: Address, { first, last, family }: Prefix): boolean =>
   value > first + 1n && (family === 6 || value < last)
 
-function ownersIn(awards: readonly AddressAward[]): Map<string, NodeId> {
+function ownersIn(awards: readonly AddressOwnershipAward[]): Map<string, NodeId> {
   const owners = new Map<string, NodeId>()
   for (const award of awards) {
     for (const { text } of addressesIn(award)) owners.set(text, award.node)

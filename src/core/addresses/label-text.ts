@@ -26,7 +26,7 @@ export const splitLabelValue = (value: string): string[] =>
 export const isPort = (entry: string): boolean => /^\d+(-\d+)?(\/[a-z]+)?$/i.test(entry)
 
 /** Splits `host:port`. If a port follows an IPv6 address, the address must be in brackets or end in a prefix length. */
-export function splitPort(entry: string): readonly [host: string, port: string | undefined] {
+export function splitHostAndPort(entry: string): readonly [host: string, port: string | undefined] {
   const [, host = entry, port] =
     /^\[(.+)\](?::(.*))?$/.exec(entry) ??
     /^([^:]*):([^:]*)$/.exec(entry) ??
@@ -36,7 +36,7 @@ export function splitPort(entry: string): readonly [host: string, port: string |
 }
 
 /** Parses a port or port range. Returns an error message if it is invalid. */
-export function parsePort(text: string): PortRange | string {
+export function parsePortRange(text: string): PortRange | string {
   const [, from, to = from, protocol = 'tcp'] =
     /^(\d+)(?:-(\d+))?(?:\/(tcp|udp|sctp))?$/.exec(text.toLowerCase()) ?? []
   const first = Number(from)

@@ -26,7 +26,7 @@ export class LeaseLeakDetector {
   readonly #ipam: Ipam
   /** How long a container must be missing before its lease is freed. Also the interval between checks. */
   readonly #leakMs: Millis
-  readonly #neighbourCheck: NeighbourProbeCheck
+  readonly #neighbourCheck: LeaseLivenessProber
   readonly #timer: Timer
   #check: Check | undefined
   #unseen: readonly Lease[] = []
@@ -50,7 +50,7 @@ export class LeaseLeakDetector {
     this.#context = context
     this.#ipam = ipam
     this.#leakMs = leakMs
-    this.#neighbourCheck = new NeighbourProbeCheck(leakMs, context.now)
+    this.#neighbourCheck = new LeaseLivenessProber(leakMs, context.now)
     // Delay the first check, so that the agent has observed the host for a full interval.
     this.#checkAt = context.now + leakMs
     this.#timer = context.timer('leaks', () => context.wake('leases'))
@@ -219,7 +219,7 @@ const interfaceOf = ({ attachment, witness }: Lease): string =>
  */
 const checksPerProbeRound = 10
 
-export class NeighbourProbeCheck {
+export class LeaseLivenessProber {
   readonly #everyMs: Millis
   #dueAt: Millis
   #probed: readonly Lease[] = []

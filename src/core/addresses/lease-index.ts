@@ -6,8 +6,8 @@
 import { type Address, compareAddresses, type Family } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import {
-  type Attachment,
   attachmentKey,
+  type ContainerAttachment,
   type ContainerLeases,
   containerKey,
   type Lease,
@@ -60,11 +60,11 @@ export class LeaseIndex {
     return [...new Map([...this.#leases, ...this.#granting, ...this.#leaving]).values()]
   }
 
-  of(attachment: Attachment): readonly Lease[] {
+  of(attachment: ContainerAttachment): readonly Lease[] {
     return this.#byAttachment.get(attachmentKey(attachment)) ?? []
   }
 
-  leaving(attachment: Attachment): Lease[] {
+  leaving(attachment: ContainerAttachment): Lease[] {
     const key = attachmentKey(attachment)
     return [...this.#leaving.values()].filter((lease) => attachmentKey(lease.attachment) === key)
   }

@@ -66,7 +66,7 @@ export class LeaseWriteQueue {
 
   /** Makes a repeated request wait for the write that the original request queued. */
   join(write: QueuedLeaseWrite, waiting: PendingReply): void {
-    if (this.isSlow) return this.answer(waiting.id, slowDiskRefusal)
+    if (this.isSlow) return this.answer(waiting.id, slowDiskErrorResult)
     write.waiting.push(waiting)
     this.#timer.dueIn(write.dueAt - this.#context.now)
   }
@@ -99,7 +99,7 @@ export class LeaseWriteQueue {
     this.isSlow = true
     context.report('slow', { code: 'leases-slow' })
     const all = [...this.#pending, ...this.#next]
-    for (const write of all) if (write.dueAt <= context.now) this.#reply(write, slowDiskRefusal)
+    for (const write of all) if (write.dueAt <= context.now) this.#reply(write, slowDiskErrorResult)
     this.#timer.dueAt(firstDue(all))
   }
 
@@ -150,19 +150,19 @@ export class LeaseWriteQueue {
 const firstDue = (writes: readonly QueuedLeaseWrite[]): Millis =>
   writes.find(({ waiting }) => waiting.length > 0)?.dueAt ?? Number.POSITIVE_INFINITY
 
-export const grantedResult = (leases: readonly Lease[]): CommandResult => ({
+export const leasesGrantedResult = (leases: readonly Lease[]): CommandResult => ({
   ok: true,
   message: `granted ${formatLeaseAddresses(leases)}`,
   leases,
 })
 
-export const releasedResult = (leases: readonly Lease[]): CommandResult => ({
+export const leasesReleasedResult = (leases: readonly Lease[]): CommandResult => ({
   ok: true,
   message: leases.length === 0 ? 'nothing to release' : `released ${formatLeaseAddresses(leases)}`,
   leases,
 })
 
-export const adoptedResult = (leases: readonly Lease[]): CommandResult => ({
+export const leasesAdoptedResult = (leases: readonly Lease[]): CommandResult => ({
   ok: true,
   message:
     leases.length === 0
@@ -174,7 +174,7 @@ export const adoptedResult = (leases: readonly Lease[]): CommandResult => ({
 export const formatLeaseAddresses = (leases: readonly Lease[]): string =>
   leases.map(({ address }) => address.text).join(', ')
 
-export const slowDiskRefusal = refusalResult(
+export const slowDiskErrorResult = refusalResult(
   'leases-slow',
   'the disk of the state directory does not answer: try again, and check the disk if this persists',
 )

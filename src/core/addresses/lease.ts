@@ -9,7 +9,7 @@ import type { Workload } from './workload.ts'
 export type LeaseSource = 'cni' | 'docker' | 'grpc' | 'manual'
 
 /** One interface of one container, as its runtime identifies it. */
-export interface Attachment {
+export interface ContainerAttachment {
   readonly door: LeaseSource
   /** The name of the CNI network or the id of the Docker pool, if there is one. */
   readonly network: string
@@ -35,7 +35,7 @@ export interface NamespaceIdentity {
 }
 
 export interface Lease {
-  readonly attachment: Attachment
+  readonly attachment: ContainerAttachment
   readonly address: Address
   readonly subnet: Prefix
   /**
@@ -80,7 +80,7 @@ export interface BridgePort {
 export type LeaseDetails = Pick<Lease, 'naming' | 'workload' | 'port' | 'former'>
 
 export interface LeaseRequest {
-  readonly attachment: Attachment
+  readonly attachment: ContainerAttachment
   readonly name: string
   /** Specific addresses to grant. Either all of them are granted or none. */
   readonly addresses: readonly Address[]
@@ -122,7 +122,7 @@ export interface StoredLeases {
   readonly resting: readonly ReleasedAddress[]
 }
 
-export type LeaseRefusal =
+export type LeaseRefusalReason =
   /** This node has no confirmed subnet of a requested family yet. */
   | 'no-subnet'
   | 'exhausted'
@@ -154,7 +154,7 @@ export const isPlaceholderLease = ({
  * Makes up an attachment (the identifier of a container's interface) for a container of which only the address is
  * known.
  */
-export const placeholderAttachment = ({ text }: Address): Attachment => ({
+export const placeholderAttachment = ({ text }: Address): ContainerAttachment => ({
   door: 'manual',
   network: '',
   id: `${foundPrefix}${text}`,
@@ -164,10 +164,10 @@ export const placeholderAttachment = ({ text }: Address): Attachment => ({
 const foundPrefix = 'found-'
 
 /** Returns a readable form: `cni pods/4f2a.../eth0`. */
-export const formatAttachment = ({ door, network, id, ifname }: Attachment): string =>
+export const formatAttachment = ({ door, network, id, ifname }: ContainerAttachment): string =>
   `${door} ${[network, id, ifname].filter((part) => part !== '').join('/')}`
 
-export const attachmentKey = ({ door, network, id, ifname }: Attachment): string =>
+export const attachmentKey = ({ door, network, id, ifname }: ContainerAttachment): string =>
   [door, network, id, ifname].join('\0')
 
 /**

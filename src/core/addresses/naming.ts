@@ -25,14 +25,14 @@ export interface DnsNames {
   readonly project: string
 }
 
-export const dnsNamesMax = 16
+export const maxDnsNamesPerContainer = 16
 const labelLengthMax = 63
 /** The maximum length of a name, which leaves room to append the cluster domain. */
-export const nameLengthMax = 200
+export const maxDnsNameLength = 200
 
 /** Converts strings to DNS names. Returns undefined if none of them yields a valid name. */
 export function toDnsNames(texts: readonly string[], project = ''): DnsNames | undefined {
-  const names = [...new Set(texts.map(dnsName))].filter(isDnsName).slice(0, dnsNamesMax)
+  const names = [...new Set(texts.map(dnsName))].filter(isDnsName).slice(0, maxDnsNamesPerContainer)
   return names.length === 0 ? undefined : { names, project: dnsName(project) }
 }
 
@@ -63,7 +63,7 @@ export function nomadJobDnsNames({
 }
 
 export const isDnsName = (text: string): boolean =>
-  text.length <= nameLengthMax && /^[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})*$/.test(text)
+  text.length <= maxDnsNameLength && /^[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})*$/.test(text)
 
 /**
  * Normalizes a string to a DNS name. Underscores are kept, because runtimes allow them and applications look up such

@@ -3,11 +3,11 @@
  * such container gets a placeholder lease, which protects its address until the container exits.
  */
 
-import { type RefusedCommand, refusalResult } from '../effect.ts'
+import { type CommandRefusal, refusalResult } from '../effect.ts'
 import { type Address, address } from '../ip/address.ts'
 import { countUsableAddresses, gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { BridgeScan, NeighbourQuery } from '../kernel/route.ts'
+import type { BridgeNeighbourScan, NeighbourQuery } from '../kernel/route.ts'
 import { type Backoff, backoffMs } from '../step/backoff.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
@@ -49,7 +49,7 @@ export class UnleasedAddressScanner {
   /** When the next scan may start. Infinity while one runs. */
   #scanAt: Millis = 0
   #failures = 0
-  readonly #waiting: ((refusal?: RefusedCommand) => void)[] = []
+  readonly #waiting: ((refusal?: CommandRefusal) => void)[] = []
 
   constructor(context: Context, ipam: Ipam) {
     this.#context = context
@@ -61,7 +61,7 @@ export class UnleasedAddressScanner {
    * Calls `request` once all addresses in use are known, or with a refusal after a timeout. Requests run in order of
    * arrival.
    */
-  whenKnown(request: (refusal?: RefusedCommand) => void): void {
+  whenKnown(request: (refusal?: CommandRefusal) => void): void {
     if (this.#stage === 'done') return request()
     this.#waiting.push(request)
     this.#context.wake('leases')
@@ -95,7 +95,7 @@ export class UnleasedAddressScanner {
   }
 
   /** Handles the result of a bridge scan. `scan` is undefined if the scan failed, in which case it is retried. */
-  scanned(scan: BridgeScan | undefined): void {
+  scanned(scan: BridgeNeighbourScan | undefined): void {
     this.#failures = scan ? 0 : this.#failures + 1
     this.#scanAt = scan ? 0 : this.#context.now + backoffMs(scanBackoff, this.#failures)
     this.#context.wake('leases')

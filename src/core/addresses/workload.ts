@@ -32,7 +32,7 @@ export interface Workload {
   /** The container's addresses on the runtime's other networks. */
   readonly sideAddresses?: readonly string[]
   /** Why the runtime considers the container not ready. Tracked only while a feature needs it. */
-  readonly state?: ContainerState
+  readonly state?: ContainerNotReadyReason
   /** When the container was last started. `state` is valid only until the next start. */
   readonly startedAt?: string
 }
@@ -41,7 +41,13 @@ export interface Workload {
  * Why a container is not ready. `unread`: its labels have not been read yet. `starting`: its health check has not
  * passed yet. `one-off`: it was created by `compose run`.
  */
-export type ContainerState = 'unread' | 'starting' | 'unhealthy' | 'paused' | 'stopping' | 'one-off'
+export type ContainerNotReadyReason =
+  | 'unread'
+  | 'starting'
+  | 'unhealthy'
+  | 'paused'
+  | 'stopping'
+  | 'one-off'
 
 export type Label = readonly [key: string, value: string]
 
@@ -91,7 +97,7 @@ export function parseComposeName(
  * Returns the aliases that the operator chose. Removes the aliases that runtimes add: the short id, and a container
  * name that Compose generated. A custom container name stays, because it may also be the service name.
  */
-export function explicitAliases(
+export function userDefinedAliases(
   aliases: readonly string[],
   { id, name, project = '' }: Record<'id' | 'name', string> & Pick<Workload, 'project'>,
 ): string[] {
@@ -105,7 +111,10 @@ export function explicitAliases(
  * Returns the hostname if the runtime added it and the operator set no aliases. podman and older Docker versions append
  * the short id and then the hostname to the aliases.
  */
-export const runtimeAddedHostname = (aliases: readonly string[], id: string): string | undefined =>
+export const hostnameAddedByRuntime = (
+  aliases: readonly string[],
+  id: string,
+): string | undefined =>
   aliases.length === 2 && aliases[0] === id.slice(0, 12) && aliases[1] !== aliases[0]
     ? aliases[1]
     : undefined

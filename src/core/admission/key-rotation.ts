@@ -24,8 +24,8 @@ import {
   type ClusterKey,
   type KeyRotationSpec,
   type Keyring,
-  type NodePendingRotation,
-  shortNodeTag,
+  keyedNodeIdHash,
+  type NodeAwaitingNewKey,
 } from './keyring.ts'
 
 /**
@@ -57,8 +57,8 @@ export class KeyRotation {
   #unfinished: readonly KeyRotationSpec[] = []
   /** The key rotations whose rosters (lists of existing members) currently restrict which nodes are admitted. */
   #enforced: readonly KeyRotationSpec[] = []
-  /** The members listed by the latest rotation that have not yet switched to the new key, keyed by `shortNodeTag`. */
-  #awaited = new Map<string, NodePendingRotation>()
+  /** The members listed by the latest rotation that have not yet switched to the new key, keyed by `keyedNodeIdHash`. */
+  #awaited = new Map<string, NodeAwaitingNewKey>()
   /** The nodes whose records do not yet prove that they have the new key. */
   readonly #unswitched = new Set<NodeId>()
   /** The nodes whose key is newer than this node's key. */
@@ -178,7 +178,7 @@ export class KeyRotation {
    * evictions, so that such a host can still return with the old key.
    */
   stopAwaiting(node: NodeId): void {
-    if (this.#keyring) this.#strike(shortNodeTag(this.#keyring.key, node))
+    if (this.#keyring) this.#strike(keyedNodeIdHash(this.#keyring.key, node))
   }
 
   /**
@@ -220,10 +220,10 @@ export class KeyRotation {
   }
 
   /** The nodes that have yet to switch to the new key and of which this node has no record. */
-  get #absent(): NodePendingRotation[] {
+  get #absent(): NodeAwaitingNewKey[] {
     if (!this.#keyring) return []
     const { key } = this.#keyring
-    const present = new Set([...this.#unswitched].map((node) => shortNodeTag(key, node)))
+    const present = new Set([...this.#unswitched].map((node) => keyedNodeIdHash(key, node)))
     return [...this.#awaited.values()].filter(({ tag }) => !present.has(tag))
   }
 
@@ -245,7 +245,7 @@ export class KeyRotation {
     // listed them as members.
     const lockedOut = this.#unfinished.flatMap((rotation) => rotation.lockedOut)
     for (const node of [this.#context.config.self, ...lockedOut])
-      this.#awaited.delete(shortNodeTag(key, node))
+      this.#awaited.delete(keyedNodeIdHash(key, node))
     this.#showProofs()
   }
 
@@ -289,7 +289,7 @@ export class KeyRotation {
     if (body?.kind === 'record' && this.#isAhead(body)) this.#ahead.add(node)
     if (!body || this.#unfinished.length === 0) return
     const { key } = this.#keyring
-    const tag = shortNodeTag(key, node)
+    const tag = keyedNodeIdHash(key, node)
     if (body.kind === 'tombstone') {
       const ended = body.ended.body
       const isReinstalled = this.#deps.records.successorOf(ended)?.record.name === ended.name
@@ -323,17 +323,17 @@ export class KeyRotation {
   }
 }
 
-const unseen = (tag: string): NodePendingRotation => ({
+const unseen = (tag: string): NodeAwaitingNewKey => ({
   tag,
   id: `unseen-${tag}`,
   name: `unseen-${tag}`,
 })
 
-const byTag = (nodes: readonly NodePendingRotation[]): Map<string, NodePendingRotation> =>
+const byTag = (nodes: readonly NodeAwaitingNewKey[]): Map<string, NodeAwaitingNewKey> =>
   new Map(nodes.map((node) => [node.tag, node]))
 
 const proves = ({ origin, keys }: NodeRecord, key: ClusterKey): boolean =>
   keys?.proofs.includes(key.proofFor(origin)) === true
 
 const isOnRoster = ({ key, roster }: KeyRotationSpec, node: NodeId): boolean =>
-  roster.has(shortNodeTag(key, node))
+  roster.has(keyedNodeIdHash(key, node))

@@ -22,7 +22,7 @@ export interface KeyRotationSpec {
   readonly key: ClusterKey
   /** The cluster key that this host used before the rotation. */
   readonly former: ClusterKey
-  /** The nodes that may keep using the former key until they switch, each identified by its `shortNodeTag`. */
+  /** The nodes that may keep using the former key until they switch, each identified by its `keyedNodeIdHash`. */
   readonly roster: ReadonlySet<string>
   readonly lockedOut: readonly NodeId[]
 }
@@ -34,16 +34,16 @@ export interface Keyring {
 }
 
 /** The stored progress of the latest key rotation. */
-export interface RotationProgress {
+export interface KeyRotationProgress {
   /** The id of the key that the last rotation introduced. */
   readonly keyId: string
   /** The id of the newest key that has reached all nodes. Older keys no longer work. */
   readonly sharedKeyId: string
   /** The nodes that have not yet switched to the new key. */
-  readonly awaited: readonly NodePendingRotation[]
+  readonly awaited: readonly NodeAwaitingNewKey[]
 }
 
-export interface NodePendingRotation {
+export interface NodeAwaitingNewKey {
   readonly tag: string
   /** The argument for `starling evict`: the node's id, or `unseen-TAG` if this node never had its record. */
   readonly id: string
@@ -51,14 +51,14 @@ export interface NodePendingRotation {
 }
 
 /**
- * The length of a `shortNodeTag` in characters, which gives 48 bits. That is enough, because tags are derived from the
+ * The length of a `keyedNodeIdHash` in characters, which gives 48 bits. That is enough, because tags are derived from the
  * new cluster key: an attacker without it cannot search offline for a node id with a matching tag.
  */
-export const shortNodeTagLength = 8
+export const keyedNodeIdHashLength = 8
 
 /**
  * Returns a short, keyed hash of the node's id. A key rotation lists members by these tags, so that a list of a
  * thousand nodes fits into a command line.
  */
-export const shortNodeTag = (key: ClusterKey, node: NodeId): string =>
-  key.proofFor(node).slice(0, shortNodeTagLength)
+export const keyedNodeIdHash = (key: ClusterKey, node: NodeId): string =>
+  key.proofFor(node).slice(0, keyedNodeIdHashLength)

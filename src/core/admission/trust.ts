@@ -20,7 +20,7 @@ import {
   type Revocation,
 } from './credential.ts'
 
-export interface CredentialUpdate {
+export interface CredentialUpdateResult {
   readonly news: boolean
   /**
    * If two nodes used the same join token: the certificate of the node that was admitted until now, and no longer is.
@@ -205,7 +205,7 @@ export class TrustStore {
   }
 
   /** Stores a revocation, or a certificate that proves the use of a join token. */
-  learn(bytes: Uint8Array): CredentialUpdate {
+  learn(bytes: Uint8Array): CredentialUpdateResult {
     const credential = this.#read(bytes)
     if (typeof credential === 'string' || credential.cluster !== this.#config.cluster)
       return nothing
@@ -284,7 +284,7 @@ export class TrustStore {
 const wasOnceAdmitted = (fault: DistrustReason): boolean =>
   fault === 'revoked' || fault === 'expired' || fault === 'token-used'
 
-const nothing: CredentialUpdate = { news: false }
+const nothing: CredentialUpdateResult = { news: false }
 
 const isAllowed = (prefix: Prefix, { announce, pinned }: Certificate): boolean =>
   [...announce, ...pinned].some((allowed) => contains(allowed, prefix))

@@ -11,19 +11,23 @@
  */
 
 import type { Family } from '../ip/address.ts'
-import { formatPool, isSubnet, type Pool } from '../ip/pool.ts'
+import { formatPool, isSubnetOfPool, type Pool } from '../ip/pool.ts'
 import { overlaps, type Prefix } from '../ip/prefix.ts'
-import { doubleSizedPool } from '../ip/unused-pool.ts'
+import { widenPoolByOneBit } from '../ip/unused-pool.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
-import { type Claim, recordLimits } from '../records/record.ts'
+import { recordLimits, type SubnetClaim } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import { SubnetChooser, type SubnetChooserDeps } from './subnet-choice.ts'
-import { computeExclusions, excludedFractionOfPool, rankAmongLosingClaims } from './subnets.ts'
+import {
+  excludedFractionOfPool,
+  ownRankAmongClaimLosers,
+  subnetsOverlappingHostNetworks,
+} from './subnets.ts'
 
 interface OwnClaim {
-  readonly claim: Claim
+  readonly claim: SubnetClaim
   /** The time at which a tentative claim will be confirmed, unless a rival claim appears. */
   readonly settlesAt: Millis
   /** The latest time to which confirmation may be postponed. */
@@ -79,24 +83,24 @@ export class SubnetClaimant {
   #exclusions: readonly Prefix[] = []
   #rechooseAt: Millis = Number.POSITIVE_INFINITY
 
-  constructor(context: Context, deps: SubnetClaimantDeps, restored: readonly Claim[]) {
+  constructor(context: Context, deps: SubnetClaimantDeps, restored: readonly SubnetClaim[]) {
     this.#context = context
     this.#deps = deps
     this.#choice = new SubnetChooser(context, deps)
     for (const claim of restored) {
-      const isOurs = context.config.pools.some((pool) => isSubnet(pool, claim.prefix))
+      const isOurs = context.config.pools.some((pool) => isSubnetOfPool(pool, claim.prefix))
       if (isOurs) this.#set(claim)
     }
     this.#timer = context.timer('claim', () => context.wake('claims'))
   }
 
-  get claims(): Claim[] {
+  get claims(): SubnetClaim[] {
     return [...this.#claims.values()]
       .map(({ claim }) => claim)
       .sort((a, b) => a.prefix.family - b.prefix.family)
   }
 
-  get confirmed(): Claim[] {
+  get confirmed(): SubnetClaim[] {
     return this.claims.filter(({ state }) => state === 'confirmed')
   }
 
@@ -137,7 +141,11 @@ export class SubnetClaimant {
     const exclusions: Prefix[] = []
     for (const pool of context.config.pools) {
       const held = this.confirmed.map(({ prefix }) => prefix)
-      const found = computeExclusions(pool, [...this.#deps.locals(pool.prefix), ...reserved], held)
+      const found = subnetsOverlappingHostNetworks(
+        pool,
+        [...this.#deps.locals(pool.prefix), ...reserved],
+        held,
+      )
       exclusions.push(...found)
     }
     context.wake('claims')
@@ -311,7 +319,7 @@ export class SubnetClaimant {
     const { now, config } = this.#context
     const waitedMs = now - (this.#waitingSince.get(pool.prefix.family) ?? now)
     if (waitedMs >= config.timing.settleMs) return 0
-    return rankAmongLosingClaims(this.#deps.cluster.ownership.losers(pool.prefix), config.self)
+    return ownRankAmongClaimLosers(this.#deps.cluster.ownership.losers(pool.prefix), config.self)
   }
 
   /**
@@ -330,7 +338,7 @@ export class SubnetClaimant {
   }
 
   /** Sets the claim, and restarts the wait before it may be confirmed. */
-  #set(claim: Claim): void {
+  #set(claim: SubnetClaim): void {
     const { now, config } = this.#context
     const { settleMs } = config.timing
     const settlesAtMost = now + settleMs * settleTimesMax
@@ -368,7 +376,7 @@ export class SubnetClaimant {
    * True if the prefix was freed after this node claimed it, but no other node has claimed it since. This happens when
    * this node is wrongly evicted, and proves that it is alive before anybody takes its subnet.
    */
-  #isFencedAlone({ fence, prefix }: Claim): boolean {
+  #isFencedAlone({ fence, prefix }: SubnetClaim): boolean {
     const { records, ownership } = this.#deps.cluster
     if (fence >= records.fenceOf(prefix)) return false
     const { self } = this.#context.config
@@ -402,7 +410,7 @@ export class SubnetClaimant {
         this.#exhaustedFamilies.has(family) && {
           code: 'pool-full',
           pool: formatPool(pool),
-          wider: doubleSizedPool(pool.prefix)?.text ?? '',
+          wider: widenPoolByOneBit(pool.prefix)?.text ?? '',
           prefixLength: pool.subnetLength,
           ...(other && { other: { pool: other.prefix.text, prefixLength: other.subnetLength } }),
         },

@@ -6,24 +6,28 @@
 import type { TrustStore } from '../admission/trust.ts'
 import type { Address } from '../ip/address.ts'
 import { addressesIn } from '../ip/address-list.ts'
-import { isSubnet } from '../ip/pool.ts'
+import { isSubnetOfPool } from '../ip/pool.ts'
 import { containsAddress, hostPrefix, type Prefix, prefix as prefixOf } from '../ip/prefix.ts'
 import type { Peers } from '../records/peers.ts'
 import {
-  type Claim,
   type Entry,
   hasSameUnderlay,
   type NodeId,
   type NodeRecord,
   recordOfEntry,
+  type SubnetClaim,
 } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
-import { type AnnouncedPrefix, type ExtraPrefixDeps, PrefixAnnouncerIndex } from './extras.ts'
-import { KeptAddressIndex } from './kept-address-index.ts'
-import { type OwnedClaim, PrefixOwnership, type ResolvedClaim } from './ownership.ts'
-import { type ContestedClaim, PrefixTenureTracker, WitnessReportIndex } from './tenure.ts'
+import {
+  type AnnouncedPrefix,
+  type AnnouncedPrefixLookups,
+  PrefixAnnouncerIndex,
+} from './extras.ts'
+import { LostSubnetAddressIndex } from './kept-address-index.ts'
+import { type ClaimWithOwner, PrefixOwnership, type ResolvedClaim } from './ownership.ts'
+import { type ContestedClaim, PrefixHolderTracker, WitnessReportIndex } from './tenure.ts'
 
 /** Minimum interval between periodic re-evaluations of contested prefixes. */
 const pollMs = 1_000
@@ -37,15 +41,15 @@ export interface PrefixAnnouncements {
   readonly announcers: Iterable<NodeId>
   /** If the prefix is a single address from a subnet that changed hands, returns the node that may keep using it. */
   keeper(policy: { readonly self: NodeId; isGone(node: NodeId): boolean }): NodeId | undefined
-  readonly world: ExtraPrefixDeps
+  readonly world: AnnouncedPrefixLookups
   record(origin: NodeId): NodeRecord | undefined
 }
 
-export class ClusterState implements ExtraPrefixDeps {
+export class ClusterState implements AnnouncedPrefixLookups {
   readonly records: RecordMap
   readonly ownership: PrefixOwnership
-  readonly tenure: PrefixTenureTracker
-  readonly keepers: KeptAddressIndex
+  readonly tenure: PrefixHolderTracker
+  readonly keepers: LostSubnetAddressIndex
   readonly #announcers = new PrefixAnnouncerIndex()
   readonly #witnesses = new WitnessReportIndex()
   readonly #context: Context
@@ -72,18 +76,18 @@ export class ClusterState implements ExtraPrefixDeps {
     this.#peers = peers
     this.records = records
     const rules = {
-      isOurs: (prefix: Prefix) => config.pools.some((pool) => isSubnet(pool, prefix)),
+      isOurs: (prefix: Prefix) => config.pools.some((pool) => isSubnetOfPool(pool, prefix)),
       fenceOf: (prefix: Prefix) => records.fenceOf(prefix),
-      isPinned: ({ origin, claim }: OwnedClaim) =>
+      isPinned: ({ origin, claim }: ClaimWithOwner) =>
         context.isSigned && trust.pinnedTo(claim.prefix) === origin,
     }
-    this.keepers = new KeptAddressIndex(rules.isOurs)
+    this.keepers = new LostSubnetAddressIndex(rules.isOurs)
     this.ownership = new PrefixOwnership({
       ...rules,
       isHeld: (owned) => this.tenure.isHeld(owned, context.now),
       support: ({ origin, claim }) => this.#witnesses.count(claim.prefix, origin),
     })
-    this.tenure = new PrefixTenureTracker(config.self, config.timing.tenureMs, {
+    this.tenure = new PrefixHolderTracker(config.self, config.timing.tenureMs, {
       ownership: this.ownership,
       witnesses: this.#witnesses,
       rules,
@@ -261,7 +265,7 @@ const namesKeepers = (entry: Entry | undefined): boolean => {
 const areSame = (a: readonly { text: string }[], b: readonly { text: string }[]): boolean =>
   a.length === b.length && a.every(({ text }, at) => text === b[at]?.text)
 
-const areSameClaims = (a: readonly Claim[], b: readonly Claim[]): boolean =>
+const areSameClaims = (a: readonly SubnetClaim[], b: readonly SubnetClaim[]): boolean =>
   a.length === b.length &&
   a.every((claim, at) => {
     const other = b[at]

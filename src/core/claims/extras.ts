@@ -10,13 +10,13 @@ import type { NodeId } from '../records/record.ts'
 import type { ResolvedClaim } from './ownership.ts'
 
 /** The lookups needed to validate an announcement. Their results depend only on the shared records. */
-export interface ExtraPrefixDeps {
+export interface AnnouncedPrefixLookups {
   holder(prefix: Prefix): ResolvedClaim | undefined
   /** Returns the announced prefixes that strictly contain `prefix`, with their announcers. */
   broader(prefix: Prefix): Iterable<{ readonly prefix: Prefix; readonly nodes: Iterable<NodeId> }>
 }
 
-export type ExtraPrefixRejection =
+export type AnnouncedPrefixRejection =
   /** The prefix lies inside another node's subnet. */
   | { readonly why: 'inside-subnet'; readonly of: Prefix; readonly node: NodeId }
   /** The prefix is inside a pool, but not in the announcer's own subnet. */
@@ -28,12 +28,12 @@ export type ExtraPrefixRejection =
  * Returns why an announcement is invalid, or undefined if it is valid. A prefix inside another node's announced prefix
  * is invalid if that node has the lower id.
  */
-export function validateExtraPrefix(
+export function validateAnnouncedPrefix(
   extra: Prefix,
   announcer: NodeId,
   { pools, accept }: { readonly pools: readonly Pool[]; readonly accept: readonly Prefix[] },
-  deps: ExtraPrefixDeps,
-): ExtraPrefixRejection | undefined {
+  deps: AnnouncedPrefixLookups,
+): AnnouncedPrefixRejection | undefined {
   const holder = deps.holder(extra)
   const claim = holder?.claim
   if (holder && claim && contains(claim.prefix, extra)) {
@@ -44,7 +44,7 @@ export function validateExtraPrefix(
   if (pool) return { why: 'inside-pool', of: pool.prefix, node: undefined }
   for (const { prefix, nodes } of deps.broader(extra)) {
     // Skip a broader prefix that this node does not accept, so that it cannot invalidate the announcements inside it.
-    if (!isPrefixAccepted(prefix, accept)) continue
+    if (!isPrefixOnAcceptList(prefix, accept)) continue
     const [first] = [...nodes].sort()
     if (first !== undefined && first < announcer) {
       return { why: 'inside-extra', of: prefix, node: first }
@@ -94,14 +94,14 @@ export class PrefixAnnouncerIndex {
 const nobody: ReadonlySet<NodeId> = new Set()
 
 /** True if the prefix lies inside one of the `accept` prefixes, and is no broader than /8 (IPv6: /16). */
-export function isPrefixAccepted(prefix: Prefix, accept: readonly Prefix[]): boolean {
+export function isPrefixOnAcceptList(prefix: Prefix, accept: readonly Prefix[]): boolean {
   if (prefix.length < (prefix.family === 4 ? 8 : 16)) return false
   return accept.some((allowed) => contains(allowed, prefix))
 }
 
 /** Formats the conflicting prefix and its owner, such as `172.16.8.0/22 of h3`. */
 export function formatPrefixOwner(
-  { of, node }: ExtraPrefixRejection,
+  { of, node }: AnnouncedPrefixRejection,
   nameOf: (node: NodeId) => string | undefined,
 ): string {
   return node === undefined ? of.text : `${of.text} of ${nameOf(node) ?? node}`

@@ -4,17 +4,17 @@
  */
 
 import { type Address, address } from '../ip/address.ts'
-import { type AddressList, addressesIn, areAddressListsEqual } from '../ip/address-list.ts'
+import { addressesIn, areAddressListsEqual, type PackedAddressList } from '../ip/address-list.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { AddressAward, EntryBody, NodeId } from '../records/record.ts'
+import type { AddressOwnershipAward, EntryBody, NodeId } from '../records/record.ts'
 
 /**
  * The valid address lists of one record. `kept` holds addresses that the node still uses in subnets that it lost.
  * `awarded` assigns addresses in the node's own subnet to their owners.
  */
 interface Assignments {
-  readonly kept: readonly AddressList[]
-  readonly awarded: readonly AddressAward[]
+  readonly kept: readonly PackedAddressList[]
+  readonly awarded: readonly AddressOwnershipAward[]
 }
 
 /**
@@ -25,7 +25,7 @@ const keepersMax = 256
 
 const nothing: Assignments = { kept: [], awarded: [] }
 
-export class KeptAddressIndex {
+export class LostSubnetAddressIndex {
   readonly #isOurs: (prefix: Prefix) => boolean
   /** The validated `kept` and `awarded` address lists of each node that publishes any. */
   readonly #assignments = new Map<NodeId, Assignments>()
@@ -142,8 +142,8 @@ export class KeptAddressIndex {
 
   #award(
     origin: NodeId,
-    before: readonly AddressAward[],
-    after: readonly AddressAward[],
+    before: readonly AddressOwnershipAward[],
+    after: readonly AddressOwnershipAward[],
     touched: Map<string, Address>,
   ): void {
     if (areAddressAwardsEqual(before, after)) return
@@ -189,7 +189,7 @@ export class KeptAddressIndex {
   #keep(
     what: 'put' | 'drop',
     node: NodeId,
-    lists: readonly AddressList[],
+    lists: readonly PackedAddressList[],
     touched: Map<string, Address>,
   ): void {
     for (const each of lists.flatMap((list) => [...addressesIn(list)])) {
@@ -205,6 +205,6 @@ const sameAssignments = (a: Assignments, b: Assignments): boolean =>
   areAddressListsEqual(a.kept, b.kept) && areAddressAwardsEqual(a.awarded, b.awarded)
 
 export const areAddressAwardsEqual = (
-  a: readonly AddressAward[],
-  b: readonly AddressAward[],
+  a: readonly AddressOwnershipAward[],
+  b: readonly AddressOwnershipAward[],
 ): boolean => areAddressListsEqual(a, b) && a.every(({ node }, at) => node === b[at]?.node)

@@ -1,7 +1,7 @@
 /**
  * Resolves conflicts between overlapping subnet claims, to find the holder of each prefix.
  *
- * Claims are ranked by the rules in `PrecedenceRule`: the first rule that distinguishes two claims decides. A claim
+ * Claims are ranked by the rules in `ClaimPrecedenceRule`: the first rule that distinguishes two claims decides. A claim
  * wins unless it overlaps a higher-ranking winner. Winners therefore never overlap, and a claim without a rival always
  * wins.
  *
@@ -12,11 +12,11 @@
 
 import { comparePrefixes, contains, type Prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
-import type { Claim, NodeId } from '../records/record.ts'
+import type { NodeId, SubnetClaim } from '../records/record.ts'
 
 interface Slot {
   readonly prefix: Prefix
-  readonly claims: Map<NodeId, Claim>
+  readonly claims: Map<NodeId, SubnetClaim>
 }
 
 export class PrefixOwnership {
@@ -24,7 +24,7 @@ export class PrefixOwnership {
   readonly #ours = new PrefixTrie<Slot>()
   readonly #others = new PrefixTrie<Slot>()
   readonly #standings = new Map<string, readonly ResolvedClaim[]>()
-  readonly #yielding = new Map<NodeId, Map<string, Claim>>()
+  readonly #yielding = new Map<NodeId, Map<string, SubnetClaim>>()
   readonly #rules: ClaimRankingRules
 
   constructor(rules: ClaimRankingRules) {
@@ -34,7 +34,7 @@ export class PrefixOwnership {
   /** Replaces the claims of `origin`. Returns all prefixes whose winners or losers may have changed. */
   update(
     origin: NodeId,
-    change: { before: readonly Claim[]; after: readonly Claim[] },
+    change: { before: readonly SubnetClaim[]; after: readonly SubnetClaim[] },
   ): Map<string, Prefix> {
     for (const { prefix } of change.before) this.#drop(origin, prefix)
     for (const claim of change.after) this.#put(origin, claim)
@@ -102,7 +102,7 @@ export class PrefixOwnership {
     return this.#rules.isOurs(prefix) ? this.#ours : this.#others
   }
 
-  #put(origin: NodeId, claim: Claim): void {
+  #put(origin: NodeId, claim: SubnetClaim): void {
     const slots = this.#slotsOf(claim.prefix)
     const slot = slots.get(claim.prefix) ?? { prefix: claim.prefix, claims: new Map() }
     slot.claims.set(origin, claim)
@@ -161,7 +161,7 @@ export class PrefixOwnership {
     if (standings.length === 0) this.#standings.delete(prefix.text)
     else this.#standings.set(prefix.text, standings)
     for (const { origin, claim, standing } of standings) {
-      const yielding = this.#yielding.get(origin) ?? new Map<string, Claim>()
+      const yielding = this.#yielding.get(origin) ?? new Map<string, SubnetClaim>()
       if (standing === 'winner') yielding.delete(prefix.text)
       else yielding.set(prefix.text, claim)
       if (yielding.size === 0) this.#yielding.delete(origin)
@@ -170,23 +170,23 @@ export class PrefixOwnership {
   }
 }
 
-export interface OwnedClaim {
+export interface ClaimWithOwner {
   readonly origin: NodeId
-  readonly claim: Claim
+  readonly claim: SubnetClaim
 }
 
-export interface ResolvedClaim extends OwnedClaim {
+export interface ResolvedClaim extends ClaimWithOwner {
   /**
    * `yielding` and `fenced` both mean that the claim lost. A `fenced` claim is also outdated: it was made before the
    * prefix was last freed.
    */
   readonly standing: 'winner' | 'yielding' | 'fenced'
   /** The rule by which the claim lost. Undefined for a winner. */
-  readonly lostBy?: PrecedenceRule
+  readonly lostBy?: ClaimPrecedenceRule
 }
 
 /** The rules of precedence, in the order in which they are applied. */
-export type PrecedenceRule =
+export type ClaimPrecedenceRule =
   | 'pool'
   | 'pinned'
   | 'held'
@@ -206,14 +206,14 @@ export interface ClaimRankingRules {
    */
   isOurs(prefix: Prefix): boolean
   /** True if the operator assigned the prefix to the claiming node. */
-  isPinned(owned: OwnedClaim): boolean
+  isPinned(owned: ClaimWithOwner): boolean
   /**
    * True if the claimant has held the prefix for a long time. This protects the claim until other nodes have voted on
    * the conflict.
    */
-  isHeld(owned: OwnedClaim): boolean
+  isHeld(owned: ClaimWithOwner): boolean
   /** Counts the votes for the claim. A node votes for the claimant that it saw holding the prefix first. */
-  support(owned: OwnedClaim): number
+  support(owned: ClaimWithOwner): number
 }
 
 /**
@@ -227,7 +227,7 @@ export interface ClaimRankingRules {
  * `isTaken` returns true for prefixes that are already lost to a claim outside `claims`.
  */
 export function resolveClaims(
-  claims: Iterable<OwnedClaim>,
+  claims: Iterable<ClaimWithOwner>,
   rules: ClaimRankingRules,
   isTaken: (prefix: Prefix) => boolean = () => false,
 ): ResolvedClaim[] {
@@ -251,7 +251,7 @@ export function resolveClaims(
 }
 
 interface Ranked {
-  readonly owned: OwnedClaim
+  readonly owned: ClaimWithOwner
   readonly isOurs: boolean
   readonly isPinned: boolean
   readonly isHeld: boolean
@@ -259,7 +259,7 @@ interface Ranked {
   readonly isFenced: boolean
 }
 
-function rank(owned: OwnedClaim, rules: ClaimRankingRules): Ranked {
+function rank(owned: ClaimWithOwner, rules: ClaimRankingRules): Ranked {
   const { prefix, fence } = owned.claim
   return {
     owned,
@@ -272,7 +272,7 @@ function rank(owned: OwnedClaim, rules: ClaimRankingRules): Ranked {
 }
 
 interface Difference {
-  readonly step: PrecedenceRule
+  readonly step: ClaimPrecedenceRule
   /** Negative if the first claim wins. */
   readonly order: number
 }
@@ -294,10 +294,11 @@ export const earliestValidClockMs = 1_577_836_800_000
  * Orders claims by precedence. Confirmed claims come first, then used claims, then earlier confirmations. Node id and
  * prefix break ties.
  */
-export const compareClaims = (a: OwnedClaim, b: OwnedClaim): number => byClaim(a, b)?.order ?? 0
+export const compareClaims = (a: ClaimWithOwner, b: ClaimWithOwner): number =>
+  byClaim(a, b)?.order ?? 0
 
 /** Compares two claims by their own fields only, ignoring votes and other outside evidence. */
-function byClaim(a: OwnedClaim, b: OwnedClaim): Difference | undefined {
+function byClaim(a: ClaimWithOwner, b: ClaimWithOwner): Difference | undefined {
   if (a.claim.state !== b.claim.state)
     return { step: 'confirmed', order: a.claim.state === 'confirmed' ? -1 : 1 }
   if (a.claim.used !== b.claim.used) return { step: 'used', order: a.claim.used ? -1 : 1 }
@@ -313,7 +314,7 @@ function byClaim(a: OwnedClaim, b: OwnedClaim): Difference | undefined {
  * Returns the confirmation time used for ranking. A timestamp from an unset clock ranks last, so that it cannot make a
  * claim look old.
  */
-const sinceOf = ({ state, confirmedAtMs }: Claim): number =>
+const sinceOf = ({ state, confirmedAtMs }: SubnetClaim): number =>
   state === 'confirmed' && confirmedAtMs < earliestValidClockMs
     ? Number.MAX_SAFE_INTEGER
     : confirmedAtMs

@@ -1,14 +1,19 @@
 /** Chooses a free subnet of an address pool, for this node or to offer to a joining node. */
 
 import type { TrustStore } from '../admission/trust.ts'
-import { isSubnet, type Pool } from '../ip/pool.ts'
+import { isSubnetOfPool, type Pool } from '../ip/pool.ts'
 import { overlaps, type Prefix } from '../ip/prefix.ts'
 import type { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { HostInventory } from '../liveness/inventory.ts'
 import type { NodeRecord } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import type { ClusterState } from './cluster.ts'
-import { computeExclusions, effectiveExclusions, exclusionTrie, findFreeSubnet } from './subnets.ts'
+import {
+  buildExcludedPrefixTrie,
+  effectivePoolExclusions,
+  findFreeSubnet,
+  subnetsOverlappingHostNetworks,
+} from './subnets.ts'
 
 export interface SubnetChooserDeps {
   readonly cluster: ClusterState
@@ -92,7 +97,7 @@ export class SubnetChooser {
   excluders(pool: Pool, subnet: Prefix): string[] {
     return this.#excludingOthers
       .filter(({ exclusions }) =>
-        effectiveExclusions(exclusions, pool).some((each) => overlaps(each, subnet)),
+        effectivePoolExclusions(exclusions, pool).some((each) => overlaps(each, subnet)),
       )
       .map(({ name }) => name)
   }
@@ -110,10 +115,13 @@ export class SubnetChooser {
       const winner = cluster.holder(subnet)
       if (!winner || winner.origin === self) return undefined
       const { prefix } = winner.claim
-      return shareMax > 0 || isSubnet(pool, prefix) ? prefix : undefined
+      return shareMax > 0 || isSubnetOfPool(pool, prefix) ? prefix : undefined
     }
     const pinned = trust.pinned(pool.prefix.family)
-    const preferred = [assigned ?? [], this.#offered.filter((each) => isSubnet(pool, each))].flat()
+    const preferred = [
+      assigned ?? [],
+      this.#offered.filter((each) => isSubnetOfPool(pool, each)),
+    ].flat()
     if (!pinned)
       return preferred.find((each) => !holder(each)) ?? findFreeSubnet(pool, rank, { holder })
     if (avoided.overlaps(pinned)) return undefined
@@ -123,18 +131,18 @@ export class SubnetChooser {
 
   #avoided(pool: Pool, shareMax: number, taken: readonly Prefix[]): PrefixTrie<Prefix> {
     const ofOthers = this.#exclusionsOfOthers(pool, shareMax)
-    return exclusionTrie([...taken, ...this.#ownExclusions(pool), ...ofOthers])
+    return buildExcludedPrefixTrie([...taken, ...this.#ownExclusions(pool), ...ofOthers])
   }
 
   #ownExclusions(pool: Pool): Prefix[] {
-    return computeExclusions(pool, this.#deps.locals(pool.prefix), [])
+    return subnetsOverlappingHostNetworks(pool, this.#deps.locals(pool.prefix), [])
   }
 
   #exclusionsOfOthers(pool: Pool, shareMax: number): Prefix[] {
     return this.#excludingOthers.flatMap(({ exclusions, kept }) => {
       // Also avoid subnets that the node has lost but in which its containers still have addresses.
       const inUse = kept.map(({ prefix }) => prefix)
-      return [exclusions, inUse].flatMap((each) => effectiveExclusions(each, pool, shareMax))
+      return [exclusions, inUse].flatMap((each) => effectivePoolExclusions(each, pool, shareMax))
     })
   }
 

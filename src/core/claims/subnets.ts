@@ -4,7 +4,7 @@
  */
 
 import { addressBits } from '../ip/address.ts'
-import { isSubnet, type Pool, subnetAt, subnetCount, subnetIndex } from '../ip/pool.ts'
+import { isSubnetOfPool, type Pool, subnetAt, subnetCount, subnetIndex } from '../ip/pool.ts'
 import { contains, outermostPrefixes, overlaps, type Prefix, prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { NodeId } from '../records/record.ts'
@@ -42,13 +42,13 @@ export function findFreeSubnet(
  * the same list of `losers`. The k-th of them takes the k-th free subnet, so they do not collide again. A node that has
  * not claimed anything yet comes after all of them.
  */
-export function rankAmongLosingClaims(losers: readonly NodeId[], self: NodeId): number {
+export function ownRankAmongClaimLosers(losers: readonly NodeId[], self: NodeId): number {
   const place = losers.indexOf(self)
   return place < 0 ? losers.length : place
 }
 
 /** Builds a trie of one pool's excluded prefixes, which also removes duplicates. */
-export function exclusionTrie(exclusions: Iterable<Prefix>): PrefixTrie<Prefix> {
+export function buildExcludedPrefixTrie(exclusions: Iterable<Prefix>): PrefixTrie<Prefix> {
   const trie = new PrefixTrie<Prefix>()
   for (const exclusion of exclusions) trie.set(exclusion, exclusion)
   return trie
@@ -58,7 +58,7 @@ export function exclusionTrie(exclusions: Iterable<Prefix>): PrefixTrie<Prefix> 
  * Returns those of a node's exclusions (prefixes that it asks others not to claim) that overlap the pool. Returns none
  * if together they cover the whole pool, or a larger fraction of it than `shareMax`.
  */
-export function effectiveExclusions(
+export function effectivePoolExclusions(
   exclusions: readonly Prefix[],
   pool: Pool,
   shareMax = 1,
@@ -69,11 +69,13 @@ export function effectiveExclusions(
     : exclusions.filter((exclusion) => overlaps(exclusion, pool.prefix))
 }
 
-/** Applies `effectiveExclusions` to several pools. */
+/** Applies `effectivePoolExclusions` to several pools. */
 export const effectiveExclusionsInPools = (
   pools: readonly Pool[],
   exclusions: readonly Prefix[],
-): readonly Prefix[] => [...new Set(pools.flatMap((pool) => effectiveExclusions(exclusions, pool)))]
+): readonly Prefix[] => [
+  ...new Set(pools.flatMap((pool) => effectivePoolExclusions(exclusions, pool))),
+]
 
 /** Returns the fraction of the pool's subnets that overlap the prefixes. A result of 1 or more means all subnets. */
 export function excludedFractionOfPool(prefixes: readonly Prefix[], pool: Pool): number {
@@ -90,7 +92,7 @@ export function excludedFractionOfPool(prefixes: readonly Prefix[], pool: Pool):
  * Two kinds of local prefixes are ignored. A prefix that covers the whole pool is harmless, because our routes are more
  * specific. A prefix inside one of this node's subnets (`held`) cannot be claimed by others anyway.
  */
-export function computeExclusions(
+export function subnetsOverlappingHostNetworks(
   pool: Pool,
   locals: Iterable<Prefix>,
   held: readonly Prefix[],
@@ -139,14 +141,14 @@ export function poolUsage(
   claims: Iterable<Prefix>,
   exclusions: readonly (readonly Prefix[])[],
 ): PoolUsage {
-  const all = exclusions.flatMap((each) => effectiveExclusions(each, pool))
-  const disjoint = computeExclusions(pool, all, [])
-  const trie = exclusionTrie(disjoint)
+  const all = exclusions.flatMap((each) => effectivePoolExclusions(each, pool))
+  const disjoint = subnetsOverlappingHostNetworks(pool, all, [])
+  const trie = buildExcludedPrefixTrie(disjoint)
   let excluded = 0n
   for (const { length } of disjoint) excluded += 1n << BigInt(pool.subnetLength - length)
   const claimed = new Set<string>()
   for (const prefix of claims) {
-    if (!isSubnet(pool, prefix) || claimed.has(prefix.text)) continue
+    if (!isSubnetOfPool(pool, prefix) || claimed.has(prefix.text)) continue
     claimed.add(prefix.text)
     if (trie.overlaps(prefix)) excluded -= 1n
   }

@@ -12,7 +12,7 @@ import { type NodeId, type PrefixWitnessReport, recordLimits } from '../records/
 import type { Millis } from '../step/rng.ts'
 import {
   type ClaimRankingRules,
-  type OwnedClaim,
+  type ClaimWithOwner,
   type PrefixOwnership,
   resolveClaims,
 } from './ownership.ts'
@@ -43,25 +43,25 @@ export interface ContestedPrefixChanges {
   readonly over: readonly Prefix[]
 }
 
-export interface PrefixTenureTrackerDeps {
+export interface PrefixHolderTrackerDeps {
   readonly ownership: PrefixOwnership
   readonly witnesses: WitnessReportIndex
   readonly rules: Pick<ClaimRankingRules, 'fenceOf' | 'isOurs' | 'isPinned'>
   /** True if the claimant has left or been evicted since it made the claim. */
-  isEnded(owned: OwnedClaim): boolean
+  isEnded(owned: ClaimWithOwner): boolean
   /** True if the node's eviction is pending. */
   isEnding(node: NodeId): boolean
 }
 
-export class PrefixTenureTracker {
+export class PrefixHolderTracker {
   readonly #self: NodeId
   readonly #tenureMs: Millis
-  readonly #deps: PrefixTenureTrackerDeps
+  readonly #deps: PrefixHolderTrackerDeps
   readonly #holdings = new Map<string, Holding>()
   readonly #ownReports = new Map<string, OwnReport>()
   readonly #metAt = new Map<NodeId, Millis>()
 
-  constructor(self: NodeId, tenureMs: Millis, deps: PrefixTenureTrackerDeps) {
+  constructor(self: NodeId, tenureMs: Millis, deps: PrefixHolderTrackerDeps) {
     this.#self = self
     this.#tenureMs = tenureMs
     this.#deps = deps
@@ -101,7 +101,7 @@ export class PrefixTenureTracker {
   }
 
   /** True if the claim is protected against any rival because its node has long held the prefix. */
-  isHeld(owned: OwnedClaim, now: Millis): boolean {
+  isHeld(owned: ClaimWithOwner, now: Millis): boolean {
     const { origin, claim } = owned
     const { prefix } = claim
     const holding = this.#holdings.get(prefix.text)

@@ -2,7 +2,7 @@
  * Event and problem codes about container addresses, and about the sockets on which container runtimes request them.
  */
 
-import { type Attachment, formatAttachment } from '../addresses/lease.ts'
+import { type ContainerAttachment, formatAttachment } from '../addresses/lease.ts'
 import type { NodeId } from '../records/record.ts'
 import { formatCountedNoun } from '../text/listed.ts'
 import {
@@ -11,29 +11,34 @@ import {
   defineProblem,
   error,
   exampleNodeId,
-  exampleOtherName,
   examplePrefix,
   info,
   type ReportedProblemFields,
+  secondExampleNodeName,
   warn,
 } from './code.ts'
 
 const address = '172.16.8.7'
-const attachment: Attachment = { door: 'cni', network: 'pods', id: '4f2a9c', ifname: 'eth0' }
+const attachment: ContainerAttachment = {
+  door: 'cni',
+  network: 'pods',
+  id: '4f2a9c',
+  ifname: 'eth0',
+}
 
 export const addressCodes = {
-  'lease-granted': defineEvent<{ address: string } & Attachment>({
+  'lease-granted': defineEvent<{ address: string } & ContainerAttachment>({
     meaning: 'A container got an address.',
     examples: [{ address, ...attachment }],
     describe: (note) => debug(`granted ${note.address} to ${formatAttachment(note)}`),
   }),
-  'lease-released': defineEvent<{ address: string } & Attachment>({
+  'lease-released': defineEvent<{ address: string } & ContainerAttachment>({
     meaning: 'The runtime, Docker or a person gave an address back.',
     examples: [{ address, ...attachment }],
     describe: (note) => debug(`released ${note.address} of ${formatAttachment(note)}`),
   }),
   /** The container ended without releasing its address. */
-  'lease-leaked': defineEvent<{ address: string } & Attachment>({
+  'lease-leaked': defineEvent<{ address: string } & ContainerAttachment>({
     meaning: 'The agent freed the address of a container that is gone.',
     examples: [{ address, ...attachment }],
     describe: (note) =>
@@ -128,10 +133,12 @@ export const addressCodes = {
     check: '`dmesg | tail`',
   }),
   /** A local container and a container on `node` have the same address, and the remote container keeps it. */
-  'address-lost': defineEvent<{ address: string; node: NodeId; name: string } & Attachment>({
+  'address-lost': defineEvent<
+    { address: string; node: NodeId; name: string } & ContainerAttachment
+  >({
     meaning:
       'After a partition two containers have one address, and the one on this host is cut off.',
-    examples: [{ address, node: exampleNodeId, name: exampleOtherName, ...attachment }],
+    examples: [{ address, node: exampleNodeId, name: secondExampleNodeName, ...attachment }],
     describe: (note) =>
       error(
         `${formatAttachment(note)} has lost ${note.address}: a container of ${note.name} has the same address`,
@@ -156,7 +163,7 @@ export const addressCodes = {
   'addresses-kept': defineEvent<{ addresses: number; prefix: string; name: string }>({
     meaning:
       'This node lost its subnet. Its containers keep their addresses, and others route to them one by one.',
-    examples: [{ addresses: 2, prefix: examplePrefix, name: exampleOtherName }],
+    examples: [{ addresses: 2, prefix: examplePrefix, name: secondExampleNodeName }],
     describe: ({ addresses, prefix, name }) =>
       info(
         `${formatCountedNoun(addresses, 'container')} still ${addresses === 1 ? 'has an address' : 'have addresses'} of ${prefix}, this node's previous subnet${name === '' ? '' : `, which ${name} has now`}: they work until their containers end`,
@@ -165,7 +172,7 @@ export const addressCodes = {
   /** Containers on another node, `node`, still use addresses in a subnet that now belongs to this node. */
   'addresses-left': defineEvent<{ addresses: number; node: NodeId; name: string }>({
     meaning: 'The other side of `addresses-kept`: this node grants those addresses to nobody else.',
-    examples: [{ addresses: 2, node: exampleNodeId, name: exampleOtherName }],
+    examples: [{ addresses: 2, node: exampleNodeId, name: secondExampleNodeName }],
     describe: ({ addresses, name, node }) =>
       info(
         `${formatCountedNoun(addresses, 'address', 'addresses')} of this node's subnet ${addresses === 1 ? 'stays' : 'stay'} with containers on ${name} (${node}), which had ${addresses === 1 ? 'it' : 'them'} when the partition healed`,

@@ -4,17 +4,17 @@ import { type DistrustReason, describeDistrustReason } from '../admission/creden
 import type { NodeId } from '../records/record.ts'
 import { unreachable } from '../step/invariant.ts'
 import {
-  type CodeDescription,
+  type DiagnosticMessage,
   defineEvent,
   defineProblem,
   error,
   exampleHostAddress,
-  exampleName,
   exampleNodeId,
-  exampleOtherName,
-  exampleOtherNodeId,
+  exampleNodeName,
   exampleRemoteAddress,
   type ReportedProblemFields,
+  secondExampleNodeId,
+  secondExampleNodeName,
   warn,
 } from './code.ts'
 
@@ -42,8 +42,13 @@ export const admissionCodes = {
     meaning:
       "This node's certificate is missing, expired, revoked, or for another name. It has no subnet and no routes.",
     examples: [
-      { node: exampleNodeId, name: exampleName, why: 'no-certificate', certified: '' },
-      { node: exampleNodeId, name: exampleName, why: 'wrong-name', certified: exampleOtherName },
+      { node: exampleNodeId, name: exampleNodeName, why: 'no-certificate', certified: '' },
+      {
+        node: exampleNodeId,
+        name: exampleNodeName,
+        why: 'wrong-name',
+        certified: secondExampleNodeName,
+      },
     ],
     describe: (note) => notAdmitted(note),
     check:
@@ -63,7 +68,7 @@ export const admissionCodes = {
   }),
   'certificate-expires': defineProblem<{ node: NodeId; name: string; inMs: number }>({
     meaning: 'One day after the end of its certificate (`--until`), other nodes expel this one.',
-    examples: [{ node: exampleNodeId, name: exampleName, inMs: 100 * 3_600_000 }],
+    examples: [{ node: exampleNodeId, name: exampleNodeName, inMs: 100 * 3_600_000 }],
     describe: ({ node, name, inMs }) =>
       warn(
         inMs > 0
@@ -94,7 +99,7 @@ export const admissionCodes = {
     meaning:
       'A host without a valid certificate tries to join. If it is not yours, keep it away from port 7871.',
     examples: [
-      { node: exampleNodeId, name: exampleName, address: '10.0.1.73:42232', why: 'expired' },
+      { node: exampleNodeId, name: exampleNodeName, address: '10.0.1.73:42232', why: 'expired' },
     ],
     describe: ({ node, name, address, why }) =>
       warn(
@@ -116,9 +121,9 @@ export const admissionCodes = {
     examples: [
       {
         node: exampleNodeId,
-        name: exampleName,
+        name: exampleNodeName,
         why: 'wrong-name',
-        from: exampleOtherNodeId,
+        from: secondExampleNodeId,
         via: exampleRemoteAddress,
       },
     ],
@@ -131,7 +136,7 @@ export const admissionCodes = {
   }),
   'node-expelled': defineEvent<{ node: NodeId; name: string; why: DistrustReason }>({
     meaning: 'A node is no longer admitted. Its routes and connections are gone.',
-    examples: [{ node: exampleNodeId, name: exampleName, why: 'revoked' }],
+    examples: [{ node: exampleNodeId, name: exampleNodeName, why: 'revoked' }],
     describe: ({ node, name, why }) =>
       warn(
         `expelled ${called(name, node)}: ${describeDistrustReason(why)}`,
@@ -149,11 +154,11 @@ export const admissionCodes = {
       'Two nodes used one join token: it was handed out twice, or stolen. All nodes admit the same one of them.',
     examples: [
       {
-        token: exampleOtherNodeId,
+        token: secondExampleNodeId,
         admitted: exampleNodeId,
-        admittedName: exampleName,
+        admittedName: exampleNodeName,
         refused: exampleNodeId,
-        refusedName: exampleOtherName,
+        refusedName: secondExampleNodeName,
       },
     ],
     describe: ({ token, admitted, admittedName, refused, refusedName }) =>
@@ -165,7 +170,7 @@ export const admissionCodes = {
   }),
 }
 
-function notAdmitted({ node, name, why, certified }: NotAdmitted): CodeDescription {
+function notAdmitted({ node, name, why, certified }: NotAdmitted): DiagnosticMessage {
   if (why === 'wrong-name') {
     return error(
       `this node is ${name}, and its certificate is for ${certified}: no node admits it`,

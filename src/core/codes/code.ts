@@ -10,7 +10,7 @@ export type SeverityLevel = 'debug' | 'info' | 'warn' | 'error'
 export const levelsBySeverity: readonly SeverityLevel[] = ['error', 'warn', 'info', 'debug']
 
 /** The human-readable form of one event. `fix` is advice for the operator, or empty if nothing is wrong. */
-export interface CodeDescription {
+export interface DiagnosticMessage {
   readonly level: SeverityLevel
   readonly message: string
   readonly fix: string
@@ -21,7 +21,7 @@ export interface EventDefinition<Facts = object> {
   readonly meaning: string
   /** Sample values that together cover every field and every variant of the message. */
   readonly examples: readonly Facts[]
-  describe(facts: Facts): CodeDescription
+  describe(facts: Facts): DiagnosticMessage
 }
 
 /** Defines the code of a problem: a lasting condition that `starling status` shows until it ends. */
@@ -38,7 +38,7 @@ export interface FailureDefinition {
   readonly fix: string
 }
 
-export type CodeTable = Readonly<Record<string, EventDefinition | FailureDefinition>>
+export type MessageCodeTable = Readonly<Record<string, EventDefinition | FailureDefinition>>
 
 /** The fields of a problem that an I/O adapter reports to the core: what is affected, and why. */
 export interface ReportedProblemFields {
@@ -54,14 +54,14 @@ export const defineProblem = <Facts = object>(
   message: ProblemDefinition<Readonly<NoInfer<Facts>>>,
 ): ProblemDefinition<Readonly<Facts>> => message
 
-export const debug = (message: string): CodeDescription => ({ level: 'debug', message, fix: '' })
-export const info = (message: string): CodeDescription => ({ level: 'info', message, fix: '' })
-export const warn = (message: string, fix: string): CodeDescription => ({
+export const debug = (message: string): DiagnosticMessage => ({ level: 'debug', message, fix: '' })
+export const info = (message: string): DiagnosticMessage => ({ level: 'info', message, fix: '' })
+export const warn = (message: string, fix: string): DiagnosticMessage => ({
   level: 'warn',
   message,
   fix,
 })
-export const error = (message: string, fix: string): CodeDescription => ({
+export const error = (message: string, fix: string): DiagnosticMessage => ({
   level: 'error',
   message,
   fix,
@@ -69,9 +69,9 @@ export const error = (message: string, fix: string): CodeDescription => ({
 
 /** Sample values for the `examples` of event and problem codes. */
 export const exampleNodeId = '12D3KooWLhh2RuxogPeWuRhmnAoUxM6LFyVSyD6RN8t4JquV1FJa' as NodeId
-export const exampleOtherNodeId = '12D3KooWH9UZkpCx1e8cDP4xTxEKsSXZAANfZsxEdPVrU4swVbKf' as NodeId
-export const exampleName = 'h3'
-export const exampleOtherName = 'h9'
+export const secondExampleNodeId = '12D3KooWH9UZkpCx1e8cDP4xTxEKsSXZAANfZsxEdPVrU4swVbKf' as NodeId
+export const exampleNodeName = 'h3'
+export const secondExampleNodeName = 'h9'
 export const examplePrefix = '172.16.8.0/22'
 export const examplePool = '172.16.0.0/12 divided into /22'
 /** A sample host address, and a sample remote address of a connection. */

@@ -1,14 +1,14 @@
 /** Event and problem codes about encryption, NAT and relays. */
 
-import type { NoEncryptionReason, PathProblemSubject } from '../paths/findings.ts'
+import type { NoEncryptionReason, PathProblemDestination } from '../paths/findings.ts'
 import type { ProbeFailureReason } from '../paths/probe.ts'
 import type { NodeId } from '../records/record.ts'
-import { moduleAdviceForError } from '../text/kernel-modules.ts'
+import { adviceIfModulesMissing } from '../text/kernel-modules.ts'
 import {
   defineEvent,
   defineProblem,
-  exampleName,
   exampleNodeId,
+  exampleNodeName,
   examplePrefix,
   info,
   warn,
@@ -16,7 +16,7 @@ import {
 
 const silent = {
   node: exampleNodeId,
-  name: exampleName,
+  name: exampleNodeName,
   prefix: examplePrefix,
   silence: 'dropped',
   port: 7873,
@@ -45,7 +45,7 @@ type EncryptedSilence = Readonly<
     endpoints: readonly string[]
     /** This host's address as seen by the other agent, if it differs from `publicAddress`. */
     seenAt?: string
-  } & PathProblemSubject
+  } & PathProblemDestination
 >
 
 export const encryptionCodes = {
@@ -83,7 +83,7 @@ export const encryptionCodes = {
       'Two hosts exchange no packets: one requires encryption and the other has none, or a key is not proven.',
     examples: (['required-here', 'required-there', 'unproven-key'] as const).map((why) => ({
       node: exampleNodeId,
-      name: exampleName,
+      name: exampleNodeName,
       why,
     })),
     describe: ({ name, why }) => {
@@ -126,7 +126,7 @@ export const encryptionCodes = {
   'relay-missing': defineProblem<{ node: NodeId; name: string; outside: string }>({
     meaning:
       'Two hosts are behind NAT at different sites, and have no [relay](../guides/encryption.md#hosts-behind-nat) in common.',
-    examples: [{ node: exampleNodeId, name: exampleName, outside: '203.0.113.7' }],
+    examples: [{ node: exampleNodeId, name: exampleNodeName, outside: '203.0.113.7' }],
     describe: ({ name, outside }) =>
       warn(
         `no packets pass to ${name}: both hosts are behind NAT, and no host relays between them`,
@@ -161,7 +161,7 @@ export const encryptionCodes = {
 
 function deviceFix({ error, isProgramMissing }: DeviceFailure): string {
   if (isProgramMissing)
-    return `${moduleAdviceForError(error) ?? 'use Linux 5.6 or later'}; apt-get install wireguard-go works without the module`
+    return `${adviceIfModulesMissing(error) ?? 'use Linux 5.6 or later'}; apt-get install wireguard-go works without the module`
   if (error.includes('EADDRINUSE')) return 'free the port, or set another wireguardPort'
   return error.includes('wireguard-go')
     ? 'wireguard-go needs /dev/net/tun and a /run/wireguard of its own'

@@ -1,13 +1,13 @@
 /** Event and problem codes about the host: its uplink, kernel, bridge, forwarding, firewall and disk. */
 
-import type { FirewallBlockage } from '../kernel/resources.ts'
+import type { BlockingFirewallRule } from '../kernel/resources.ts'
 import type { MissingUplinkReason } from '../kernel/uplink.ts'
 import { unreachable } from '../step/invariant.ts'
-import { missingModuleImpacts, moduleAdviceForError } from '../text/kernel-modules.ts'
+import { adviceIfModulesMissing, consequencesOfMissingModules } from '../text/kernel-modules.ts'
 import { formatShortList } from '../text/listed.ts'
-import { nftCrashFix } from '../text/nft-crash.ts'
+import { adviceIfNftCrashed } from '../text/nft-crash.ts'
 import {
-  type CodeDescription,
+  type DiagnosticMessage,
   defineEvent,
   defineProblem,
   error,
@@ -95,7 +95,7 @@ export const hostCodes = {
     describe: ({ name, error }) =>
       warn(
         `cannot set up bridge ${name}: ${error}`,
-        moduleAdviceForError(error, missingModuleImpacts.bridge) ??
+        adviceIfModulesMissing(error, consequencesOfMissingModules.bridge) ??
           'fix the cause, or start with --bridge none; the agent tries again',
       ),
     check: '`ip -d link show starling0`',
@@ -113,7 +113,7 @@ export const hostCodes = {
         `cannot set up the tunnel to hosts behind routers: ${error}`,
         /EEXIST|EADDRINUSE/.test(error)
           ? 'free its UDP port, or set another tunnelPort on all hosts; the agent tries again'
-          : (moduleAdviceForError(error, missingModuleImpacts.tunnel) ??
+          : (adviceIfModulesMissing(error, consequencesOfMissingModules.tunnel) ??
               'the agent tries again; dmesg may say more'),
       ),
     check: '`ip -d link show type vxlan`; `modprobe vxlan`',
@@ -160,15 +160,15 @@ export const hostCodes = {
         `cannot update ${rulesOf(part)}: ${error}`,
         isProgramMissing
           ? (firewallFixes[part] ?? installNft)
-          : (nftCrashFix(error) ??
+          : (adviceIfNftCrashed(error) ??
               legacyFix(error) ??
-              moduleAdviceForError(error, firewallLosses[part]) ??
+              adviceIfModulesMissing(error, firewallLosses[part]) ??
               'the agent tries again; nft list ruleset shows which rules are in force'),
       ),
     check: '`nft list table inet starling`; `iptables -S FORWARD`',
     fix: 'If the message says that a program is not there, install it or start without the setting. The agent tries again by itself.',
   }),
-  'forward-dropped': defineProblem<{ bridge: string } & FirewallBlockage>({
+  'forward-dropped': defineProblem<{ bridge: string } & BlockingFirewallRule>({
     meaning:
       "The host's firewall drops all connections to or from containers of other hosts. dockerd and ufw set such a policy. Rules for some ports or addresses are [not reported](../guides/firewall.md#dropped-forwarding).",
     examples: [
@@ -251,8 +251,8 @@ const rules: Readonly<Record<string, string>> = {
 const rulesOf = (part: string): string => rules[part] ?? `the rules for ${part}`
 
 const firewallLosses: Readonly<Record<string, string>> = {
-  ...missingModuleImpacts,
-  'kill-switch': missingModuleImpacts.encryption,
+  ...consequencesOfMissingModules,
+  'kill-switch': consequencesOfMissingModules.encryption,
   dns: 'containers resolve no names',
 }
 
@@ -277,7 +277,7 @@ const firewallFixes: Readonly<Record<string, string>> = {
   dns: `${installNft}; or set dns to false`,
 }
 
-function uplinkMissing(lack: MissingUplinkReason): CodeDescription {
+function uplinkMissing(lack: MissingUplinkReason): DiagnosticMessage {
   switch (lack.type) {
     case 'none':
       return warn(

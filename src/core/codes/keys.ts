@@ -5,16 +5,16 @@ import { formatShortList } from '../text/listed.ts'
 import {
   defineEvent,
   defineProblem,
-  exampleName,
   exampleNodeId,
-  exampleOtherName,
+  exampleNodeName,
   info,
+  secondExampleNodeName,
   warn,
 } from './code.ts'
 
 const line = 'the line that starling key rotate printed'
 
-export const keyCodes = {
+export const clusterKeyCodes = {
   /**
    * `nodes` and `absent` both list nodes that have not switched to the new key. Those in `absent` have been away for so
    * long that their records were removed and their subnets freed.
@@ -26,8 +26,8 @@ export const keyCodes = {
     meaning:
       'This host has a [new cluster key](../guides/security.md#change-the-key), and accepts the old key from the hosts that have not switched.',
     examples: [
-      { nodes: [exampleName, exampleOtherName], absent: [] },
-      { nodes: [], absent: [{ id: exampleNodeId, name: exampleName }] },
+      { nodes: [exampleNodeName, secondExampleNodeName], absent: [] },
+      { nodes: [], absent: [{ id: exampleNodeId, name: exampleNodeName }] },
     ],
     describe: ({ nodes, absent }) =>
       warn(
@@ -42,7 +42,7 @@ export const keyCodes = {
   'key-outdated': defineProblem<{ nodes: readonly string[] }>({
     meaning:
       'Other hosts have a newer cluster key. Until this host switches too, it still admits the hosts that they have locked out.',
-    examples: [{ nodes: [exampleName] }],
+    examples: [{ nodes: [exampleNodeName] }],
     describe: ({ nodes }) =>
       warn(
         `this host lacks the new cluster key of ${formatShortList(nodes)}`,
@@ -63,7 +63,7 @@ export const keyCodes = {
   'node-locked-out': defineEvent<{ node: NodeId; name: string }>({
     meaning:
       'A node was named in `starling key rotate --without NODE`, or joined with the old key after that command. Its routes and connections are gone.',
-    examples: [{ node: exampleNodeId, name: exampleName }],
+    examples: [{ node: exampleNodeId, name: exampleNodeName }],
     describe: ({ node, name }) => info(`locked out ${name} (${node})`),
   }),
 }

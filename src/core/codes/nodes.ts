@@ -3,19 +3,19 @@
 import type { NodeFailureState, NodeId } from '../records/record.ts'
 import { formatShortList } from '../text/listed.ts'
 import {
-  type CodeDescription,
+  type DiagnosticMessage,
   defineEvent,
   defineProblem,
   error,
   exampleHostAddress,
-  exampleName,
   exampleNodeId,
-  exampleOtherName,
-  exampleOtherNodeId,
+  exampleNodeName,
   examplePool,
   exampleRemoteAddress,
   info,
   type ReportedProblemFields,
+  secondExampleNodeId,
+  secondExampleNodeName,
   warn,
 } from './code.ts'
 
@@ -162,22 +162,22 @@ export const nodeCodes = {
   }),
   'node-joined': defineEvent<{ node: NodeId; name: string }>({
     meaning: 'A new node is part of the cluster.',
-    examples: [{ node: exampleNodeId, name: exampleName }],
+    examples: [{ node: exampleNodeId, name: exampleNodeName }],
     describe: ({ name }) => info(`node ${name} joined`),
   }),
   'node-claimed': defineEvent<{ node: NodeId; name: string; prefix: string }>({
     meaning: 'Another node has a subnet; a route to it follows.',
-    examples: [{ node: exampleNodeId, name: exampleName, prefix: '172.16.8.0/22' }],
+    examples: [{ node: exampleNodeId, name: exampleNodeName, prefix: '172.16.8.0/22' }],
     describe: ({ name, prefix }) => info(`node ${name} has subnet ${prefix}`),
   }),
   'node-left': defineEvent<{ node: NodeId; name: string }>({
     meaning: 'A node left by `starling leave`. Its subnet is free.',
-    examples: [{ node: exampleNodeId, name: exampleName }],
+    examples: [{ node: exampleNodeId, name: exampleNodeName }],
     describe: ({ name }) => info(`node ${name} left`),
   }),
   'node-evicted': defineEvent<{ node: NodeId; name: string; author: NodeId }>({
     meaning: 'A node was evicted. Its subnet is free.',
-    examples: [{ node: exampleNodeId, name: exampleName, author: exampleOtherNodeId }],
+    examples: [{ node: exampleNodeId, name: exampleNodeName, author: secondExampleNodeId }],
     describe: ({ name, author }) => warn(`node ${name} was evicted by ${author}`, ''),
   }),
   'node-down': defineProblem<NodeDown>({
@@ -185,14 +185,20 @@ export const nodeCodes = {
     examples: [
       ...(['agent-down', 'host-down', 'displaced'] as const).map((state) => ({
         node: exampleNodeId,
-        name: exampleName,
+        name: exampleNodeName,
         state,
         by: ['h1', 'h2'],
       })),
-      { node: exampleNodeId, name: exampleName, state: 'agent-down', by: ['h1'], isHidden: true },
-      ...[exampleName, 'h4'].map((successorName) => ({
+      {
         node: exampleNodeId,
-        name: exampleName,
+        name: exampleNodeName,
+        state: 'agent-down',
+        by: ['h1'],
+        isHidden: true,
+      },
+      ...[exampleNodeName, 'h4'].map((successorName) => ({
+        node: exampleNodeId,
+        name: exampleNodeName,
         state: 'displaced' as const,
         by: ['h1'],
         successor: exampleNodeId,
@@ -223,7 +229,7 @@ export const nodeCodes = {
     meaning:
       'Hosts have been gone long enough to lose their subnets, but this node reaches too few others to evict them: it may be the one that is cut off.',
     examples: [
-      { names: ['h3', 'h4'], nodes: [exampleNodeId, exampleOtherNodeId], living: 2, known: 4 },
+      { names: ['h3', 'h4'], nodes: [exampleNodeId, secondExampleNodeId], living: 2, known: 4 },
     ],
     describe: ({ names, nodes, living, known }) =>
       warn(
@@ -234,7 +240,7 @@ export const nodeCodes = {
   }),
   'node-back': defineEvent<{ node: NodeId; name: string }>({
     meaning: 'A node that was down answers again.',
-    examples: [{ node: exampleNodeId, name: exampleName }],
+    examples: [{ node: exampleNodeId, name: exampleNodeName }],
     describe: ({ name }) => info(`node ${name} is back`),
   }),
   /** `by` names the nodes that reported this node as unreachable. */
@@ -272,8 +278,8 @@ export const nodeCodes = {
     meaning:
       'Two hosts have one identity, because a state directory was copied, as with a cloned disk. One of them continues, and the other takes no part in the cluster until you remove its state. The host that the cluster [has long known](../internals/design.md#copied-identities) as the node is the one that continues.',
     examples: [
-      { name: exampleName, at: '10.0.1.79', here: '10.0.1.73', yielding: false },
-      { name: exampleName, at: '10.0.1.73', here: '10.0.1.79', yielding: true },
+      { name: exampleNodeName, at: '10.0.1.79', here: '10.0.1.73', yielding: false },
+      { name: exampleNodeName, at: '10.0.1.73', here: '10.0.1.79', yielding: true },
     ],
     describe: ({ at, here, yielding }) =>
       yielding
@@ -289,7 +295,7 @@ export const nodeCodes = {
   'node-twice': defineProblem<{ node: NodeId; name: string; at: string }>({
     meaning:
       'Two hosts have one identity, because a state directory was copied, as with a cloned disk. Routes lead to one of the two. Without its state the copy becomes a new node.',
-    examples: [{ node: exampleNodeId, name: exampleName, at: '10.0.1.73 and 10.0.1.79' }],
+    examples: [{ node: exampleNodeId, name: exampleNodeName, at: '10.0.1.73 and 10.0.1.79' }],
     describe: ({ name, at }) =>
       warn(
         `node ${name} runs twice with one identity, at ${at}: a copied state directory`,
@@ -302,7 +308,7 @@ export const nodeCodes = {
     meaning:
       'There are more nodes than `nodesMax`, or somebody invents some. This node has no routes to the excess.',
     examples: [
-      { most: 4096, node: exampleNodeId, from: exampleOtherNodeId, via: exampleRemoteAddress },
+      { most: 4096, node: exampleNodeId, from: secondExampleNodeId, via: exampleRemoteAddress },
     ],
     describe: ({ most, node, from, via }) =>
       warn(
@@ -315,8 +321,8 @@ export const nodeCodes = {
     meaning:
       'For 30 s, this host has been unable to get the present names, members or services of these nodes. It uses the last ones that it got.',
     examples: [
-      { nodes: [exampleOtherName], why: 'not-sent' },
-      { nodes: [exampleOtherName], why: 'no-room' },
+      { nodes: [secondExampleNodeName], why: 'not-sent' },
+      { nodes: [secondExampleNodeName], why: 'no-room' },
     ],
     fix: 'if no peer sends the lists, check the connections with `starling peers`. If there is no room, evict nodes that are not yours, or split the cluster',
     describe: ({ nodes, why }) =>
@@ -346,17 +352,17 @@ export const nodeCodes = {
     examples: [
       {
         node: exampleNodeId,
-        name: exampleName,
-        author: exampleOtherNodeId,
-        authorName: exampleOtherName,
+        name: exampleNodeName,
+        author: secondExampleNodeId,
+        authorName: secondExampleNodeName,
         inMs: 59_000,
         via: exampleRemoteAddress,
       },
       {
         node: exampleNodeId,
-        name: exampleName,
-        author: exampleOtherNodeId,
-        authorName: exampleOtherName,
+        name: exampleNodeName,
+        author: secondExampleNodeId,
+        authorName: secondExampleNodeName,
         inMs: 59_000,
         via: '',
         isOwn: true,
@@ -388,9 +394,9 @@ export const nodeCodes = {
     examples: [
       {
         node: exampleNodeId,
-        name: exampleName,
-        author: exampleOtherNodeId,
-        authorName: exampleOtherName,
+        name: exampleNodeName,
+        author: secondExampleNodeId,
+        authorName: secondExampleNodeName,
         via: exampleRemoteAddress,
       },
     ],
@@ -417,7 +423,7 @@ export const nodeCodes = {
     examples: [
       {
         node: exampleNodeId,
-        name: exampleName,
+        name: exampleNodeName,
         theirs: '10.64.0.0/12 divided into /22',
         ours: examplePool,
       },
@@ -440,8 +446,8 @@ export const nodeCodes = {
     meaning:
       "A host's clock is 5 s or more off. Routes do not depend on it; certificates and the times in logs do.",
     examples: [
-      { node: exampleNodeId, name: exampleName, aheadMs: -90_000 },
-      { node: undefined, name: exampleOtherName, aheadMs: 90_000 },
+      { node: exampleNodeId, name: exampleNodeName, aheadMs: -90_000 },
+      { node: undefined, name: secondExampleNodeName, aheadMs: 90_000 },
     ],
     describe: ({ node, name, aheadMs }) =>
       warn(
@@ -454,7 +460,7 @@ export const nodeCodes = {
   'clock-unset': defineProblem<{ node: NodeId | undefined; name: string }>({
     meaning:
       "A host's clock showed a date before 2020 when its agent started. If another node claims the same subnet, this host loses it.",
-    examples: [{ node: exampleNodeId, name: exampleName }],
+    examples: [{ node: exampleNodeId, name: exampleNodeName }],
     describe: ({ node, name }) =>
       warn(
         `the clock of ${node === undefined ? 'this host' : name} was never set: its subnet goes to any other node that claims it`,
@@ -488,7 +494,7 @@ const evict = (node: NodeId): string => `starling evict ${node}`
 const down: Readonly<
   Record<
     Exclude<NodeFailureState, 'displaced'> | 'hidden',
-    (note: NodeDown, found: string) => CodeDescription
+    (note: NodeDown, found: string) => DiagnosticMessage
   >
 > = {
   'agent-down': ({ node, name }, found) =>
@@ -511,7 +517,7 @@ const down: Readonly<
 function displaced(
   { name, successorName = '', at = '' }: NodeDown,
   found: string,
-): CodeDescription {
+): DiagnosticMessage {
   if (successorName === name) {
     const message = `${name} (${at}) was set up anew, and its former subnet is about to be freed (${found})`
     return { ...info(message), fix: 'wait: this ends within seconds' }

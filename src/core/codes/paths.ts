@@ -6,7 +6,7 @@ import type {
   DetectedNat,
   NoTunnelReason,
   OffLinkNextHop,
-  PathProblemSubject,
+  PathProblemDestination,
 } from '../paths/findings.ts'
 import type { ProbeFailureReason } from '../paths/probe.ts'
 import type { NodeId } from '../records/record.ts'
@@ -15,14 +15,14 @@ import { describePath } from '../text/path.ts'
 import {
   defineEvent,
   defineProblem,
-  exampleName,
   exampleNodeId,
+  exampleNodeName,
   examplePrefix,
   info,
   warn,
 } from './code.ts'
 
-const subject = { node: exampleNodeId, name: exampleName, prefix: examplePrefix }
+const subject = { node: exampleNodeId, name: exampleNodeName, prefix: examplePrefix }
 const offLink = {
   prefix: examplePrefix,
   nextHop: '192.0.2.9',
@@ -42,7 +42,7 @@ type PathSilence = Readonly<
     lack?: NoTunnelReason
     /** The MTU of the underlay, if it is too small for a tunnel. */
     mtu?: number
-  } & PathProblemSubject &
+  } & PathProblemDestination &
     Partial<DetectedNat>
 >
 
@@ -53,7 +53,7 @@ export const pathCodes = {
       mtu: number
       wrapped?: EncapsulationReason
       relay?: string
-    } & PathProblemSubject
+    } & PathProblemDestination
   >({
     meaning: 'Probes made the agent move the traffic to a host to another path, or change its MTU.',
     examples: [
@@ -85,7 +85,7 @@ export const pathCodes = {
    * it or it is already the minimum for the address family.
    */
   'path-mtu': defineProblem<
-    { measured: number; mtu: number; isSetting: boolean } & PathProblemSubject
+    { measured: number; mtu: number; isSetting: boolean } & PathProblemDestination
   >({
     meaning:
       'The route allows larger packets than the path carries, so connections open and then stall.',
@@ -103,7 +103,7 @@ export const pathCodes = {
     check: '`tracepath` to the other host',
     fix: 'Remove the setting `mtu`, or raise the MTU of the network.',
   }),
-  'probes-blocked': defineProblem<{ error: string } & PathProblemSubject>({
+  'probes-blocked': defineProblem<{ error: string } & PathProblemDestination>({
     meaning:
       "This host's output rules drop the agent's probes, or another program has their UDP port. Nobody knows whether packets pass.",
     examples: [{ ...subject, error: 'send EPERM 172.16.8.1:7871' }],

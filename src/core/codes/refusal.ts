@@ -3,7 +3,7 @@
 import { unreachable } from '../step/invariant.ts'
 
 /** Why this host does not install a route that another node announces. */
-export type RouteRefusal =
+export type RouteRefusalReason =
   /** The prefix is outside the accept list, or too broad. */
   | 'accept-list'
   /** The claimed subnet is outside this node's pools, or its prefix length differs from that of the pool's subnets. */
@@ -26,7 +26,7 @@ export type RouteRefusal =
   /** The limit on routes to announced prefixes is reached. */
   | 'no-room'
 
-export function describeRouteRefusal(why: RouteRefusal, by = ''): string {
+export function describeRouteRefusal(why: RouteRefusalReason, by = ''): string {
   switch (why) {
     case 'accept-list':
       return 'it is not on the accept list'

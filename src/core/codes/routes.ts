@@ -5,19 +5,19 @@ import { unreachable } from '../step/invariant.ts'
 import {
   defineEvent,
   defineProblem,
-  exampleName,
   exampleNodeId,
+  exampleNodeName,
   examplePrefix,
   info,
   warn,
 } from './code.ts'
-import { describeRouteRefusal, type RouteRefusal } from './refusal.ts'
+import { describeRouteRefusal, type RouteRefusalReason } from './refusal.ts'
 
 type RefusedRoute = Readonly<{
   prefix: string
   origin: NodeId
   kind: 'claim' | 'extra' | 'kept'
-  why: RouteRefusal
+  why: RouteRefusalReason
   name?: string
   /** What the route would conflict with. */
   by?: string
@@ -104,7 +104,7 @@ export const routeCodes = {
       {
         prefix: examplePrefix,
         origin: exampleNodeId,
-        name: exampleName,
+        name: exampleNodeName,
         kind: 'claim',
         why: 'local-network',
         by: '172.16.0.0/16 dev br-3f2a9c41d7e0',
@@ -124,7 +124,7 @@ export const routeCodes = {
     examples: [
       {
         prefix: examplePrefix,
-        name: exampleName,
+        name: exampleNodeName,
         by: '172.16.9.0/24 via 10.0.1.72 dev eth0',
         part: 'some',
         isInPool: true,
@@ -150,7 +150,7 @@ export const routeCodes = {
   /** `node`: the first node whose prefix exceeded the limit. */
   'routes-full': defineProblem<{ most: number; leftOut: number; node: NodeId; name: string }>({
     meaning: 'Nodes announce more prefixes than `routesMax`. This host has no route to the excess.',
-    examples: [{ most: 4096, leftOut: 7, node: exampleNodeId, name: exampleName }],
+    examples: [{ most: 4096, leftOut: 7, node: exampleNodeId, name: exampleNodeName }],
     describe: ({ most, leftOut, node, name }) =>
       warn(
         `routes lead to ${most} announced prefixes, as many as routesMax allows: ${leftOut} are left out, the first of them by ${name} (${node})`,

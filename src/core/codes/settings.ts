@@ -1,7 +1,14 @@
 /** Problem codes about changed settings that take full effect only once other hosts are ready for them. */
 
 import { formatShortList } from '../text/listed.ts'
-import { defineEvent, defineProblem, exampleName, exampleOtherName, info, warn } from './code.ts'
+import {
+  defineEvent,
+  defineProblem,
+  exampleNodeName,
+  info,
+  secondExampleNodeName,
+  warn,
+} from './code.ts'
 
 const example = { setting: 'encrypt', value: 'required' }
 
@@ -11,7 +18,7 @@ export const settingCodes = {
     meaning:
       'A setting from `starling set` [takes full effect](../guides/operations.md#change-settings) once all hosts can follow.',
     examples: [
-      { ...example, nodes: [exampleName, exampleOtherName] },
+      { ...example, nodes: [exampleNodeName, secondExampleNodeName] },
       { ...example, nodes: [] },
     ],
     describe: ({ setting, value, nodes }) =>

@@ -5,14 +5,14 @@ import {
   defineEvent,
   defineProblem,
   error,
-  exampleName,
   exampleNodeId,
-  exampleOtherName,
-  exampleOtherNodeId,
+  exampleNodeName,
   examplePool,
   examplePrefix,
   info,
   type ReportedProblemFields,
+  secondExampleNodeId,
+  secondExampleNodeName,
   warn,
 } from './code.ts'
 
@@ -51,7 +51,7 @@ export const subnetCodes = {
   }),
   'claim-lost': defineEvent<{ prefix: string; winner: NodeId; name: string }>({
     meaning: 'Two nodes had one subnet, as after a partition, and the other keeps it.',
-    examples: [{ prefix: examplePrefix, winner: exampleOtherNodeId, name: exampleOtherName }],
+    examples: [{ prefix: examplePrefix, winner: secondExampleNodeId, name: secondExampleNodeName }],
     describe: ({ prefix, name, winner }) =>
       warn(
         `lost subnet ${prefix} to ${name} (${winner})`,
@@ -73,9 +73,9 @@ export const subnetCodes = {
       {
         prefix: examplePrefix,
         holder: exampleNodeId,
-        name: exampleName,
-        rival: exampleOtherNodeId,
-        rivalName: exampleOtherName,
+        name: exampleNodeName,
+        rival: secondExampleNodeId,
+        rivalName: secondExampleNodeName,
         via: '10.0.1.79:42232',
       },
     ],
@@ -147,7 +147,7 @@ export const subnetCodes = {
   'exclusions-ignored': defineProblem<{ node: NodeId; name: string; pool: string; via: string }>({
     meaning: 'The networks of another host cover the whole pool. Only that host gets no subnet.',
     examples: [
-      { node: exampleNodeId, name: exampleName, pool: examplePool, via: '10.0.1.73:42232' },
+      { node: exampleNodeId, name: exampleNodeName, pool: examplePool, via: '10.0.1.73:42232' },
     ],
     describe: ({ node, name, pool, via }) =>
       warn(

@@ -7,7 +7,7 @@ import { addressCodes } from './addresses.ts'
 import { admissionCodes } from './admission.ts'
 import { encryptionCodes } from './encryption.ts'
 import { hostCodes } from './host.ts'
-import { keyCodes } from './keys.ts'
+import { clusterKeyCodes } from './keys.ts'
 import { nodeCodes } from './nodes.ts'
 import { pathCodes } from './paths.ts'
 import { routeCodes } from './routes.ts'
@@ -23,6 +23,6 @@ export const baseCodesByTopic = {
   'Addresses of containers': addressCodes,
   'The host': hostCodes,
   Admission: admissionCodes,
-  'Changes of the key': keyCodes,
+  'Changes of the key': clusterKeyCodes,
   'Changes of settings': settingCodes,
 }

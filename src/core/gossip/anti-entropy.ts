@@ -22,7 +22,7 @@ import { unreachable } from '../step/invariant.ts'
 import { OverloadTracker } from '../step/overload.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import type { DeltaMessage, HealthMessage, ListMessage, SyncMessage } from '../sync-message.ts'
+import type { DeltaMessage, HealthMessage, ListSyncMessage, SyncMessage } from '../sync-message.ts'
 import {
   answerBucketDigests,
   answerDigestProbe,
@@ -30,11 +30,11 @@ import {
   answerVersionSummary,
   digestProbeMessage,
 } from './anti-entropy-messages.ts'
-import { PeerClocks } from './clocks.ts'
+import { PeerClockOffsets } from './clocks.ts'
 import type { ClusterJoiner } from './joining.ts'
 import type { PeerOverlay } from './overlay.ts'
 import type { EntryReceiver } from './receiver.ts'
-import type { JoinSponsor } from './sponsor.ts'
+import type { JoiningNodeSponsor } from './sponsor.ts'
 
 /**
  * How long a peer's digest may differ from ours before records are compared. Brief differences are normal while gossip
@@ -57,7 +57,7 @@ export interface AntiEntropyDeps {
   readonly receiver: EntryReceiver
   readonly joining: ClusterJoiner
   readonly claimant: SubnetClaimant
-  readonly sponsor: JoinSponsor
+  readonly sponsor: JoiningNodeSponsor
   readonly overlay: PeerOverlay
 }
 
@@ -66,7 +66,7 @@ export class AntiEntropy {
   readonly #deps: AntiEntropyDeps
   readonly #agreementTimer: Timer
   readonly #antiEntropyTimer: Timer
-  readonly #clocks = new PeerClocks()
+  readonly #clocks = new PeerClockOffsets()
   /** The digest last sent to peers. */
   #sentRoot = ''
   /** The current delay before comparing again with peers whose digests still differ. It grows with each attempt. */
@@ -212,7 +212,7 @@ export class AntiEntropy {
 
   handle(
     peer: NodeId,
-    message: Exclude<SyncMessage, { type: 'path' | 'nat' } | HealthMessage | ListMessage>,
+    message: Exclude<SyncMessage, { type: 'path' | 'nat' } | HealthMessage | ListSyncMessage>,
   ): void {
     const { records, admission, joining, claimant, overlay } = this.#deps
     if ('root' in message) this.#handleRoot(peer, message.root)

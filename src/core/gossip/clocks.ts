@@ -24,7 +24,7 @@ interface ClockReading {
   readonly quietUntil: Millis
 }
 
-export class PeerClocks {
+export class PeerClockOffsets {
   readonly #readings = new Map<NodeId, ClockReading>()
   /** The cached median, or undefined after a change. */
   #cachedMedian: number | undefined

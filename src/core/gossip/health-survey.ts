@@ -6,7 +6,7 @@
  * traffic until somebody asks.
  */
 
-import type { HealthCodec, HealthReport, MissingReportReason, NodeHealth } from '../health.ts'
+import type { HealthCodec, HealthReport, MissingHealthReportReason, NodeHealth } from '../health.ts'
 import type { LivenessTracker } from '../liveness/liveness.ts'
 import type { Peers } from '../records/peers.ts'
 import { type NodeId, type NodeRecord, predatesHealthAndKeyRotation } from '../records/record.ts'
@@ -31,7 +31,7 @@ const queryRate = { burst: 32, perMinute: 240 }
 /** How long a query id is remembered. Late duplicates must be recognized, or they would circulate forever. */
 const rememberMs = 60_000
 
-export interface HealthSurveyDeps {
+export interface ClusterHealthCollectorDeps {
   readonly records: RecordMap
   readonly peers: Peers
   readonly liveness: LivenessTracker
@@ -58,9 +58,9 @@ interface OwnQuery {
   readonly awaited: Set<NodeId>
 }
 
-export class HealthSurvey {
+export class ClusterHealthCollector {
   readonly #context: Context
-  readonly #deps: HealthSurveyDeps
+  readonly #deps: ClusterHealthCollectorDeps
   readonly #credit = new TokenBucket(queryRate)
   readonly #queries = new Map<string, Query>()
   readonly #startTimer: Timer
@@ -71,7 +71,7 @@ export class HealthSurvey {
   #callers: number[] = []
   #startedAt: Millis = Number.NEGATIVE_INFINITY
 
-  constructor(context: Context, deps: HealthSurveyDeps) {
+  constructor(context: Context, deps: ClusterHealthCollectorDeps) {
     this.#context = context
     this.#deps = deps
     this.#startTimer = context.timer('survey', () => this.#start())
@@ -147,7 +147,7 @@ export class HealthSurvey {
     this.#schedule()
   }
 
-  #whyNoReport({ origin, software }: NodeRecord): MissingReportReason {
+  #whyNoReport({ origin, software }: NodeRecord): MissingHealthReportReason {
     const state = this.#deps.liveness.of(origin)
     if (state !== 'alive' && state !== 'suspect') return state
     return predatesHealthAndKeyRotation(software) ? 'too-old' : 'no-answer'

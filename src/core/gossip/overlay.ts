@@ -13,7 +13,7 @@ import { ringNeighbours } from '../records/ring.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import { mixedHash } from '../text/fnv1a.ts'
+import { fnv1aWithFinalizer } from '../text/fnv1a.ts'
 import type { ClusterJoiner } from './joining.ts'
 
 /**
@@ -46,7 +46,8 @@ export function selectOverlayNeighbours(
   return ring.filter((other) => other !== self && isWanted(other))
 }
 
-const pairHash = (a: NodeId, b: NodeId): number => (a < b ? mixedHash(a + b) : mixedHash(b + a))
+const pairHash = (a: NodeId, b: NodeId): number =>
+  a < b ? fnv1aWithFinalizer(a + b) : fnv1aWithFinalizer(b + a)
 
 /**
  * Delay before an unneeded connection is closed. It lets a new node stay connected to the host that it joined through

@@ -1,10 +1,10 @@
 /** Builds, signs, stores and publishes this node's own record, at a limited rate. */
 
 import type { TrustStore } from '../admission/trust.ts'
-import type { PrefixTenureTracker } from '../claims/tenure.ts'
+import type { PrefixHolderTracker } from '../claims/tenure.ts'
 import type { Uplink } from '../kernel/uplink.ts'
-import type { ListReplication } from '../lists/lists.ts'
-import type { OwnRecord, RecordContents } from '../records/own-record.ts'
+import type { ListReplicator } from '../lists/lists.ts'
+import type { OwnRecord, OwnRecordFields } from '../records/own-record.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
 import { fullMeshNodeLimit } from '../records/peers.ts'
 import { type Entry, type EntryBody, tombstoneOf } from '../records/record.ts'
@@ -28,13 +28,13 @@ export interface RecordPublisherDeps {
   readonly records: RecordMap
   readonly trust: TrustStore
   readonly store: OwnStateStore
-  readonly tenure: PrefixTenureTracker
-  readonly lists: Pick<ListReplication, 'seal'>
+  readonly tenure: PrefixHolderTracker
+  readonly lists: Pick<ListReplicator, 'seal'>
   /**
    * Collects the contents of this node's record from the agent's other components, each of which first applies its
    * pending changes.
    */
-  contents(): RecordContents
+  contents(): OwnRecordFields
   published(): void
   /** Schedules an early anti-entropy round to propagate the record. */
   spreadSoon(): void

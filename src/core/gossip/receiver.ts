@@ -9,8 +9,8 @@ import type { KeyRotation } from '../admission/key-rotation.ts'
 import type { MembershipReporter } from '../claims/membership-reporter.ts'
 import type { GossipVerdict } from '../effect.ts'
 import type { Event } from '../event.ts'
-import { isSubnet } from '../ip/pool.ts'
-import type { ListReplication } from '../lists/lists.ts'
+import { isSubnetOfPool } from '../ip/pool.ts'
+import type { ListReplicator } from '../lists/lists.ts'
 import { rateLimitCostOf } from '../lists/pacing.ts'
 import type { EvictionTracker } from '../liveness/evictions.ts'
 import { isNodeDown } from '../liveness/failure-reports.ts'
@@ -19,7 +19,7 @@ import { fullMeshNodeLimit, type Peers } from '../records/peers.ts'
 import {
   compareVersions,
   type Entry,
-  haveOnlyListsChanged,
+  isContainerListChangeOnly,
   type NodeId,
   type NodeRecord,
   recordOfEntry,
@@ -31,7 +31,7 @@ import type { Timer } from '../step/timer.ts'
 import type { EntryWithTtl } from '../sync-message.ts'
 import type { DuplicateIdentityGuard } from './identity.ts'
 import type { LeaveAnnouncer } from './leave-announcer.ts'
-import type { JoinSponsor } from './sponsor.ts'
+import type { JoiningNodeSponsor } from './sponsor.ts'
 
 /**
  * Rate limits on forwarding records by gossip. Records in which only the node's published container lists changed have
@@ -48,14 +48,14 @@ const distrustedMs = 600_000
 export interface EntryReceiverDeps {
   readonly records: RecordMap
   readonly peers: Peers
-  readonly lists: Pick<ListReplication, 'isFlooding'>
+  readonly lists: Pick<ListReplicator, 'isFlooding'>
   readonly admission: AdmissionControl
   readonly rotation: KeyRotation
   readonly endings: EvictionTracker
   readonly liveness: LivenessTracker
   readonly members: MembershipReporter
   readonly identity: DuplicateIdentityGuard
-  readonly sponsor: JoinSponsor
+  readonly sponsor: JoiningNodeSponsor
   readonly farewell: LeaveAnnouncer
   spreadSoon(): void
 }
@@ -87,7 +87,7 @@ export class EntryReceiver {
   /** Handles an entry that came by gossip. Gossipsub forwards it only if the verdict is `accept`. */
   gossip({ id, entry, from }: Extract<Event, { type: 'gossip-received' }>): void {
     const isForwarded = this.#needsForwarding(entry, from)
-    const isOfLists = haveOnlyListsChanged({
+    const isOfLists = isContainerListChangeOnly({
       before: this.#deps.records.get(entry.body.origin),
       after: entry,
     })
@@ -107,7 +107,7 @@ export class EntryReceiver {
     if (node === this.#context.config.self) return this.#receiveOwn(entry)
     // Do not penalize the sender, which may not have switched to the new key yet.
     if (rotation.refuses(body, remainMs)) return { verdict: 'ignore', isNews: false }
-    const admitted = admitEntry(entry, {
+    const admitted = decideEntryAdmission(entry, {
       cluster: this.#context.config.cluster,
       known: records.get(node),
       hasRoom: (kind) => records.hasRoom(kind),
@@ -266,7 +266,7 @@ export class EntryReceiver {
   }
 }
 
-export interface AdmissionContext {
+export interface EntryAdmissionContext {
   readonly cluster: string
   readonly known: Entry | undefined
   /** Checks whether the record map has room for an entry of a new node. */
@@ -275,7 +275,7 @@ export interface AdmissionContext {
   readonly isAlive: (node: NodeId) => boolean
 }
 
-export type AdmissionDecision =
+export type EntryAdmissionDecision =
   | { readonly admitted: true }
   | {
       readonly admitted: false
@@ -291,7 +291,10 @@ export type EntryRejectionReason =
   /** The limit on known nodes is reached. */
   | 'no-room'
 
-export function admitEntry(entry: Entry, context: AdmissionContext): AdmissionDecision {
+export function decideEntryAdmission(
+  entry: Entry,
+  context: EntryAdmissionContext,
+): EntryAdmissionDecision {
   const { body } = entry
   if (body.cluster !== context.cluster) return refuse('reject', 'foreign-cluster')
   const { known } = context
@@ -309,9 +312,9 @@ export function admitEntry(entry: Entry, context: AdmissionContext): AdmissionDe
   return context.isAlive(body.origin) ? refuse('ignore', 'evicts-the-living') : admitted
 }
 
-function admitRecord(record: NodeRecord): AdmissionDecision {
+function admitRecord(record: NodeRecord): EntryAdmissionDecision {
   for (const { prefix } of record.claims) {
-    if (!record.pools.some((pool) => isSubnet(pool, prefix))) {
+    if (!record.pools.some((pool) => isSubnetOfPool(pool, prefix))) {
       return refuse('reject', 'claim-outside-pool')
     }
   }
@@ -321,8 +324,8 @@ function admitRecord(record: NodeRecord): AdmissionDecision {
     : refuse('reject', 'two-claims-of-a-pool')
 }
 
-const admitted: AdmissionDecision = { admitted: true }
-const refuse = (verdict: GossipVerdict, why: EntryRejectionReason): AdmissionDecision => ({
+const admitted: EntryAdmissionDecision = { admitted: true }
+const refuse = (verdict: GossipVerdict, why: EntryRejectionReason): EntryAdmissionDecision => ({
   admitted: false,
   verdict,
   why,

@@ -26,16 +26,16 @@ const relayIntervalMs = 20
 /** Limit on the updates queued for one peer. Anti-entropy delivers the rest. */
 const queuedUpdatesMax = 2 * fullMeshNodeLimit
 
-export interface JoinSponsorDeps {
+export interface JoiningNodeSponsorDeps {
   readonly records: RecordMap
   readonly peers: Peers
   readonly liveness: Pick<LivenessTracker, 'of'>
   readonly claimant: Pick<SubnetClaimant, 'agreed' | 'vacant'>
 }
 
-export class JoinSponsor {
+export class JoiningNodeSponsor {
   readonly #context: Context
-  readonly #deps: JoinSponsorDeps
+  readonly #deps: JoiningNodeSponsorDeps
   readonly #timer: Timer
   /** The peers that are joining through this node, and when relaying for each ends. */
   readonly #newcomers = new Map<NodeId, Millis>()
@@ -53,7 +53,7 @@ export class JoinSponsor {
   #agreed = ''
   #passedAt: Millis = Number.NEGATIVE_INFINITY
 
-  constructor(context: Context, deps: JoinSponsorDeps) {
+  constructor(context: Context, deps: JoiningNodeSponsorDeps) {
     this.#context = context
     this.#deps = deps
     this.#timer = context.timer('sponsor', () => this.#flush())

@@ -4,12 +4,12 @@
  */
 
 import type { Address } from '../ip/address.ts'
-import { isSubnet } from '../ip/pool.ts'
+import { isSubnetOfPool } from '../ip/pool.ts'
 import { comparePrefixes } from '../ip/prefix.ts'
 import {
-  type ActivityTableState,
   activityWindowSeconds,
-  type PrefixActivity,
+  type RecentlyActivePrefixes,
+  type TrafficActivityTableState,
   trafficActivityTable,
 } from '../kernel/tables/activity.ts'
 import type { Path } from '../paths/path.ts'
@@ -17,7 +17,7 @@ import type { PathFinder } from '../paths/path-finder.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
-import { createThrottledCache, tableResource } from './firewall.ts'
+import { createThrottledCache, nftTableResource } from './firewall.ts'
 import type { KernelResource } from './reconciler.ts'
 import type { Router } from './router.ts'
 
@@ -44,7 +44,7 @@ interface PathActivityDeps {
 }
 
 export class PathActivityMonitor {
-  readonly resource: KernelResource<ActivityTableState | undefined>
+  readonly resource: KernelResource<TrafficActivityTableState | undefined>
   readonly #context: Context
   readonly #deps: PathActivityDeps
   readonly #timer: Timer
@@ -53,14 +53,14 @@ export class PathActivityMonitor {
   constructor(context: Context, deps: PathActivityDeps) {
     const { router, records, recheck } = deps
     const { bridge, pools } = context.config
-    const follow = createThrottledCache<ActivityTableState>(context, recheck, followMs)
+    const follow = createThrottledCache<TrafficActivityTableState>(context, recheck, followMs)
     this.#context = context
     this.#deps = deps
     this.#timer = context.timer('activity', () => {
       context.emit({ type: 'read-activity', families: pools.map(({ prefix }) => prefix.family) })
       this.#timer.dueIn(readMs)
     })
-    const resource = tableResource(context, trafficActivityTable, () => {
+    const resource = nftTableResource(context, trafficActivityTable, () => {
       if (bridge === '' || records.size < nodesMin || router.mode === 'purged') return undefined
       if (context.now >= context.startedAt + startMs)
         return follow({ own: [], revision: router.reachableRevision }, () => this.#watch())
@@ -70,17 +70,17 @@ export class PathActivityMonitor {
     this.resource = { ...resource, applied: (desired, { error }) => this.#applied(desired, error) }
   }
 
-  read({ sent, heard, error }: PrefixActivity & { readonly error?: string }): void {
+  read({ sent, heard, error }: RecentlyActivePrefixes & { readonly error?: string }): void {
     this.#countRead(this.#timer.isSet ? error : undefined)
     const answering = this.#pathsTo(heard)
     for (const path of this.#pathsTo(sent))
       this.#deps.finder.prober.carries(path, answering.has(path) ? 'both-ways' : 'one-way')
   }
 
-  #watch(): ActivityTableState {
+  #watch(): TrafficActivityTableState {
     const { bridge, pools, port: probePort } = this.#context.config
     const others = this.#deps.router.reachable
-      .filter((prefix) => !pools.some((pool) => isSubnet(pool, prefix)))
+      .filter((prefix) => !pools.some((pool) => isSubnetOfPool(pool, prefix)))
       .sort(comparePrefixes)
     const groups = pools.flatMap(({ prefix, subnetLength }) => {
       const ofFamily = others.filter(({ family }) => family === prefix.family)
@@ -93,7 +93,7 @@ export class PathActivityMonitor {
     return { groups, bridge, probePort }
   }
 
-  #applied(desired: ActivityTableState | undefined, error: string | undefined): void {
+  #applied(desired: TrafficActivityTableState | undefined, error: string | undefined): void {
     if (desired && error === undefined) this.#timer.dueIn(readMs)
     if (desired) return
     this.#timer.dueAt(Number.POSITIVE_INFINITY)

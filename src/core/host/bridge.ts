@@ -7,7 +7,7 @@ import { addressBits } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { HostInterfaces } from '../kernel/networks.ts'
-import type { BridgeState, ResourceFailure, ResourceOutcome } from '../kernel/resources.ts'
+import type { BridgeState, ResourceFailure, ResourceReconcileResult } from '../kernel/resources.ts'
 import {
   type KernelChange,
   type LinkAddress,
@@ -157,7 +157,7 @@ export class BridgeResource implements KernelResource<BridgeState> {
     return found === wanted.length
   }
 
-  applied(state: BridgeState, { error }: ResourceOutcome): void {
+  applied(state: BridgeState, { error }: ResourceReconcileResult): void {
     if (error) return
     const { name, former, answers, strays = [] } = state
     this.#appliedProxyConfig = { arp: answers.arp, neighbours: answers.neighbours }

@@ -2,7 +2,7 @@
 
 import type { Prefix } from '../ip/prefix.ts'
 import type { HostInterfaces } from '../kernel/networks.ts'
-import type { TableDefinition } from '../kernel/tables/table.ts'
+import type { NftTableDefinition } from '../kernel/tables/table.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import type { InboundFirewallCheck } from './firewall-survey.ts'
@@ -66,7 +66,7 @@ export class FeatureKernelAccess {
    * Registers the resource that supplies the desired contents of one of the feature's declared nftables tables. The
    * agent then keeps the table in that state.
    */
-  keepTable(resource: KernelResource & { readonly table: TableDefinition }): void {
+  keepTable(resource: KernelResource & { readonly table: NftTableDefinition }): void {
     this.#kernel.resources.reconciler.replace(resource.table.name, resource)
   }
 

@@ -8,7 +8,7 @@ import type {
   FirewallSurveyFindings,
   FirewallSurveyRequest,
   InboundTraffic,
-  ResourceOutcome,
+  ResourceReconcileResult,
   TunnelUdpTraffic,
 } from '../kernel/resources.ts'
 import type { Problem } from '../note.ts'
@@ -77,7 +77,7 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
     return this.#wasDesired ? survey : 'undecided'
   }
 
-  applied(_: FirewallSurveyRequest | undefined, { findings }: ResourceOutcome): void {
+  applied(_: FirewallSurveyRequest | undefined, { findings }: ResourceReconcileResult): void {
     const { config, now } = this.#context
     const { blockage, inboundBlockage, untracked = [] } = findings ?? {}
     const { bridge } = config

@@ -4,9 +4,9 @@ import type { Family } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import { outermostPrefixes, type Prefix } from '../ip/prefix.ts'
 import type { DesiredResources } from '../kernel/resources.ts'
-import { type TunnelGuardState, tunnelGuardTable } from '../kernel/tables/guard.ts'
+import { type TunnelFilterState, tunnelFilterTable } from '../kernel/tables/guard.ts'
 import { type MasqueradeState, masqueradeTable } from '../kernel/tables/masquerade.ts'
-import type { TableDefinition } from '../kernel/tables/table.ts'
+import type { NftTableDefinition } from '../kernel/tables/table.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
@@ -44,7 +44,7 @@ export function masqueradeResource(
 ): KernelResource {
   const { firewall, bridge, port: probePort } = context.config
   const follow = createThrottledCache<MasqueradeState>(context, recheck)
-  return tableResource(context, masqueradeTable, () => {
+  return nftTableResource(context, masqueradeTable, () => {
     if (!firewall?.masquerades || router.mode === 'purged') return undefined
     const { isInSync } = context
     const sources = subnets()
@@ -88,14 +88,14 @@ export function forwardAcceptRulesResource(
 export const relayDeviceOf = ({ config }: Context): string | undefined =>
   config.encryption?.offer.isRelay ? config.wireguardDevice : undefined
 
-export function tunnelGuardResource(
+export function tunnelFilterResource(
   context: Context,
   { router, recheck, subnets, served, extras, survey }: FirewallDeps,
 ): KernelResource {
   const { tunnel, bridge, port: probePort } = context.config
   const { paths } = router
-  const follow = createThrottledCache<TunnelGuardState>(context, recheck)
-  return tableResource(context, tunnelGuardTable, () => {
+  const follow = createThrottledCache<TunnelFilterState>(context, recheck)
+  return nftTableResource(context, tunnelFilterTable, () => {
     if (!tunnel || !paths.needsDevice || router.mode === 'purged') return undefined
     if (!router.knowsPaths) return 'undecided'
     const sources = subnets()
@@ -104,7 +104,7 @@ export function tunnelGuardResource(
     // Translate source addresses only if starling manages a bridge. Without a bridge, a container with a spoofed
     // address cannot be told apart from a sender outside the cluster.
     const gateways = bridge === '' ? [] : served().map(gatewayOf)
-    const compute = (): TunnelGuardState => {
+    const compute = (): TunnelFilterState => {
       const { senders } = paths
       return {
         port: tunnel.port,
@@ -125,11 +125,11 @@ export function tunnelGuardResource(
 }
 
 /** Creates a resource for an nftables table. `desired` returns undefined if the table must not exist. */
-export const tableResource = <State>(
+export const nftTableResource = <State>(
   context: Context,
-  table: TableDefinition<State>,
+  table: NftTableDefinition<State>,
   desired: KernelResource<State | undefined>['desired'],
-): KernelResource<State | undefined> & { readonly table: TableDefinition } => ({
+): KernelResource<State | undefined> & { readonly table: NftTableDefinition } => ({
   ...firewallResource(context, table.part, desired),
   table,
 })

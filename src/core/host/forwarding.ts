@@ -1,7 +1,11 @@
 /** Keeps IP forwarding enabled. The host's sysctls are left alone until it has traffic to forward. */
 
 import type { Family } from '../ip/address.ts'
-import type { ForwardingState, ResourceFailure, ResourceOutcome } from '../kernel/resources.ts'
+import type {
+  ForwardingState,
+  ResourceFailure,
+  ResourceReconcileResult,
+} from '../kernel/resources.ts'
 import type { Problem } from '../note.ts'
 import type { Context } from '../step/context.ts'
 import type { KernelResource } from './reconciler.ts'
@@ -28,7 +32,7 @@ export class IpForwardingResource implements KernelResource<ForwardingState> {
 
   applied(
     { families }: ForwardingState,
-    { restored: settings = [], error }: ResourceOutcome,
+    { restored: settings = [], error }: ResourceReconcileResult,
   ): void {
     this.switchedOn = families.filter(
       (family) => this.switchedOn.includes(family) || settings.includes(globalSettings[family]),

@@ -16,8 +16,8 @@ import { BridgeResource } from './bridge.ts'
 import {
   forwardAcceptRulesResource,
   masqueradeResource,
-  tableResource,
-  tunnelGuardResource,
+  nftTableResource,
+  tunnelFilterResource,
 } from './firewall.ts'
 import { FirewallSurvey } from './firewall-survey.ts'
 import { IpForwardingResource } from './forwarding.ts'
@@ -25,7 +25,7 @@ import { killSwitchResource } from './kill-switch.ts'
 import { checkProbeReadiness } from './probe-readiness.ts'
 import { Reconciler } from './reconciler.ts'
 import type { Router, RouterDeps } from './router.ts'
-import type { StalenessTracker } from './staleness.ts'
+import type { StaleKernelCacheTracker } from './staleness.ts'
 import { forwardPolicyResource } from './transit.ts'
 import { tunnelResource } from './tunnel-device.ts'
 import { wireguardResource } from './wireguard-device.ts'
@@ -35,7 +35,7 @@ export interface HostResourcesDeps extends RouterDeps {
   readonly store: OwnStateStore
   readonly claimant: SubnetClaimant
   readonly router: Router
-  readonly staleness: StalenessTracker
+  readonly staleness: StaleKernelCacheTracker
   /** Schedules an update of every component that depends on kernel state. */
   wake(): void
   requestDump(): void
@@ -82,7 +82,7 @@ export class HostResources {
     // An enabled feature replaces the default with its own resource.
     const featureTables = (context.config.tables ?? []).map((table) => [
       table.name,
-      tableResource(context, table, () => undefined),
+      nftTableResource(context, table, () => undefined),
     ])
     this.reconciler = new Reconciler(context, recheck, {
       bridge: this.bridge,
@@ -90,7 +90,7 @@ export class HostResources {
       forwarding: this.#forwarding,
       masquerade: masqueradeResource(context, shared),
       opening: forwardAcceptRulesResource(context, router),
-      guard: tunnelGuardResource(context, shared),
+      guard: tunnelFilterResource(context, shared),
       tunnel: tunnelResource(context, shared),
       killSwitch: killSwitchResource(context, shared),
       wireguard: wireguardResource(context, shared),

@@ -3,27 +3,27 @@
  */
 
 import { address } from '../ip/address.ts'
-import { isSubnet } from '../ip/pool.ts'
+import { isSubnetOfPool } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { KernelChange, KernelDump, Link, NextHopAnswer, RouteResult } from '../kernel/route.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
-import { needsReevaluation } from './rib.ts'
+import { isDependentOnRoutesOrPeers } from './rib.ts'
 import type { RouteDrift } from './route-writer.ts'
 import type { Router } from './router.ts'
 import {
   canAddressAffectRouting,
   classifyKernelChange,
   type KernelCacheName,
-  type StalenessDeps,
-  type StalenessTracker,
+  type KernelChangeContext,
+  type StaleKernelCacheTracker,
 } from './staleness.ts'
 
 export class KernelEventHandler {
   readonly #context: Context
   readonly #router: Router
-  readonly #staleness: StalenessTracker
-  readonly #situation: StalenessDeps = {
+  readonly #staleness: StaleKernelCacheTracker
+  readonly #situation: KernelChangeContext = {
     link: (ifindex) => this.#router.host.link(ifindex),
     matters: (link) => this.#matters(link),
     seeksLinks: () => this.#router.nextHops.anyOffLink(),
@@ -32,7 +32,7 @@ export class KernelEventHandler {
   /** True if a link or an address has changed since all prefixes were last evaluated. */
   #isOutdated = false
 
-  constructor(context: Context, router: Router, staleness: StalenessTracker) {
+  constructor(context: Context, router: Router, staleness: StaleKernelCacheTracker) {
     this.#context = context
     this.#router = router
     this.#staleness = staleness
@@ -79,7 +79,9 @@ export class KernelEventHandler {
     if (which === 'first') this.#router.reselect(rib.prefixes())
     else if (this.#isOutdated || hasOtherAliens) this.#reselectAll()
     else
-      this.#router.reselectSoon(rib.prefixes((selected) => needsReevaluation(selected, paths.here)))
+      this.#router.reselectSoon(
+        rib.prefixes((selected) => isDependentOnRoutesOrPeers(selected, paths.here)),
+      )
     kernel.giveUpBlocked((key) => wanted.isSelected(key))
   }
 
@@ -189,7 +191,7 @@ export class KernelEventHandler {
 
   #findSubnets(): void {
     const isOfPool = (subnet: Prefix) =>
-      this.#context.config.pools.some((pool) => isSubnet(pool, subnet))
+      this.#context.config.pools.some((pool) => isSubnetOfPool(pool, subnet))
     this.#router.paths.subnets = this.#router.locals.subnets.filter(isOfPool)
   }
 

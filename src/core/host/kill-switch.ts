@@ -6,12 +6,12 @@
 import { gatewayOf } from '../ip/pool.ts'
 import { contains, outermostPrefixes, type Prefix } from '../ip/prefix.ts'
 import { type KillSwitchState, killSwitchTable } from '../kernel/tables/kill-switch.ts'
-import { containsHostEndpoint, endpointsOf } from '../paths/candidates.ts'
+import { containsHostEndpoint, tunnelEndpointsOf } from '../paths/candidates.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import { areSeparatedByNat } from '../records/sites.ts'
 import type { Context } from '../step/context.ts'
-import { createThrottledCache, type FirewallDeps, tableResource } from './firewall.ts'
+import { createThrottledCache, type FirewallDeps, nftTableResource } from './firewall.ts'
 import type { KernelResource } from './reconciler.ts'
 import { isRoutePermitted } from './rib.ts'
 
@@ -32,7 +32,7 @@ export function killSwitchResource(context: Context, deps: KillSwitchDeps): Kern
   const { encryption, wireguardDevice: device, bridge, port: probePort } = context.config
   const follow = createThrottledCache<KillSwitchState>(context, recheck, followMs)
   let deliveries: KillSwitchState['deliveries'] = []
-  const resource = tableResource(context, killSwitchTable, () => {
+  const resource = nftTableResource(context, killSwitchTable, () => {
     if (!encryption || !device) return undefined
     const { isRequired } = deps.own.wireguard
     const pools = isRequired ? context.config.pools.map(({ prefix }) => prefix) : []
@@ -87,7 +87,7 @@ export function killSwitchResource(context: Context, deps: KillSwitchDeps): Kern
         covered.some((one) => one.length < own.length && contains(one, own))
       const hosts = [...new Set(secret.map(({ record }) => record))]
         .filter((record) => !record.nat || (here && !areSeparatedByNat(here, record)))
-        .flatMap(endpointsOf)
+        .flatMap(tunnelEndpointsOf)
         .filter((address) => !router.host.has(address))
       return {
         covered,

@@ -9,9 +9,9 @@ import type { LocalNetworks } from '../kernel/networks.ts'
 import type { EffectiveRouteQuery, EffectiveRouteResult } from '../kernel/route.ts'
 import type { Problem } from '../note.ts'
 import type { Context } from '../step/context.ts'
-import { addressesToTest } from './usage.ts'
+import { sampleAddressesIn } from './usage.ts'
 
-export interface LocalRouteChecksDeps {
+export interface LocalRouteCheckerDeps {
   readonly locals: LocalNetworks
   /** Returns this host's subnets and announced prefixes. */
   prefixes(): readonly Prefix[]
@@ -26,14 +26,14 @@ export interface LocalRouteChecksDeps {
 /** An impossible route metric, which marks the lookups made by this class so that their results can be recognized. */
 const metric = -1
 
-export class LocalRouteChecks {
+export class LocalRouteChecker {
   readonly #context: Context
-  readonly #deps: LocalRouteChecksDeps
+  readonly #deps: LocalRouteCheckerDeps
   #queried = new Set<string>()
   /** True if the route lookups must be repeated, because this host's prefixes or the kernel's state have changed. */
   isStale = false
 
-  constructor(context: Context, deps: LocalRouteChecksDeps) {
+  constructor(context: Context, deps: LocalRouteCheckerDeps) {
     this.#context = context
     this.#deps = deps
   }
@@ -47,7 +47,7 @@ export class LocalRouteChecks {
     this.isStale = false
     const { locals, prefixes, isApart } = this.#deps
     const questions = prefixes().flatMap((prefix) => {
-      const destination = [...addressesToTest(prefix)].find((sample) => !isApart(sample))
+      const destination = [...sampleAddressesIn(prefix)].find((sample) => !isApart(sample))
       const isAttached = locals.linksOf(prefix).some(({ up }) => up)
       return destination && isAttached ? { key: { prefix, metric }, destination } : []
     })

@@ -2,8 +2,8 @@
 
 import { gatewayOf } from '../ip/pool.ts'
 import { contains, type Prefix } from '../ip/prefix.ts'
-import { sameRouteTarget } from '../kernel/kernel-routes.ts'
-import { tunnelGuardTable } from '../kernel/tables/guard.ts'
+import { isSameRouteTarget } from '../kernel/kernel-routes.ts'
+import { tunnelFilterTable } from '../kernel/tables/guard.ts'
 import { killSwitchTable } from '../kernel/tables/kill-switch.ts'
 import { isEncrypted, type PathCandidate } from '../paths/candidates.ts'
 import type { Path } from '../paths/path.ts'
@@ -34,7 +34,7 @@ export function checkProbeReadiness(
   const wanted = wantedAt(key)
   const owned = kernel.fib.owned(key)
   const isRouted =
-    wanted && owned && sameRouteTarget(wanted.target, owned.target) && !kernel.isInFlight(key)
+    wanted && owned && isSameRouteTarget(wanted.target, owned.target) && !kernel.isInFlight(key)
   if (!isRouted || !host.has(path.probeAddressIn(own))) return 'unready'
   return passesProbes(path, candidate, paths, reconciler) ? 'ready' : 'unready'
 }
@@ -59,7 +59,7 @@ function passesProbes(
     return candidate.ifindex !== 0 && hasPeer
   }
   if (reconciler.observed(killSwitchTable)?.covered.some(covers)) return false
-  const guard = reconciler.observed(tunnelGuardTable)
+  const guard = reconciler.observed(tunnelFilterTable)
   if (candidate.kind === 'direct' || !guard) return true
   return guard.senders.some(
     ({ address, prefix }) => address.text === candidate.far.text && covers(prefix),

@@ -15,10 +15,10 @@ import type {
   DesiredResources,
   ResourceFailure,
   ResourceName,
-  ResourceOutcome,
-  ResourceRequest,
+  ResourceReconcileRequest,
+  ResourceReconcileResult,
 } from '../kernel/resources.ts'
-import type { TableDefinition } from '../kernel/tables/table.ts'
+import type { NftTableDefinition } from '../kernel/tables/table.ts'
 import type { Problem } from '../note.ts'
 import { type Backoff, backoffMs } from '../step/backoff.ts'
 import type { Context } from '../step/context.ts'
@@ -34,7 +34,7 @@ export type ObservedResourceState<T> =
 
 export interface KernelResource<T = unknown> {
   /** Set if the resource is an nftables table. */
-  readonly table?: TableDefinition
+  readonly table?: NftTableDefinition
   readonly backoff: Backoff
   /**
    * The resources that this resource depends on. Dependencies are created first and removed last. If a dependency
@@ -63,7 +63,7 @@ export interface KernelResource<T = unknown> {
    * Called with the outcome of each request. For a resource with `isInKernel`, a success is reported only once a kernel
    * dump has verified it.
    */
-  applied?(desired: T, outcome: ResourceOutcome): void
+  applied?(desired: T, outcome: ResourceReconcileResult): void
   problem(failure: ResourceFailure): Problem | undefined
 }
 
@@ -76,7 +76,7 @@ interface Slot {
    * The request in progress. If `outcome` is set, the adapter has replied, but the result has yet to be verified by a
    * kernel dump.
    */
-  pending?: { readonly desired: unknown; outcome?: ResourceOutcome } | undefined
+  pending?: { readonly desired: unknown; outcome?: ResourceReconcileResult } | undefined
   /** When to reapply the resource even if no difference is known. */
   dirtyAt: Millis
   readyAt: Millis
@@ -134,8 +134,8 @@ export class Reconciler {
 
   /** The state that was last applied. Undefined if it is absent or unknown. */
   observed<Name extends ResourceName>(name: Name): DesiredResources[Name] | undefined
-  observed<State>(table: TableDefinition<State>): State | undefined
-  observed(resource: string | TableDefinition): unknown {
+  observed<State>(table: NftTableDefinition<State>): State | undefined
+  observed(resource: string | NftTableDefinition): unknown {
     const { observed } = this.#slot(typeof resource === 'string' ? resource : resource.name)
     return observed.state === 'present' ? observed.value : undefined
   }
@@ -183,7 +183,7 @@ export class Reconciler {
   }
 
   /** Handles an adapter's reply. Returns true if a kernel dump is needed to verify the result. */
-  answered(name: string, outcome: ResourceOutcome): boolean {
+  answered(name: string, outcome: ResourceReconcileResult): boolean {
     const slot = this.#slot(name)
     if (!slot.pending) return false
     const { isInKernel, isShown } = slot.resource
@@ -228,10 +228,10 @@ export class Reconciler {
     slot.readyAt = now + spacingMs
     slot.dirtyAt = desired ? now + recheckMs : never
     const request = { resource, desired, table, ...(isResync && { isResync }) }
-    this.#context.emit({ type: 'reconcile', ...(request as ResourceRequest) })
+    this.#context.emit({ type: 'reconcile', ...(request as ResourceReconcileRequest) })
   }
 
-  #conclude(slot: Slot, outcome: ResourceOutcome): void {
+  #conclude(slot: Slot, outcome: ResourceReconcileResult): void {
     const { name, resource, wasDesired } = slot
     const { error, isAbsent } = outcome
     const value = slot.pending?.desired

@@ -5,15 +5,15 @@
 
 import type { PrefixAnnouncements } from '../claims/cluster.ts'
 import {
-  type ExtraPrefixRejection,
+  type AnnouncedPrefixRejection,
   formatPrefixOwner,
-  isPrefixAccepted,
-  validateExtraPrefix,
+  isPrefixOnAcceptList,
+  validateAnnouncedPrefix,
 } from '../claims/extras.ts'
-import type { RouteRefusal } from '../codes/refusal.ts'
+import type { RouteRefusalReason } from '../codes/refusal.ts'
 import type { CoreConfig } from '../config.ts'
 import { type Address, address, isLinkLocal } from '../ip/address.ts'
-import { isSubnet, type Pool } from '../ip/pool.ts'
+import { isSubnetOfPool, type Pool } from '../ip/pool.ts'
 import { contains, containsAddress, hostPrefix, type Prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { WantedRoute } from '../kernel/kernel-routes.ts'
@@ -138,7 +138,7 @@ export const isRoutePermitted = (selected: SelectedRoute | undefined): boolean =
  * True if the route can change even though no node record or interface has. That applies to a refused route, which
  * depends on other routes, and to a route across NAT, which depends on which peers are connected.
  */
-export const needsReevaluation = (
+export const isDependentOnRoutesOrPeers = (
   { outcome }: SelectedRoute,
   here: UnderlayInfo | undefined,
 ): boolean => !('record' in outcome) || !!(here?.nat ?? outcome.record.nat)
@@ -162,7 +162,7 @@ export interface SelectedRoute {
     /** The address belongs to a container on this host. */
     | { readonly onBridge: true }
     /** The route is refused. `by` describes the conflicting prefix and its node. */
-    | { readonly refusal: RouteRefusal; readonly by?: string }
+    | { readonly refusal: RouteRefusalReason; readonly by?: string }
 }
 
 /** Decides which routes this host accepts. */
@@ -206,7 +206,7 @@ export function selectRoute(
 interface Holder {
   readonly kind: SelectedRoute['kind']
   readonly origin: NodeId
-  readonly fault?: ExtraPrefixRejection
+  readonly fault?: AnnouncedPrefixRejection
 }
 
 /**
@@ -229,7 +229,7 @@ function holderOf(announced: PrefixAnnouncements, policy: RoutePolicy): Holder |
   ]
   let refused: Holder | undefined
   for (const origin of inOrder) {
-    const fault = validateExtraPrefix(prefix, origin, policy, world)
+    const fault = validateAnnouncedPrefix(prefix, origin, policy, world)
     if (!fault) return { kind: 'extra', origin }
     if (origin !== policy.self) refused ??= { kind: 'extra', origin, fault }
   }
@@ -266,11 +266,14 @@ function faultOf(
   prefix: Prefix,
   kind: SelectedRoute['kind'],
   policy: RoutePolicy,
-): RouteRefusal | undefined {
+): RouteRefusalReason | undefined {
   const { pools, accept } = policy
   switch (kind) {
     case 'claim': {
-      if (!pools.some((pool) => isSubnet(pool, prefix)) && !isPrefixAccepted(prefix, accept))
+      if (
+        !pools.some((pool) => isSubnetOfPool(pool, prefix)) &&
+        !isPrefixOnAcceptList(prefix, accept)
+      )
         return 'other-pool'
       return policy.guards(prefix) ? 'own-address' : undefined
     }
@@ -280,7 +283,7 @@ function faultOf(
       if (!pools.some((pool) => contains(pool.prefix, prefix))) return 'other-pool'
       return policy.isOwnAddress(address(prefix.family, prefix.first)) ? 'own-address' : undefined
     case 'extra':
-      if (!isPrefixAccepted(prefix, accept)) return 'accept-list'
+      if (!isPrefixOnAcceptList(prefix, accept)) return 'accept-list'
       return policy.guards(prefix) ? 'own-address' : undefined
     default:
       return unreachable(kind)

@@ -2,7 +2,7 @@
 
 import type { ClusterState } from '../claims/cluster.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import { type KernelRoutes, sameRouteTarget } from '../kernel/kernel-routes.ts'
+import { isSameRouteTarget, type KernelRoutes } from '../kernel/kernel-routes.ts'
 import type { LocalNetworks } from '../kernel/networks.ts'
 import type { KernelRoute, RouteKey } from '../kernel/route.ts'
 import type { LivenessTracker } from '../liveness/liveness.ts'
@@ -15,7 +15,7 @@ import type { Context } from '../step/context.ts'
 import type { RouteState, RouteView } from '../view.ts'
 import { isOverRouteLimit, type Rib, type SelectedRoute, type WantedFib } from './rib.ts'
 import type { RouteBypassReason } from './usage.ts'
-import type { EffectiveRouteChecks } from './usage-checks.ts'
+import type { EffectiveRouteChecker } from './usage-checks.ts'
 
 interface RouteStatesDeps {
   readonly rib: Rib
@@ -23,7 +23,7 @@ interface RouteStatesDeps {
   readonly kernel: KernelRoutes
   readonly paths: PathTable
   readonly locals: LocalNetworks
-  readonly checks: EffectiveRouteChecks
+  readonly checks: EffectiveRouteChecker
 }
 
 export interface NodeLookupDeps {
@@ -129,7 +129,7 @@ export class RouteStateTracker {
     if (wantedFib.offLink(prefix)) return 'not-on-link'
     const wanted = wantedFib.of(key)
     const owned = kernel.fib.owned(key)
-    if (owned && wanted && sameRouteTarget(owned.target, wanted.target)) {
+    if (owned && wanted && isSameRouteTarget(owned.target, wanted.target)) {
       return this.#bypass(prefix)?.type ?? 'installed'
     }
     if (this.#alien(key)) return 'alien'

@@ -2,11 +2,11 @@
 
 import type { Prefix } from '../ip/prefix.ts'
 import {
+  isSameRouteTarget,
   type KernelRoutes,
   makeBeforeBreak,
   reconcileRoute,
   routeKeyString,
-  sameRouteTarget,
 } from '../kernel/kernel-routes.ts'
 import type { KernelRoute, RouteChange, RouteKey } from '../kernel/route.ts'
 import type { WantedFib } from './rib.ts'
@@ -91,7 +91,7 @@ export class RouteChangePlanner {
       // route before the kernel's acknowledgement reaches us.
       if (!before && !this.#kernel.isInFlight(route)) return
       drifted.push({ prefix: route.prefix, by: 'removed' })
-    } else if (before && !sameRouteTarget(route.target, wanted.target)) {
+    } else if (before && !isSameRouteTarget(route.target, wanted.target)) {
       drifted.push({ prefix: route.prefix, by: 'changed' })
     }
   }

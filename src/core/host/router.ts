@@ -17,8 +17,8 @@ import { isEqual } from '../step/equal.ts'
 import { isRoutePermitted, Rib, type RouterMode, WantedFib } from './rib.ts'
 import { type NodeLookupDeps, RouteStateTracker } from './route-states.ts'
 import { RouteChangePlanner } from './route-writer.ts'
-import type { StalenessTracker } from './staleness.ts'
-import { EffectiveRouteChecks } from './usage-checks.ts'
+import type { StaleKernelCacheTracker } from './staleness.ts'
+import { EffectiveRouteChecker } from './usage-checks.ts'
 
 export interface RouterDeps extends NodeLookupDeps {
   readonly host: HostInterfaces
@@ -29,7 +29,7 @@ export class Router {
   readonly host: HostInterfaces
   readonly locals: LocalNetworks
   readonly paths: PathTable
-  readonly checks: EffectiveRouteChecks
+  readonly checks: EffectiveRouteChecker
   readonly rib: Rib
   readonly kernel = new KernelRoutes()
   readonly nextHops: NextHopCache
@@ -51,7 +51,7 @@ export class Router {
   constructor(
     context: Context,
     deps: RouterDeps,
-    staleness: StalenessTracker,
+    staleness: StaleKernelCacheTracker,
     ownPrefixes: () => readonly Prefix[],
   ) {
     const { config } = context
@@ -83,7 +83,7 @@ export class Router {
     this.wanted = new WantedFib(config, { rib: this.rib, host: this.host, paths: this.paths })
     const changed = (prefix: Prefix) => this.states.changed(prefix)
     this.writer = new RouteChangePlanner(this.kernel, this.wanted, changed)
-    this.checks = new EffectiveRouteChecks(context, {
+    this.checks = new EffectiveRouteChecker(context, {
       host,
       staleness,
       ownPrefixes,

@@ -20,7 +20,7 @@ export type KernelCacheName =
   | 'forwarding'
 
 /** Classifies a kernel change by the cached state that it invalidates. */
-export type StalenessCause =
+export type CacheInvalidationCause =
   | Exclude<KernelChange['type'], `route-${string}` | `link-${string}` | `address-${string}`>
   /** One of our routes changed. The notification has enough information to reconcile it. */
   | 'owned-route'
@@ -58,7 +58,9 @@ export type StalenessCause =
  * When a link, an address or a nexthop object is removed, the routes must be dumped again, because the kernel drops the
  * dependent routes without a notification.
  */
-export const cachesInvalidatedBy: Readonly<Record<StalenessCause, readonly KernelCacheName[]>> = {
+export const cachesInvalidatedBy: Readonly<
+  Record<CacheInvalidationCause, readonly KernelCacheName[]>
+> = {
   'owned-route': ['usage'],
   'alien-route': ['next-hops', 'usage'],
   'port-left': [],
@@ -93,7 +95,7 @@ interface StaleBelief {
   since: Millis
 }
 
-export class StalenessTracker {
+export class StaleKernelCacheTracker {
   readonly #context: Context
   readonly #timer: Timer
   readonly #stale = new Map<KernelCacheName, StaleBelief>()
@@ -107,7 +109,7 @@ export class StalenessTracker {
   /**
    * Marks all cached state that depends on `cause` as stale. `changes` is the number of kernel changes with that cause.
    */
-  raise(cause: StalenessCause, changes = 1): void {
+  raise(cause: CacheInvalidationCause, changes = 1): void {
     for (const cache of cachesInvalidatedBy[cause]) {
       const stale = this.#stale.get(cache)
       if (stale) stale.changes += changes
@@ -146,7 +148,7 @@ export class StalenessTracker {
   }
 }
 
-export interface StalenessDeps {
+export interface KernelChangeContext {
   link(ifindex: number): Link | undefined
   /** True for the container bridge, and for links that carry next hops or other programs' routes. */
   matters(link: Link): boolean
@@ -158,8 +160,8 @@ export interface StalenessDeps {
 
 export function classifyKernelChange(
   change: KernelChange,
-  situation: StalenessDeps,
-): StalenessCause[] {
+  situation: KernelChangeContext,
+): CacheInvalidationCause[] {
   switch (change.type) {
     case 'route-added':
     case 'route-removed':
@@ -188,7 +190,7 @@ export function classifyKernelChange(
  */
 export function canAddressAffectRouting(
   { address, ifindex }: HostAddress,
-  situation: StalenessDeps,
+  situation: KernelChangeContext,
 ): boolean {
   const link = situation.link(ifindex)
   return !isLinkLocal(address) || (link !== undefined && situation.matters(link))
@@ -198,7 +200,7 @@ export function canAddressAffectRouting(
  * Classifies a link change. Most links belong to containers, so a link is ignored unless it has, or may get, next hops
  * or routes.
  */
-function causesOfLink(link: Link, situation: StalenessDeps): StalenessCause[] {
+function causesOfLink(link: Link, situation: KernelChangeContext): CacheInvalidationCause[] {
   const before = situation.link(link.ifindex)
   if (isEqual(before, link)) return []
   // Treat any change to a known interface like its removal, so that the routes are read again. It may have gone down

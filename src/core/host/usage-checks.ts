@@ -9,9 +9,9 @@ import { formatIpRoute } from '../kernel/route-text.ts'
 import type { PathTable } from '../paths/paths.ts'
 import { kernelRequestBatchSize } from '../step/backlog.ts'
 import type { Context } from '../step/context.ts'
-import { LocalRouteChecks } from './local-route-checks.ts'
+import { LocalRouteChecker } from './local-route-checks.ts'
 import type { Rib, WantedFib } from './rib.ts'
-import type { StalenessTracker } from './staleness.ts'
+import type { StaleKernelCacheTracker } from './staleness.ts'
 import { EffectiveRouteCache, isRouteMissing } from './usage.ts'
 
 interface RouteUsageChecksDeps {
@@ -21,18 +21,18 @@ interface RouteUsageChecksDeps {
   readonly rib: Rib
   readonly wanted: WantedFib
   readonly kernel: KernelRoutes
-  readonly staleness: StalenessTracker
+  readonly staleness: StaleKernelCacheTracker
   /** This host's subnets and announced prefixes. */
   ownPrefixes(): readonly Prefix[]
   /** Called when route lookups show a change in whether the kernel uses our route to the prefix. */
   changed(prefix: Prefix): void
 }
 
-export class EffectiveRouteChecks {
+export class EffectiveRouteChecker {
   readonly usage: EffectiveRouteCache
   readonly #context: Context
   readonly #deps: RouteUsageChecksDeps
-  readonly #ownRoutes: LocalRouteChecks
+  readonly #ownRoutes: LocalRouteChecker
   /** The keys of our routes that a kernel lookup did not find. */
   readonly #missed = new Set<string>()
 
@@ -47,7 +47,7 @@ export class EffectiveRouteChecks {
       paths.isTestRoute(hostPrefix(address))
     const poolOf = (prefix: Prefix) =>
       config.pools.find((pool) => contains(pool.prefix, prefix))?.prefix.text
-    this.#ownRoutes = new LocalRouteChecks(context, {
+    this.#ownRoutes = new LocalRouteChecker(context, {
       locals,
       prefixes: ownPrefixes,
       isApart,

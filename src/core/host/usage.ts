@@ -124,7 +124,7 @@ export class EffectiveRouteCache {
       insiders.push(alien.prefix)
     }
     const found: Address[] = []
-    for (const sample of addressesToTest(prefix)) {
+    for (const sample of sampleAddressesIn(prefix)) {
       if (insiders.some((inside) => containsAddress(inside, sample))) continue
       if (prefix.first !== prefix.last && isApart(sample)) continue
       found.push(sample)
@@ -176,7 +176,7 @@ export const isRouteMissing = ({ question, use }: EffectiveRouteResult): boolean
 /**
  * Yields sample addresses for route lookups: the prefix's first usable address, then others spread across the prefix.
  */
-export function* addressesToTest(prefix: Prefix): Generator<Address> {
+export function* sampleAddressesIn(prefix: Prefix): Generator<Address> {
   const { family, first, last } = prefix
   yield firstSample(prefix)
   if (last - first < 2n) return

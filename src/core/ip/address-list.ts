@@ -3,7 +3,7 @@
 import { type Address, address } from './address.ts'
 import type { Prefix } from './prefix.ts'
 
-export interface AddressList {
+export interface PackedAddressList {
   readonly prefix: Prefix
   /**
    * The addresses in ascending order, delta-encoded in LEB128. The first delta is relative to the start of the prefix.
@@ -16,7 +16,7 @@ export function packAddresses(
   prefix: Prefix,
   sorted: Iterable<Address>,
   bytesMax = Number.POSITIVE_INFINITY,
-): AddressList {
+): PackedAddressList {
   const bytes: number[] = []
   let before = prefix.first
   for (const { value } of sorted) {
@@ -29,7 +29,7 @@ export function packAddresses(
 }
 
 /** Yields the addresses of a packed list, which must be well formed. */
-export function* addressesIn({ prefix, packed }: AddressList): Generator<Address> {
+export function* addressesIn({ prefix, packed }: PackedAddressList): Generator<Address> {
   for (const value of valuesIn(prefix, packed)) {
     if (value === undefined) return
     yield address(prefix.family, value)
@@ -37,17 +37,17 @@ export function* addressesIn({ prefix, packed }: AddressList): Generator<Address
 }
 
 /** True if the list is ascending, without duplicates, inside its prefix and in the shortest encoding. */
-export function isAddressListWellFormed({ prefix, packed }: AddressList): boolean {
+export function isAddressListWellFormed({ prefix, packed }: PackedAddressList): boolean {
   for (const value of valuesIn(prefix, packed)) if (value === undefined) return false
   return true
 }
 
 export const areAddressListsEqual = (
-  a: readonly AddressList[],
-  b: readonly AddressList[],
+  a: readonly PackedAddressList[],
+  b: readonly PackedAddressList[],
 ): boolean => a.length === b.length && a.every((list, at) => textOf(list) === textOf(b[at]))
 
-const textOf = (list: AddressList | undefined): string =>
+const textOf = (list: PackedAddressList | undefined): string =>
   list ? `${list.prefix.text} ${list.packed.join()}` : ''
 
 /** Decodes a packed address list into integers. At the first malformed item, it yields undefined and stops. */

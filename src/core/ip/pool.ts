@@ -22,7 +22,7 @@ export function subnetIndex(pool: Pool, value: bigint): bigint {
   return (value - pool.prefix.first) >> BigInt(addressBits(pool.prefix.family) - pool.subnetLength)
 }
 
-export const isSubnet = (pool: Pool, candidate: Prefix): boolean =>
+export const isSubnetOfPool = (pool: Pool, candidate: Prefix): boolean =>
   candidate.length === pool.subnetLength && contains(pool.prefix, candidate)
 
 /** Returns the containers' gateway in a subnet: the first address after the network address. */

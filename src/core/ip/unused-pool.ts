@@ -17,7 +17,7 @@ const candidates: readonly Prefix[] = [
  * True if `used` overlaps the pool. Ignores prefixes broader than /8, which are default routes or a VPN's split default
  * routes.
  */
-export const poolClashesWith = (pool: Prefix, used: Prefix): boolean =>
+export const isPoolInConflictWith = (pool: Prefix, used: Prefix): boolean =>
   used.length >= 8 && overlaps(used, pool)
 
 /** Returns the first candidate pool that overlaps no `used` prefix, or undefined. */
@@ -25,13 +25,15 @@ export const findUnusedPool = (
   used: readonly Prefix[],
   preferred: readonly Prefix[] = [],
 ): Prefix | undefined =>
-  [...preferred, ...candidates].find((pool) => !used.some((each) => poolClashesWith(pool, each)))
+  [...preferred, ...candidates].find(
+    (pool) => !used.some((each) => isPoolInConflictWith(pool, each)),
+  )
 
 /**
  * Returns the enclosing prefix of twice the size. Returns undefined if that prefix is too large for a pool or includes
  * public addresses.
  */
-export function doubleSizedPool({ family, first, length }: Prefix): Prefix | undefined {
+export function widenPoolByOneBit({ family, first, length }: Prefix): Prefix | undefined {
   const wider = prefix(family, first, length - 1)
   const isAllowed = family === 4 || wider.length >= 16
   return isAllowed && nonPublic.some((space) => contains(space, wider)) ? wider : undefined

@@ -84,7 +84,7 @@ export class KernelRoutes {
     for (const route of before.allOwned()) if (!after.owned(route)) keys.push(route)
     for (const route of after.allOwned()) {
       const known = before.owned(route)
-      if (!known || !sameRouteTarget(known.target, route.target)) keys.push(route)
+      if (!known || !isSameRouteTarget(known.target, route.target)) keys.push(route)
     }
     this.dumpEnded()
     this.#fib = after
@@ -105,7 +105,7 @@ export class KernelRoutes {
   isKnownToFail(key: RouteKey, wanted: RouteTarget | undefined): boolean {
     const failure = this.failure(key)
     if (!failure) return false
-    return !(wanted && failure.target) || sameRouteTarget(failure.target, wanted)
+    return !(wanted && failure.target) || isSameRouteTarget(failure.target, wanted)
   }
 
   retry(key: RouteKey): void {
@@ -272,7 +272,7 @@ export function reconcileRoute(
 ): RouteChange[] {
   const owned = fib.owned(key)
   const changes: RouteChange[] = []
-  if (owned && !(wanted && sameRouteTarget(owned.target, wanted.target))) {
+  if (owned && !(wanted && isSameRouteTarget(owned.target, wanted.target))) {
     if (options.removals === 'held') return []
     // Removals first: the kernel refuses a second route with the same key.
     changes.push(...removals(owned))
@@ -324,7 +324,7 @@ function removals({ prefix, metric, target }: KernelRoute): RouteChange[] {
   return hops.map((nextHop) => ({ type: 'remove', key, nextHop }))
 }
 
-export function sameRouteTarget(a: RouteTarget, b: RouteTarget): boolean {
+export function isSameRouteTarget(a: RouteTarget, b: RouteTarget): boolean {
   switch (a.type) {
     case 'via':
       return (

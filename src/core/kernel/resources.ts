@@ -3,7 +3,7 @@
 import type { Address } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { HostAddress, LinkAddress, NeighbourProxyConfig } from './route.ts'
-import type { TableDefinition } from './tables/table.ts'
+import type { NftTableDefinition } from './tables/table.ts'
 
 /** The desired state of each resource other than nftables tables. Undefined means that the resource must not exist. */
 export interface DesiredResources {
@@ -19,16 +19,16 @@ export interface DesiredResources {
 export type ResourceName = keyof DesiredResources
 
 /** Asks an adapter to read a resource and to write what differs. */
-export type ResourceRequest<Names extends ResourceName = ResourceName> =
+export type ResourceReconcileRequest<Names extends ResourceName = ResourceName> =
   | {
       [Name in Names]: Request<Name, DesiredResources[Name]> & { readonly table?: undefined }
     }[Names]
   | TableRequest
 
-export type FirewallRequest = ResourceRequest<'opening' | 'survey' | 'transit'>
+export type FirewallRequest = ResourceReconcileRequest<'opening' | 'survey' | 'transit'>
 
 interface TableRequest extends Request<string, unknown> {
-  readonly table: TableDefinition
+  readonly table: NftTableDefinition
   /** Makes the adapter rewrite the whole nftables table, even if it considers the table up to date. */
   readonly isResync?: true
 }
@@ -38,7 +38,7 @@ interface Request<Name, State> {
   readonly desired: State
 }
 
-export interface ResourceOutcome {
+export interface ResourceReconcileResult {
   /** The error, if the request failed. The resource may or may not exist afterwards. */
   readonly error?: string | undefined
   /** The adapter saw that the resource does not exist, and could not create it. */
@@ -53,13 +53,13 @@ export interface ResourceOutcome {
   /** The WireGuard device belongs to wireguard-go. */
   readonly isUserspace?: boolean
   /** Counters for the WireGuard peers that have a keepalive. */
-  readonly counters?: readonly WireguardPeerCounter[]
+  readonly counters?: readonly WireguardPeerRxBytes[]
 }
 
-export type ResourceFailure = ResourceOutcome & { readonly error: string }
+export type ResourceFailure = ResourceReconcileResult & { readonly error: string }
 
 /** How many bytes have arrived from a WireGuard peer. */
-export interface WireguardPeerCounter {
+export interface WireguardPeerRxBytes {
   readonly publicKey: string
   readonly bytes: number
 }
@@ -175,17 +175,17 @@ export interface TunnelUdpTraffic {
 }
 
 export interface FirewallSurveyFindings {
-  readonly blockage: FirewallBlockage | undefined
+  readonly blockage: BlockingFirewallRule | undefined
   /** The tunnel traffic that the host's firewall accepts even without connection tracking. */
   readonly untracked: readonly TunnelUdpTraffic[]
-  readonly inboundBlockage?: Required<Pick<FirewallBlockage, 'family' | 'bridge' | 'rule'>>
+  readonly inboundBlockage?: Required<Pick<BlockingFirewallRule, 'family' | 'bridge' | 'rule'>>
 }
 
 /**
  * A firewall rule or chain policy that drops all connections from the bridge to the interface `link`, or in the
  * opposite direction.
  */
-export interface FirewallBlockage {
+export interface BlockingFirewallRule {
   readonly family: 4 | 6
   /** The interface that the dropped packets come from, if it is not the agent's container bridge. */
   readonly bridge?: string

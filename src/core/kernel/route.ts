@@ -227,7 +227,7 @@ export interface NeighbourProbeResults {
   readonly answering: readonly Address[]
 }
 
-export interface BridgeScan {
+export interface BridgeNeighbourScan {
   readonly answering: readonly Address[]
   /** The indexes of the bridge's ports on which no address answered. */
   readonly silentPorts: readonly number[]

@@ -1,6 +1,6 @@
 /** Stores the container lists that all nodes publish on disk, so that they are available right after a restart. */
 
-import type { StoredLists } from '../effect.ts'
+import type { StoredContainerLists } from '../effect.ts'
 import type { NodeId } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
@@ -25,18 +25,18 @@ const retryMs = 5_000
 
 export class PersistedListCache {
   readonly #context: Context
-  readonly #read: (node: NodeId) => StoredLists['lists']
+  readonly #read: (node: NodeId) => StoredContainerLists['lists']
   readonly #timer: Timer
   readonly #dueAt = new Map<NodeId, Millis>()
   /** The nodes whose lists have a file on disk. */
   readonly #stored: Set<NodeId>
-  #writing: StoredLists | undefined
+  #writing: StoredContainerLists | undefined
   #restsUntil: Millis = 0
 
   constructor(
     context: Context,
-    stored: readonly StoredLists[],
-    read: (node: NodeId) => StoredLists['lists'],
+    stored: readonly StoredContainerLists[],
+    read: (node: NodeId) => StoredContainerLists['lists'],
   ) {
     this.#context = context
     this.#read = read

@@ -2,7 +2,7 @@
 
 import {
   type LegacyListField,
-  type ListHead,
+  type ListVersionHeader,
   legacyListTextOf,
   type NodeRecord,
 } from '../records/record.ts'
@@ -12,7 +12,7 @@ import { linesOf, truncateLinesToLimit } from './pages.ts'
  * Converts a list to and from its legacy form. Agents before 0.3.0 cannot fetch lists in pages. Instead, they read each
  * list from a single string in the node's record, truncated at `bytesMax`.
  */
-export interface ListDefinition extends LegacyListField {
+export interface ReplicatedListDefinition extends LegacyListField {
   /**
    * Builds the single string from which older agents read the list. `lines` must be in the order in which the feature
    * set them.
@@ -28,7 +28,7 @@ export interface LegacyListText {
 }
 
 /** Defines a list whose legacy form, for older agents, consists of as many of its first lines as fit. */
-export const definePlainList = (field: LegacyListField): ListDefinition => ({
+export const defineLineBasedList = (field: LegacyListField): ReplicatedListDefinition => ({
   ...field,
   toText(lines) {
     const fitting = truncateLinesToLimit(lines, field.bytesMax)
@@ -41,11 +41,11 @@ export const definePlainList = (field: LegacyListField): ListDefinition => ({
  * True if the node publishes this container list in either form: as pages that peers fetch, or as a single string in
  * its record for older agents.
  */
-export const publishesList = (record: NodeRecord | undefined, list: LegacyListField): boolean =>
+export const hasPublishedList = (record: NodeRecord | undefined, list: LegacyListField): boolean =>
   record?.lists?.some(({ name }) => name === list.name) ||
   legacyListTextOf(record, list) !== undefined
 
-export const withoutRecentChanges = (head: ListHead): ListHead => ({
+export const withoutInlineDiff = (head: ListVersionHeader): ListVersionHeader => ({
   ...head,
   added: '',
   removed: '',

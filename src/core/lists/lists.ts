@@ -7,11 +7,11 @@
  * and serves all lists, even for features that it has disabled. Routes never wait for a list.
  */
 
-import type { StoredLists, StoredState } from '../effect.ts'
+import type { StoredContainerLists, StoredState } from '../effect.ts'
 import type { Problem } from '../note.ts'
 import type { Peers } from '../records/peers.ts'
 import {
-  haveOnlyListsChanged,
+  isContainerListChangeOnly,
   type LegacyListField,
   type NodeId,
   type NodeRecord,
@@ -21,23 +21,23 @@ import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import type { ListMessage } from '../sync-message.ts'
+import type { ListSyncMessage } from '../sync-message.ts'
 import { PersistedListCache } from './list-cache.ts'
-import { type ListDefinition, publishesList } from './list-kind.ts'
+import { hasPublishedList, type ReplicatedListDefinition } from './list-kind.ts'
 import type { PublishedList } from './own-list.ts'
 import { ListPublisher } from './own-lists.ts'
 import { ListPublishRateLimiter, longestPublishIntervalMs, rateLimitCostOf } from './pacing.ts'
-import { PageExchange } from './page-exchange.ts'
+import { ListPageExchange } from './page-exchange.ts'
 import { emptyList, type PagedList, sizeOfChangedPages } from './pages.ts'
 import { type ListAwaitingFetch, ListReplicas } from './replicas.ts'
 
-export interface ListChange {
+export interface ReplicatedListChange {
   readonly node: NodeId
   readonly before: PagedList
   readonly after: PagedList
 }
 
-export interface ListReplicationDeps {
+export interface ListReplicatorDeps {
   readonly records: RecordMap
   readonly peers: Peers
   /** True while some routes still have to be installed in the kernel. */
@@ -47,7 +47,7 @@ export interface ListReplicationDeps {
 
 interface Follower {
   readonly name: string
-  readonly listener: (change: ListChange) => void
+  readonly listener: (change: ReplicatedListChange) => void
   /** The version of each node's list that was last passed to the listener. */
   readonly shown: Map<NodeId, PagedList>
   readonly stale: Set<NodeId>
@@ -72,14 +72,14 @@ const awaitedMs = 5_000
 const textAfterMs = 1_000
 const reportedAfterMs = 30_000
 
-export class ListReplication {
+export class ListReplicator {
   readonly #context: Context
-  readonly #deps: ListReplicationDeps
-  readonly #kinds = new Map<string, ListDefinition>()
+  readonly #deps: ListReplicatorDeps
+  readonly #kinds = new Map<string, ReplicatedListDefinition>()
   readonly #pacing: ListPublishRateLimiter
   readonly #own: ListPublisher
   readonly #replicas: ListReplicas
-  readonly #exchange: PageExchange
+  readonly #exchange: ListPageExchange
   readonly #cache: PersistedListCache
   readonly #followers: Follower[] = []
   readonly #timer: Timer
@@ -89,7 +89,7 @@ export class ListReplication {
   #joining: { readonly at: Millis; progressAt: Millis; awaited: ListAwaitingFetch[] } | undefined
   #isInSync = false
 
-  constructor(context: Context, restored: StoredState, deps: ListReplicationDeps) {
+  constructor(context: Context, restored: StoredState, deps: ListReplicatorDeps) {
     const { self } = context.config
     const { records, peers } = deps
     const { lists: stored = [] } = restored
@@ -114,7 +114,7 @@ export class ListReplication {
     this.#replicas = replicas
     const whole = (node: NodeId, name: string) =>
       node === self ? new Map(this.#own.published).get(name) : replicas.whole(node, name)
-    this.#exchange = new PageExchange(context, { records, peers, replicas, whole })
+    this.#exchange = new ListPageExchange(context, { records, peers, replicas, whole })
     this.#cache = new PersistedListCache(context, stored, (node) => this.#toStore(node))
   }
 
@@ -134,7 +134,7 @@ export class ListReplication {
   }
 
   /** Returns this node's list of the given kind. A feature must first call this during the agent's construction. */
-  own(kind: ListDefinition): PublishedList {
+  own(kind: ReplicatedListDefinition): PublishedList {
     this.#kinds.set(kind.name, kind)
     return this.#own.open(kind)
   }
@@ -143,7 +143,7 @@ export class ListReplication {
    * Calls `listener` with every other node's list of this kind, and then with each change. A removed list is reported
    * as empty.
    */
-  follow({ name }: ListDefinition, listener: Follower['listener']): void {
+  follow({ name }: ReplicatedListDefinition, listener: Follower['listener']): void {
     const follower = { name, listener, shown: new Map(), stale: new Set(this.#replicas.nodes) }
     this.#followers.push(follower)
     if (this.#isInSync) this.#show(follower, Number.POSITIVE_INFINITY)
@@ -153,7 +153,9 @@ export class ListReplication {
   /** True if the node publishes the list, and its current version has been passed to the features. */
   has(record: NodeRecord, list: LegacyListField): boolean {
     const isShown = this.#followers.every(({ stale }) => !stale.has(record.origin))
-    return publishesList(record, list) && isShown && !this.#replicas.lacks(record.origin, list.name)
+    return (
+      hasPublishedList(record, list) && isShown && !this.#replicas.lacks(record.origin, list.name)
+    )
   }
 
   // Methods that the rest of the core calls
@@ -186,7 +188,7 @@ export class ListReplication {
     const { config, from, now } = this.#context
     this.#own.recordChanged(change)
     if (node === config.self) return
-    if (after && haveOnlyListsChanged(change))
+    if (after && isContainerListChangeOnly(change))
       this.#pacing.received(node, rateLimitCostOf(after.envelope), now)
     if (!recordOfEntry(after)) this.#pacing.forget(node)
     // Pages are normally fetched from the peer that sent the record. While joining, all records come from one peer, so
@@ -207,7 +209,7 @@ export class ListReplication {
     this.#context.wake('lists')
   }
 
-  handle(peer: NodeId, message: ListMessage): void {
+  handle(peer: NodeId, message: ListSyncMessage): void {
     this.#exchange.handle(peer, message)
     this.#context.wake('lists')
   }
@@ -261,7 +263,7 @@ export class ListReplication {
    * Returns the node's lists that need storing. Skips lists from older agents, which are embedded in the record and
    * stored with it.
    */
-  #toStore(node: NodeId): StoredLists['lists'] {
+  #toStore(node: NodeId): StoredContainerLists['lists'] {
     const fetched = [...this.#replicas.of(node)].flatMap(([name, { list, text }]) =>
       text === undefined ? [[name, list] as const] : [],
     )

@@ -3,10 +3,14 @@
  * last published.
  */
 
-import type { LegacyListValue, ListHead } from '../records/record.ts'
+import type { LegacyListValue, ListVersionHeader } from '../records/record.ts'
 import { difference } from '../step/difference.ts'
 import type { Millis } from '../step/rng.ts'
-import { type LegacyListText, type ListDefinition, withoutRecentChanges } from './list-kind.ts'
+import {
+  type LegacyListText,
+  type ReplicatedListDefinition,
+  withoutInlineDiff,
+} from './list-kind.ts'
 import type { ListChangeUrgency } from './pacing.ts'
 import {
   allLines,
@@ -38,7 +42,7 @@ interface Recent {
 }
 
 export class PublishedList {
-  readonly kind: ListDefinition
+  readonly kind: ReplicatedListDefinition
   readonly #hash: StringHasher
   readonly #changed: (urgency: ListChangeUrgency) => void
   #current: PagedList
@@ -59,7 +63,7 @@ export class PublishedList {
 
   /** `stored` is the previous run's list, which is used until the feature calls `set`. */
   constructor(
-    kind: ListDefinition,
+    kind: ReplicatedListDefinition,
     stored: PagedList,
     { hash, changed }: { hash: StringHasher; changed: (urgency: ListChangeUrgency) => void },
   ) {
@@ -120,7 +124,7 @@ export class PublishedList {
   }
 
   /** Returns the root hash and recent changes for the next record, and marks the current lines as published. */
-  takeHead(now: Millis): ListHead {
+  takeHead(now: Millis): ListVersionHeader {
     const { added, removed } = changedLines(this.#published, this.#current)
     const newest = new Map<string, string | undefined>([
       ...removed.map((line) => [lineKey(line), undefined] as const),
@@ -146,7 +150,7 @@ export class PublishedList {
     )
       return head
     this.#recent.clear()
-    return withoutRecentChanges(head)
+    return withoutInlineDiff(head)
   }
 
   get text(): LegacyListText {

@@ -12,11 +12,11 @@ import {
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
-import { type ListDefinition, withoutRecentChanges } from './list-kind.ts'
+import { type ReplicatedListDefinition, withoutInlineDiff } from './list-kind.ts'
 import { PublishedList } from './own-list.ts'
 import { type ListChangeUrgency, type ListPublishRateLimiter, rateLimitCostOf } from './pacing.ts'
 import { applyLineDiff, emptyList, linesOf, type PagedList, replaceLines } from './pages.ts'
-import { listHeadOf } from './replicas.ts'
+import { listVersionHeaderOf } from './replicas.ts'
 
 /** Changes are batched for this long, because one container often causes several in a row. */
 const gatherMs = 10
@@ -51,7 +51,7 @@ export class ListPublisher {
     return this.#lists.map(({ kind, published }) => [kind.name, published])
   }
 
-  open(kind: ListDefinition): PublishedList {
+  open(kind: ReplicatedListDefinition): PublishedList {
     const known = this.#lists.find((each) => each.kind.name === kind.name)
     if (known) return known
     const list = new PublishedList(kind, this.#restored(kind), {
@@ -93,10 +93,10 @@ export class ListPublisher {
     }
     const fits = ({ envelope }: Entry) => envelope.length <= recordLimits.recordBytes
     let entry = sealed({ lists })
-    if (!fits(entry)) entry = sealed({ lists: lists.map(withoutRecentChanges) })
+    if (!fits(entry)) entry = sealed({ lists: lists.map(withoutInlineDiff) })
     while (!fits(entry) && withText.length > 0) {
       withText = withText.slice(0, -1)
-      entry = sealed({ lists: lists.map(withoutRecentChanges) })
+      entry = sealed({ lists: lists.map(withoutInlineDiff) })
     }
     this.#reportTexts(withText)
     this.#timer.dueAt(Number.POSITIVE_INFINITY)
@@ -130,10 +130,10 @@ export class ListPublisher {
    * Restores the previous run's list from its stored pages. If the stored record is newer than the pages, the list is
    * brought up to date from that record.
    */
-  #restored(kind: ListDefinition): PagedList {
+  #restored(kind: ReplicatedListDefinition): PagedList {
     const { hash } = this.#context.config
     const { record, lists } = this.#former
-    const head = listHeadOf(record, kind.name)
+    const head = listVersionHeaderOf(record, kind.name)
     const stored = lists.get(kind.name) ?? emptyList
     if (head?.root === stored.root) return stored
     const change = head && { added: linesOf(head.added), removed: linesOf(head.removed) }

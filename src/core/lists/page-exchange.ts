@@ -14,12 +14,12 @@ import { TokenBucket } from '../step/bucket.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import { type ListMessage, syncLimits } from '../sync-message.ts'
+import { type ListSyncMessage, syncLimits } from '../sync-message.ts'
 import { type ListPage, listLimits, type PagedList, utf8LengthUpperBound } from './pages.ts'
 import type { ListAwaitingFetch, ListReplicas } from './replicas.ts'
 
-type Request = Extract<ListMessage, { type: 'want-pages' }>
-type Answer = Extract<ListMessage, { type: 'pages' }>
+type Request = Extract<ListSyncMessage, { type: 'want-pages' }>
+type Answer = Extract<ListSyncMessage, { type: 'pages' }>
 
 const requestsMax = 8
 /** The request timeout. It grows while a peer does not answer, so that even an overloaded peer can reply in time. */
@@ -49,7 +49,7 @@ interface Partner {
     | undefined
 }
 
-export interface PageExchangeDeps {
+export interface ListPageExchangeDeps {
   readonly records: RecordMap
   readonly peers: Peers
   readonly replicas: ListReplicas
@@ -57,14 +57,14 @@ export interface PageExchangeDeps {
   whole(node: NodeId, name: string): PagedList | undefined
 }
 
-export class PageExchange {
+export class ListPageExchange {
   readonly #context: Context
-  readonly #deps: PageExchangeDeps
+  readonly #deps: ListPageExchangeDeps
   readonly #timer: Timer
   readonly #partners = new Map<NodeId, Partner>()
   #lastId = 0
 
-  constructor(context: Context, deps: PageExchangeDeps) {
+  constructor(context: Context, deps: ListPageExchangeDeps) {
     this.#context = context
     this.#deps = deps
     this.#timer = context.timer('pages', () => context.wake('lists'))
@@ -123,7 +123,7 @@ export class PageExchange {
     for (const [peer, wants] of batches) this.#request(peer, wants)
   }
 
-  handle(peer: NodeId, message: ListMessage): void {
+  handle(peer: NodeId, message: ListSyncMessage): void {
     if (!this.#deps.peers.has(peer)) return
     if (message.type === 'want-pages') this.#answer(peer, message)
     else this.#answered(peer, message)
@@ -218,7 +218,7 @@ export class PageExchange {
  */
 export function answerPageRequest(
   { id, lists: wanted }: Request,
-  whole: PageExchangeDeps['whole'],
+  whole: ListPageExchangeDeps['whole'],
 ): Answer {
   const lists: ListPage[][] = []
   let bytes = 0

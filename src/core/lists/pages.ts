@@ -5,7 +5,7 @@
  * So equal lines give an equal root whatever their history, and a signed root vouches for every line.
  */
 
-import { mixedHash } from '../text/fnv1a.ts'
+import { fnv1aWithFinalizer } from '../text/fnv1a.ts'
 
 /** A cryptographic hash. */
 export type StringHasher = (text: string) => string
@@ -155,7 +155,7 @@ export function truncateLinesToLimit(
 export const utf8LengthUpperBound = (text: string): number =>
   text.length + 2 * text.replace(/\p{ASCII}+/gu, '').length
 
-const pageOf = (key: string): number => mixedHash(key) % listLimits.pages
+const pageOf = (key: string): number => fnv1aWithFinalizer(key) % listLimits.pages
 
 const byKey = (lines: readonly string[]): Map<string, string> =>
   new Map(lines.map((line) => [lineKey(line), line]))

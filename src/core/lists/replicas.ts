@@ -6,12 +6,17 @@
  * only once it matches the signed root, so a partly fetched list is never used.
  */
 
-import { type ListHead, legacyListTextOf, type NodeId, type NodeRecord } from '../records/record.ts'
+import {
+  type ListVersionHeader,
+  legacyListTextOf,
+  type NodeId,
+  type NodeRecord,
+} from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import { TokenBucket } from '../step/bucket.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
-import { type ListDefinition, withoutRecentChanges } from './list-kind.ts'
+import { type ReplicatedListDefinition, withoutInlineDiff } from './list-kind.ts'
 import {
   applyLineDiff,
   emptyList,
@@ -77,7 +82,7 @@ interface NodeLists {
 
 export interface ListReplicasDeps {
   readonly records: RecordMap
-  readonly kinds: ReadonlyMap<string, ListDefinition>
+  readonly kinds: ReadonlyMap<string, ReplicatedListDefinition>
   /** Called after a replica was added, replaced or removed. */
   changed(node: NodeId, name: string): void
 }
@@ -108,7 +113,7 @@ export class ListReplicas {
   /** Returns the list only if it matches the root hash in the node's record. */
   whole(node: NodeId, name: string): PagedList | undefined {
     const list = this.of(node).get(name)?.list
-    return list && list.root === listHeadOf(this.#deps.records.record(node), name)?.root
+    return list && list.root === listVersionHeaderOf(this.#deps.records.record(node), name)?.root
       ? list
       : undefined
   }
@@ -163,7 +168,7 @@ export class ListReplicas {
     this.#drafts.set(missing, draft)
     const [oldest] = this.#drafts.keys()
     if (oldest && this.#drafts.size > draftsMax) this.#drafts.delete(oldest)
-    const head = listHeadOf(this.#deps.records.record(missing.node), missing.name)
+    const head = listVersionHeaderOf(this.#deps.records.record(missing.node), missing.name)
     if (head) this.#completeDraft(missing, head)
   }
 
@@ -178,13 +183,13 @@ export class ListReplicas {
     if (!kind || text === undefined || text === replica?.text) return
     const lines = kind.fromText(text)
     const list = replaceLines(replica?.list ?? emptyList, lines, this.#context.config.hash)
-    const isWhole = list.root === listHeadOf(this.#deps.records.record(node), name)?.root
+    const isWhole = list.root === listVersionHeaderOf(this.#deps.records.record(node), name)?.root
     if (isWhole) this.#take(node, name, list)
     else if (this.#hasRoom(node, name, list)) this.#replace(node, name, { list, text })
   }
 
   #reviewList(node: NodeId, name: string, source: NodeId | undefined): void {
-    const head = listHeadOf(this.#deps.records.record(node), name)
+    const head = listVersionHeaderOf(this.#deps.records.record(node), name)
     if (!head) {
       this.#found(node, name)
       return this.useLegacyText({ node, name })
@@ -194,7 +199,7 @@ export class ListReplicas {
     const { now } = this.#context
     // If the node changes its lists faster than the rate limit allows, do not apply the changes in its record. The
     // replica catches up later by fetching pages.
-    const usable = applied.owe(0, now) > 0 ? withoutRecentChanges(head) : head
+    const usable = applied.owe(0, now) > 0 ? withoutInlineDiff(head) : head
     const before = replica?.list ?? emptyList
     const list = this.#completed(before, usable)
     const known = byName.get(name)
@@ -219,7 +224,7 @@ export class ListReplicas {
    * Returns the list that matches `head.root`, or undefined. Applies the record's recent changes if needed, because the
    * pages may come from a peer that is slightly behind.
    */
-  #completed(list: PagedList, head: ListHead): PagedList | undefined {
+  #completed(list: PagedList, head: ListVersionHeader): PagedList | undefined {
     if (head.root === emptyList.root) return emptyList
     if (list.root === head.root) return list
     const change = { added: linesOf(head.added), removed: linesOf(head.removed) }
@@ -227,7 +232,7 @@ export class ListReplicas {
     return changed.root === head.root ? changed : undefined
   }
 
-  #completeDraft(missing: ListAwaitingFetch, head: ListHead): boolean {
+  #completeDraft(missing: ListAwaitingFetch, head: ListVersionHeader): boolean {
     const draft = this.#drafts.get(missing)
     const list = draft && this.#completed(draft, head)
     if (!list) return false
@@ -313,5 +318,7 @@ export class ListReplicas {
 
 const none: ReadonlyMap<string, ListReplica> = new Map()
 
-export const listHeadOf = (record: NodeRecord | undefined, name: string): ListHead | undefined =>
-  record?.lists?.find((head) => head.name === name)
+export const listVersionHeaderOf = (
+  record: NodeRecord | undefined,
+  name: string,
+): ListVersionHeader | undefined => record?.lists?.find((head) => head.name === name)

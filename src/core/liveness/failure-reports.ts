@@ -21,7 +21,7 @@ export const isHostGone = (liveness: Liveness): boolean =>
 export const isNodeDown = (liveness: Liveness): boolean =>
   isHostGone(liveness) || liveness === 'agent-down'
 
-export interface LivenessReport {
+export interface FailureReportWithAuthor {
   readonly author: NodeId
   readonly observed: FailureReport
 }
@@ -76,9 +76,9 @@ export class FailureReports {
   }
 
   /** Returns the reports about the node's present incarnation. A higher incarnation refutes earlier reports. */
-  about(node: NodeId): LivenessReport[] {
+  about(node: NodeId): FailureReportWithAuthor[] {
     const incarnation = this.#incarnationOf(node)
-    const words: LivenessReport[] = []
+    const words: FailureReportWithAuthor[] = []
     for (const [author, observed] of this.#about.get(node) ?? []) {
       // Ignore a report of a host failure if the reporter cannot dial that host at all, as across NAT.
       const isFounded = observed.state === 'agent-down' || this.#sites.canDial(node, author)
@@ -92,7 +92,7 @@ export class FailureReports {
    * - reports from a node that is itself reported as down, because both sides of a partition report each other;
    * - reports that their author wrote under an earlier incarnation, because it may have been cut off at the time.
    */
-  votes(node: NodeId): LivenessReport[] {
+  votes(node: NodeId): FailureReportWithAuthor[] {
     return this.about(node).filter(
       ({ author, observed }) =>
         observed.observer === this.#incarnationOf(author) && !this.#isMissed(author),
@@ -126,7 +126,7 @@ export class FailureReports {
    * True if there are enough reports to consider the node down. One report is enough if the node is behind NAT and the
    * reporter is the cluster's only public node, since no second reporter may exist.
    */
-  #isQuorum(node: NodeId, reports: readonly LivenessReport[]): boolean {
+  #isQuorum(node: NodeId, reports: readonly FailureReportWithAuthor[]): boolean {
     const sites = this.#sites
     if (reports.length >= quorum) return true
     return (

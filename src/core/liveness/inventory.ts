@@ -4,7 +4,7 @@
  */
 
 import type { DiscoveredHost, InventoryHost } from '../event.ts'
-import { isSubnet, type Pool } from '../ip/pool.ts'
+import { isSubnetOfPool, type Pool } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { NodeId } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
@@ -69,7 +69,9 @@ export class HostInventory {
 
   /** Returns the subnet of the pool that the orchestrator assigned to this host. */
   assigned(pool: Pool): Prefix | undefined {
-    return this.#hosts?.get(this.#context.config.name)?.subnets.find((each) => isSubnet(pool, each))
+    return this.#hosts
+      ?.get(this.#context.config.name)
+      ?.subnets.find((each) => isSubnetOfPool(pool, each))
   }
 
   /**

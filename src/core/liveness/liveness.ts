@@ -13,7 +13,7 @@ import { hostPrefix, type Prefix } from '../ip/prefix.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import { fullMeshNodeLimit, type Peers } from '../records/peers.ts'
 import {
-  dialAddresses,
+  agentMultiaddrsOf,
   type FailureReport,
   hasUnderlayChanged,
   multiaddrOf,
@@ -30,7 +30,7 @@ import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import { FailureReports, isHostGone, isNodeDown, type Liveness } from './failure-reports.ts'
-import { StaleReportTracker } from './stale-reports.ts'
+import { StaleFailureReportTracker } from './stale-reports.ts'
 import { type PeerProbeResult, RingFailureDetector } from './watch.ts'
 
 /** If a timer fires this late, the process is assumed to have been suspended. */
@@ -90,7 +90,7 @@ export class LivenessTracker {
   readonly #missed = new Map<NodeId, NodeOutage>()
   /** Nodes that are reported as down although they recently sent this node a message. */
   readonly #suspects = new Set<NodeId>()
-  readonly #staleReports: StaleReportTracker
+  readonly #staleReports: StaleFailureReportTracker
   /** Nodes whose failure reports may be outdated. They keep their routes while this node checks them by dialling. */
   readonly #doubted = new Set<NodeId>()
   /** When this node last refuted failure reports about itself. */
@@ -125,7 +125,7 @@ export class LivenessTracker {
       },
       context.rng,
     )
-    this.#staleReports = new StaleReportTracker(context, (node) => this.#evaluate(node))
+    this.#staleReports = new StaleFailureReportTracker(context, (node) => this.#evaluate(node))
     this.#watchTimer = context.timer('watch', () => context.wake('liveness'))
     this.#suspectTimer = context.timer('suspects', () => this.#reevaluateSuspects())
     this.#refuteTimer = context.timer('refute', () => this.#refute())
@@ -287,7 +287,7 @@ export class LivenessTracker {
   }
 
   #addressesOf(record: NodeRecord): readonly string[] {
-    const listed = this.sites.dialable(record.origin, dialAddresses(record))
+    const listed = this.sites.dialable(record.origin, agentMultiaddrsOf(record))
     const last = this.#deps.peers.dialledAt(record)
     return last ? [...new Set([...listed, multiaddrOf(last, portOf(record))])] : listed
   }

@@ -15,7 +15,7 @@ import type { Timer } from '../step/timer.ts'
  */
 const returnMs = 120_000
 
-export class StaleReportTracker {
+export class StaleFailureReportTracker {
   readonly #context: Context
   readonly #reevaluate: (node: NodeId) => void
   readonly #timer: Timer

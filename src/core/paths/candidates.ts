@@ -35,7 +35,7 @@ export type PathCandidate = { readonly id: string; readonly mtu: number } & (
     }
 )
 
-export type EncryptedCandidate = Extract<PathCandidate, { kind: 'wireguard' | 'relay' }>
+export type EncryptedPathCandidate = Extract<PathCandidate, { kind: 'wireguard' | 'relay' }>
 
 /**
  * The tunnel's overhead in bytes, by outer address family. It covers the IP, UDP and VXLAN-GPE headers, plus 14 bytes
@@ -51,13 +51,17 @@ export const mtuMin = { 4: 576, 6: 1_280 } as const
 /** The upper limit on a path's MTU, because a probe must fit into one UDP datagram. */
 const mtuMax = 65_000
 
-export function directCandidate(nextHop: Address, link: Link, there: UnderlayInfo): PathCandidate {
-  const mtu = Math.min(link.mtu, Math.max(mtuMin[nextHop.family], uplinkMtu(there)))
+export function directPathCandidate(
+  nextHop: Address,
+  link: Link,
+  there: UnderlayInfo,
+): PathCandidate {
+  const mtu = Math.min(link.mtu, Math.max(mtuMin[nextHop.family], smallestUplinkMtu(there)))
   return { kind: 'direct', id: 'direct', nextHop, ifindex: link.ifindex, mtu }
 }
 
 /** Returns the tunnels that can carry packets of this family, or the reason for having none. */
-export function tunnelCandidates(
+export function tunnelPathCandidates(
   family: Family,
   { here, there }: Record<'here' | 'there', UnderlayInfo>,
 ): PathCandidate[] | NoTunnelReason {
@@ -66,8 +70,8 @@ export function tunnelCandidates(
   if (there.tunnel.port !== here.tunnel.port) return 'other-port'
   // If the other host runs an older agent (its record lacks `paths`), use only our next hops as endpoints. That agent
   // does not know our other addresses.
-  const ours = endpointsOf(there.paths ? here : { nextHops: here.nextHops })
-  const theirs = endpointsOf(there)
+  const ours = tunnelEndpointsOf(there.paths ? here : { nextHops: here.nextHops })
+  const theirs = tunnelEndpointsOf(there)
   const pairs = ours
     .flatMap((own, a) =>
       theirs.map((far, b) => ({ own, far, rank: a + b, tie: here.origin < there.origin ? a : b })),
@@ -81,7 +85,7 @@ export function tunnelCandidates(
     .sort((a, b) => a.rank - b.rank || a.tie - b.tie)
   if (pairs.length === 0) return 'no-address'
   const fitting = pairs.flatMap(({ own, far }): PathCandidate[] => {
-    const mtu = uplinkMtu(here, there) - tunnelOverhead[far.family]
+    const mtu = smallestUplinkMtu(here, there) - tunnelOverhead[far.family]
     const near = includesAddress(here.paths?.publicAddresses ?? [], own)
       ? nextHopFor(own, here)
       : own
@@ -91,7 +95,7 @@ export function tunnelCandidates(
   return fitting.length > 0 ? fitting : 'mtu'
 }
 
-export interface EncryptedCandidateInputs {
+export interface WireguardPathContext {
   readonly ifindex: number
   /** True if the other host's next hop is in a directly connected network. */
   readonly isOnLink: boolean
@@ -104,17 +108,17 @@ export interface EncryptedCandidateInputs {
  * Returns the encrypted paths between two hosts, best first. Hosts behind different NATs get a single relay, determined
  * by their records. Two public hosts that share an address family get no relay, because a relay sees the plaintext.
  */
-export function encryptedCandidates(
+export function encryptedPathCandidates(
   family: Family,
   { here, there }: Record<'here' | 'there', UnderlayInfo>,
-  facts: EncryptedCandidateInputs,
-): EncryptedCandidate[] | 'no-relay' | 'no-address' {
+  facts: WireguardPathContext,
+): EncryptedPathCandidate[] | 'no-relay' | 'no-address' {
   // Never go below the address family's minimum MTU. That works even on an uplink with a small MTU, because WireGuard's
   // outer packets may be fragmented.
-  const mtu = Math.max(mtuMin[family], uplinkMtu(here, there) - wireguardOverhead)
+  const mtu = Math.max(mtuMin[family], smallestUplinkMtu(here, there) - wireguardOverhead)
   const { ifindex, placeOf } = facts
-  const far = there.nat?.outside ?? endpointsOf(there)[0]
-  const through = (relays: readonly NodeId[]): EncryptedCandidate[] =>
+  const far = there.nat?.outside ?? tunnelEndpointsOf(there)[0]
+  const through = (relays: readonly NodeId[]): EncryptedPathCandidate[] =>
     relays.flatMap((relay) =>
       far ? { kind: 'relay', id: `relay ${relay}`, mtu, ifindex, far, relay } : [],
     )
@@ -124,12 +128,12 @@ export function encryptedCandidates(
   }
   const ends = directEnds({ here, there }, facts)
   const direct = ends && ({ kind: 'wireguard', id: 'wireguard', mtu, ifindex, ...ends } as const)
-  if (!here.nat && !there.nat && haveCommonFamily(here, there))
+  if (!here.nat && !there.nat && hasCommonIpFamily(here, there))
     return direct ? [direct] : 'no-address'
   const joinsBoth = (node: NodeId) => {
     const relay = placeOf(node)
     return (
-      relay && [here, there].every((end) => end.origin !== node && haveCommonFamily(end, relay))
+      relay && [here, there].every((end) => end.origin !== node && hasCommonIpFamily(end, relay))
     )
   }
   const all = [...(direct ? [direct] : []), ...through(commonRelays(here, there).filter(joinsBoth))]
@@ -138,15 +142,15 @@ export function encryptedCandidates(
 
 function directEnds(
   { here, there }: Record<'here' | 'there', UnderlayInfo>,
-  { isOnLink, dialledAt }: EncryptedCandidateInputs,
+  { isOnLink, dialledAt }: WireguardPathContext,
 ): { readonly far: Address; readonly endpoints: readonly Address[] } | undefined {
   const isApart = areSeparatedByNat(here, there)
   if (isApart && there.nat)
-    return haveCommonFamily(here, there) ? { far: there.nat.outside, endpoints: [] } : undefined
-  const ours = endpointsOf(here)
+    return hasCommonIpFamily(here, there) ? { far: there.nat.outside, endpoints: [] } : undefined
+  const ours = tunnelEndpointsOf(here)
   const isNear = (one: Address) =>
     Number(isOnLink && !isApart && includesAddress(there.nextHops, one))
-  const listed = endpointsOf(there)
+  const listed = tunnelEndpointsOf(there)
     .filter((one) => ours.some((own) => own.family === one.family) && one.text !== dialledAt?.text)
     .sort((a, b) => isNear(b) - isNear(a))
   const endpoints = [...(dialledAt ? [dialledAt] : []), ...listed].filter(
@@ -156,13 +160,13 @@ function directEnds(
   return far && { far, endpoints }
 }
 
-export function familiesOf(host: UnderlayInfo): Set<Family> {
+export function ipFamiliesOf(host: UnderlayInfo): Set<Family> {
   const outside = host.nat ? [host.nat.outside] : []
-  return new Set([...endpointsOf(host), ...outside].map(({ family }) => family))
+  return new Set([...tunnelEndpointsOf(host), ...outside].map(({ family }) => family))
 }
 
-export const haveCommonFamily = (a: UnderlayInfo, b: UnderlayInfo): boolean =>
-  [...familiesOf(a)].some((family) => familiesOf(b).has(family))
+export const hasCommonIpFamily = (a: UnderlayInfo, b: UnderlayInfo): boolean =>
+  [...ipFamiliesOf(a)].some((family) => ipFamiliesOf(b).has(family))
 
 /**
  * Returns the relays that both hosts accept, best first. A public host that lists no relays accepts any. The result
@@ -182,17 +186,18 @@ export function commonRelays(...hosts: readonly [UnderlayInfo, UnderlayInfo]): r
 }
 
 /** True if a single fault would break both candidate paths: they are of the same kind, or both use WireGuard. */
-export const sharePointOfFailure = (
+export const hasCommonPointOfFailure = (
   a: PathCandidate | undefined,
   b: PathCandidate | undefined,
 ): boolean => a?.kind === b?.kind || (isEncrypted(a) && isEncrypted(b))
 
 export const isEncrypted = (
   candidate: PathCandidate | undefined,
-): candidate is EncryptedCandidate => candidate?.kind === 'wireguard' || candidate?.kind === 'relay'
+): candidate is EncryptedPathCandidate =>
+  candidate?.kind === 'wireguard' || candidate?.kind === 'relay'
 
 /** The addresses at which a tunnel can reach the host, best first. */
-export function endpointsOf({
+export function tunnelEndpointsOf({
   nextHops,
   paths,
 }: Pick<UnderlayInfo, 'nextHops' | 'paths'>): Address[] {
@@ -208,12 +213,12 @@ export function endpointsOf({
  * agent.
  */
 export const containsHostEndpoint = (prefix: Prefix, host: UnderlayInfo): boolean =>
-  (host.nat ? [host.nat.outside] : endpointsOf(host).slice(0, 1)).some((one) =>
+  (host.nat ? [host.nat.outside] : tunnelEndpointsOf(host).slice(0, 1)).some((one) =>
     containsAddress(prefix, one),
   )
 
 /** The smallest MTU of these hosts' uplinks. */
-export const uplinkMtu = (...hosts: readonly UnderlayInfo[]): number =>
+export const smallestUplinkMtu = (...hosts: readonly UnderlayInfo[]): number =>
   Math.min(mtuMax, ...hosts.map(({ paths }) => paths?.mtu || mtuMax))
 
 export function matchesRouteTarget(

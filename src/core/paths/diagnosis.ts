@@ -8,7 +8,7 @@ import type { Note, Problem } from '../note.ts'
 import type { UnderlayInfo } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import { areSeparatedByNat } from '../records/sites.ts'
-import { endpointsOf, isEncrypted, mtuMin, uplinkMtu } from './candidates.ts'
+import { isEncrypted, mtuMin, smallestUplinkMtu, tunnelEndpointsOf } from './candidates.ts'
 import type { DetectedNat, OffLinkNextHop, PathView } from './findings.ts'
 import type { Path } from './path.ts'
 
@@ -19,7 +19,8 @@ export function diagnoseOffLinkNextHop(
 ): Omit<OffLinkNextHop, 'nextHop'> | undefined {
   const { current, lack, state, nat, record } = path
   const port = here?.tunnel?.port ?? 0
-  if (here && !current && lack === 'mtu') return { lack, port, mtu: uplinkMtu(here, record) }
+  if (here && !current && lack === 'mtu')
+    return { lack, port, mtu: smallestUplinkMtu(here, record) }
   if (!current) return lack && { lack, port, ...(lack === 'behind-nat' && hiddenOf(here, record)) }
   if (state !== 'silent' || isEncrypted(current) || isOnLink(path)) return undefined
   return nat
@@ -55,7 +56,7 @@ export function findPathProblem(
     const port = lack ? 0 : (record.tunnel?.port ?? 0)
     const why = {
       ...(lack && { lack }),
-      ...(here && lack === 'mtu' && { mtu: uplinkMtu(here, record) }),
+      ...(here && lack === 'mtu' && { mtu: smallestUplinkMtu(here, record) }),
     }
     return { code: 'path-silent', ...subjectOf(path), silence, port, ...why, ...nat }
   }
@@ -73,7 +74,7 @@ export function findEncryptionProblem(
   return { code: 'relay-missing', node, name, outside: here?.nat?.outside.text ?? '' }
 }
 
-export function pathChangedNote(path: Path, records: RecordMap): Note {
+export function pathChangedLogEvent(path: Path, records: RecordMap): Note {
   const { mtu } = path
   const wrapped = wrappedOf(path)
   return {
@@ -100,7 +101,7 @@ export function detectNat(
   for (const nat of isUncertain ? (['here'] as const) : (['here', 'there'] as const)) {
     const host = hosts[nat]
     const seenAt = seen[nat]?.text
-    if (host && seenAt && !endpointsOf(host).some(({ text }) => text === seenAt))
+    if (host && seenAt && !tunnelEndpointsOf(host).some(({ text }) => text === seenAt))
       return { nat, seenAt }
   }
   return undefined

@@ -23,7 +23,7 @@ import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { PathCandidate } from './candidates.ts'
 import { WireguardHandshakeMonitor } from './encryption/handshakes.ts'
-import { NatDetection } from './nat/nat-detection.ts'
+import { NatDetector } from './nat/nat-detection.ts'
 import { RelaySelector } from './nat/relays.ts'
 import { NextHopCache } from './next-hops.ts'
 import type { Path } from './path.ts'
@@ -59,7 +59,7 @@ export class PathFinder {
   readonly paths: PathTable
   readonly prober: PathProber
   readonly handshakes: WireguardHandshakeMonitor
-  readonly nat: NatDetection
+  readonly nat: NatDetector
   readonly relays: RelaySelector
   readonly #context: Context
   readonly #deps: PathFinderDeps
@@ -87,7 +87,7 @@ export class PathFinder {
     this.paths = paths
     this.handshakes = new WireguardHandshakeMonitor(context, paths)
     this.relays = new RelaySelector(context, { ...deps, paths, changed: offerChanged })
-    this.nat = new NatDetection(context, {
+    this.nat = new NatDetector(context, {
       ...deps,
       isOwnAddress,
       moved: offerChanged,

@@ -5,7 +5,7 @@
 
 import type { Address } from '../ip/address.ts'
 import { fullMeshNodeLimit, type Peers } from '../records/peers.ts'
-import { dialAddresses, type NodeId } from '../records/record.ts'
+import { agentMultiaddrsOf, type NodeId } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { NatSites } from '../records/sites.ts'
 import type { Context } from '../step/context.ts'
@@ -76,7 +76,7 @@ export class PathTestSender {
     const isEarly = (isAsked || records.size <= fullMeshNodeLimit) && now < test.startedAt + waitMs
     if (!test.dial && !isEarly) {
       test.dial = 'pending'
-      const addresses = sites.dialable(path.node, dialAddresses(path.record))
+      const addresses = sites.dialable(path.node, agentMultiaddrsOf(path.record))
       this.#context.emit({ type: 'probe-peer', peer: path.node, addresses })
     }
     return isAsked ? 'requested' : 'unconnected'

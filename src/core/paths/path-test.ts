@@ -7,7 +7,7 @@ import type { Millis } from '../step/rng.ts'
 import type { PathCandidate } from './candidates.ts'
 import { MtuSearch, probeBytesMin } from './mtu-search.ts'
 import type { Path } from './path.ts'
-import type { ProbeEcho, ProbeFailureReason, ProbeReadiness } from './probe.ts'
+import type { ProbeFailureReason, ProbeReadiness, ProbeReply } from './probe.ts'
 
 /** `differs` means that the other host uses a different candidate path, or does not know the tested candidate. */
 export type PathTestResult = 'works' | ProbeFailureReason | 'differs' | 'unable' | 'unknown'
@@ -127,7 +127,7 @@ export class PathTest {
     else this.#probe()
   }
 
-  echoed({ size, rttMs }: ProbeEcho): void {
+  echoed({ size, rttMs }: ProbeReply): void {
     this.rttMs = Math.min(rttMs, this.rttMs ?? rttMs)
     this.#misses = 0
     this.#answers += 1

@@ -13,7 +13,7 @@ import { containsAddress, hostPrefix, outermostPrefixes, type Prefix } from '../
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { HostInterfaces } from '../kernel/networks.ts'
 import type { Link, RouteTarget } from '../kernel/route.ts'
-import type { TunnelGuardState } from '../kernel/tables/guard.ts'
+import type { TunnelFilterState } from '../kernel/tables/guard.ts'
 import type { Peers } from '../records/peers.ts'
 import {
   hasSameUnderlay,
@@ -25,9 +25,9 @@ import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import {
   containsHostEndpoint,
-  endpointsOf,
-  haveCommonFamily,
+  hasCommonIpFamily,
   isEncrypted,
+  tunnelEndpointsOf,
   tunnelOverhead,
 } from './candidates.ts'
 import type { AnnouncedNextHop, NextHopCache } from './next-hops.ts'
@@ -174,7 +174,7 @@ export class PathTable {
   }
 
   /** The endpoints that may send into the tunnel, each with its host's prefixes. */
-  get senders(): TunnelGuardState['senders'] {
+  get senders(): TunnelFilterState['senders'] {
     const admitted = [...this.#tunnelled].flatMap((path) =>
       admittedBy(path).map((far) => ({ far, prefixes: [...path.prefixes.values()] })),
     )
@@ -188,7 +188,7 @@ export class PathTable {
   /** All endpoints of the hosts that are reached through the tunnel. */
   get wrappedHosts(): Address[] {
     return [...this.#tunnelled].flatMap((path) =>
-      remoteEndpointOf(path) ? endpointsOf(path.record) : [],
+      remoteEndpointOf(path) ? tunnelEndpointsOf(path.record) : [],
     )
   }
 
@@ -366,7 +366,7 @@ function consequencesOf(path: Path) {
       admitted,
       far,
       prefixes: prefixes.size,
-      endpoints: endpointsOf(path.record),
+      endpoints: tunnelEndpointsOf(path.record),
     },
     peering: isEncrypted(current) && [
       current,
@@ -404,7 +404,7 @@ const isIndirect = ({ record, prefixes }: Path, here: UnderlayInfo | undefined):
   !!here?.wireguard &&
   !!record.wireguard &&
   !record.nat &&
-  !haveCommonFamily(here, record)
+  !hasCommonIpFamily(here, record)
 
 const admittedBy = ({ current, trial, former }: Path): Address[] =>
   [current, trial, former].flatMap((one) => (one?.kind === 'vxlan' ? one.far : []))

@@ -14,7 +14,7 @@ export interface ProbeBatch {
   readonly sizes: readonly number[]
 }
 
-export interface ProbeEcho {
+export interface ProbeReply {
   readonly test: number
   readonly size: number
   readonly rttMs: Millis
@@ -33,7 +33,7 @@ export type ProbeReadiness = 'ready' | 'unready' | 'unable'
 export type ProbeFailureReason = 'dropped' | 'unrouted' | 'unreached'
 
 /** The kinds of message that two agents exchange during a path test. docs/internals/protocol.md explains each. */
-export const pathTestSteps = [
+export const pathTestMessageKinds = [
   'check',
   'try',
   'ready',
@@ -48,7 +48,7 @@ export const pathTestSteps = [
 
 export interface PathTestMessage {
   readonly type: 'path'
-  readonly step: (typeof pathTestSteps)[number]
+  readonly step: (typeof pathTestMessageKinds)[number]
   readonly family: Family
   readonly candidate: string
   readonly test: number

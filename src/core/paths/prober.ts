@@ -18,9 +18,9 @@ import type { Timer } from '../step/timer.ts'
 import { findEncryptionProblem, findPathProblem } from './diagnosis.ts'
 import type { Path } from './path.ts'
 import { PathTestSender } from './path-test-sender.ts'
-import type { ProbeEcho } from './probe.ts'
+import type { ProbeReply } from './probe.ts'
 import { PathTestResponder } from './responder.ts'
-import { PathTestSchedule, type TrafficDirection } from './test-schedule.ts'
+import { PathTestSchedule, type TrafficDirectionality } from './test-schedule.ts'
 import { PathTester, type PathTesterDeps } from './tester.ts'
 
 const testsMax = 32
@@ -106,7 +106,7 @@ export class PathProber {
   }
 
   /** Called every few seconds for each path on which this host sends packets. */
-  carries(path: Path, flow: TrafficDirection): void {
+  carries(path: Path, flow: TrafficDirectionality): void {
     if (!this.tester.tests.has(path)) this.#schedule.carries(path, flow)
     this.#context.wake('paths')
   }
@@ -121,7 +121,7 @@ export class PathProber {
     }
   }
 
-  echoed(echo: ProbeEcho): void {
+  echoed(echo: ProbeReply): void {
     for (const { test } of this.tester.tests.values()) if (test.id === echo.test) test.echoed(echo)
     this.#context.wake('paths')
   }

@@ -15,7 +15,7 @@ import type { PathTable } from './paths.ts'
 export type PathTestReason = 'sample' | 'retry' | 'news' | 'traffic' | 'unanswered'
 
 /** `one-way`: no packet comes back, which may also be normal for the application. */
-export type TrafficDirection = 'one-way' | 'both-ways'
+export type TrafficDirectionality = 'one-way' | 'both-ways'
 
 /** The test interval for a path with traffic. Even a path with replies is tested, because it may lose large packets. */
 const trafficMs = { 'one-way': 7_000, 'both-ways': 19_000 }
@@ -106,7 +106,7 @@ export class PathTestSchedule {
    * Schedules a test for a path that carries traffic. The test may dial the other agent only after an earlier test has
    * failed, so that a restarting agent is not dialled by all hosts at once.
    */
-  carries(path: Path, flow: TrafficDirection): void {
+  carries(path: Path, flow: TrafficDirectionality): void {
     const testedAt = this.#testedAt.get(path)
     if (testedAt === undefined || path.isSilent || this.#due.has(path)) return
     const ageMs = this.#context.now - testedAt

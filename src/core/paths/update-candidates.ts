@@ -10,18 +10,18 @@ import type { Peers } from '../records/peers.ts'
 import type { NodeId, UnderlayInfo } from '../records/record.ts'
 import { areSeparatedByNat } from '../records/sites.ts'
 import {
-  directCandidate,
-  encryptedCandidates,
+  directPathCandidate,
+  encryptedPathCandidates,
   isEncrypted,
   matchesRouteTarget,
   type PathCandidate,
-  tunnelCandidates,
+  tunnelPathCandidates,
 } from './candidates.ts'
 import type { NoEncryptionReason } from './findings.ts'
 import type { AnnouncedNextHop, NextHopReachability } from './next-hops.ts'
 import type { Path } from './path.ts'
 
-export interface PathCandidateInputs {
+export interface PathCandidateContext {
   readonly config: CoreConfig
   readonly host: HostInterfaces
   readonly peers: Peers
@@ -36,7 +36,7 @@ export interface PathCandidateInputs {
   placeOf(node: NodeId): UnderlayInfo | undefined
 }
 
-export function updatePathCandidates(path: Path, facts: PathCandidateInputs): void {
+export function updatePathCandidates(path: Path, facts: PathCandidateContext): void {
   const { config, installed } = facts
   const isNew = !path.current
   const ours = facts.here?.wireguard ?? config.encryption?.offer
@@ -56,7 +56,7 @@ export function updatePathCandidates(path: Path, facts: PathCandidateInputs): vo
   if (isFound && mtu && mtu < current.mtu && !config.mtu) path.measuredMtu = mtu
 }
 
-function reviewEncrypted(path: Path, facts: PathCandidateInputs): void {
+function reviewEncrypted(path: Path, facts: PathCandidateContext): void {
   const { config, peers, here, reach, detour } = facts
   path.isUndecided = !here || reach === 'unknown'
   if (!here || path.isUndecided) return
@@ -80,13 +80,13 @@ function reviewEncrypted(path: Path, facts: PathCandidateInputs): void {
 function encryptedOf(
   { family, record: there, dialledAt }: Path,
   here: UnderlayInfo,
-  { config, host, reach, placeOf }: PathCandidateInputs,
+  { config, host, reach, placeOf }: PathCandidateContext,
 ): PathCandidate[] | NoEncryptionReason | 'no-address' {
   if (!config.encryption) return 'required-there'
   if (!there.wireguard) return 'required-here'
   if (!config.encryption.isProven(there.wireguard, there.origin)) return 'unproven-key'
   const device = host.linkNamed(config.wireguardDevice ?? '')
-  return encryptedCandidates(
+  return encryptedPathCandidates(
     family,
     { here, there },
     {
@@ -98,13 +98,13 @@ function encryptedOf(
   )
 }
 
-function reviewPlain(path: Path, facts: PathCandidateInputs): void {
+function reviewPlain(path: Path, facts: PathCandidateContext): void {
   const { config, host, here, hop, reach, installed } = facts
   const { family, record: there, current } = path
   const link =
     typeof reach === 'object' && hop.address.family === family && host.link(reach.ifindex)
   const isCutOff = isAtOtherSite(path, facts)
-  const direct = link && !isCutOff ? [directCandidate(hop.address, link, there)] : []
+  const direct = link && !isCutOff ? [directPathCandidate(hop.address, link, there)] : []
   path.refusal = undefined
   path.lacksHandshake = false
   path.wrapReason = wrapReasonOf(path, facts)
@@ -114,7 +114,7 @@ function reviewPlain(path: Path, facts: PathCandidateInputs): void {
   const isPlain = prefersDirect && installed?.type !== 'tunnel' && !there.nat
   path.isUndecided = reach === 'unknown' || link === undefined || !(here || isPlain)
   if (path.isUndecided) return
-  const possible = here ? tunnelCandidates(family, { here, there }) : []
+  const possible = here ? tunnelPathCandidates(family, { here, there }) : []
   const found = isCutOff ? 'behind-nat' : possible
   const tunnels = typeof found === 'string' ? [] : found
   path.lack = typeof found === 'string' ? found : undefined
@@ -134,7 +134,7 @@ function reviewPlain(path: Path, facts: PathCandidateInputs): void {
  */
 function isAtOtherSite(
   { record, lack, state, current }: Path,
-  { here, peers }: PathCandidateInputs,
+  { here, peers }: PathCandidateContext,
 ): boolean {
   if (!here || !areSeparatedByNat(here, record) || peers.isAtNextHop(record)) return false
   if (state === 'works' && !isEncrypted(current)) return false
@@ -156,7 +156,7 @@ const mayStay = ({ record, family }: Path, { bridge }: CoreConfig): boolean =>
 
 function wrapReasonOf(
   { family, record }: Path,
-  { config, hop, reach }: PathCandidateInputs,
+  { config, hop, reach }: PathCandidateContext,
 ): EncapsulationReason {
   if (reach === 'off-link') return 'behind-router'
   if (hop.address.family !== family) return 'other-family'

@@ -1,7 +1,7 @@
 /** A digest of a set that is updated in O(1) when an item comes or goes: the XOR of the items' hashes, per bucket. */
 
 import { syncLimits } from '../sync-message.ts'
-import { mixedHash } from '../text/fnv1a.ts'
+import { fnv1aWithFinalizer } from '../text/fnv1a.ts'
 
 interface Sum {
   high: number
@@ -47,11 +47,11 @@ export class Digest {
 }
 
 /** Returns the bucket of an item. It must be the same on every node. */
-export const bucketOf = (id: string): number => mixedHash(id) % syncLimits.buckets
+export const bucketOf = (id: string): number => fnv1aWithFinalizer(id) % syncLimits.buckets
 
 /** Hashes a string to 16 hex digits, for items without a hash of their own. Not cryptographic. */
 export const textHash = (text: string): string =>
-  hex(mixedHash(text)) + hex(mixedHash(text, 0x9747b28c))
+  hex(fnv1aWithFinalizer(text)) + hex(fnv1aWithFinalizer(text, 0x9747b28c))
 
 const printed = (sum: Sum): string => hex(sum.high) + hex(sum.low)
 const hex = (word: number): string => word.toString(16).padStart(8, '0')

@@ -13,7 +13,7 @@ import type { Millis } from '../step/rng.ts'
 import {
   type AdvertisedTunnel,
   type AdvertisedWireguard,
-  type ClusterKeyProofs,
+  type ClusterKeyPossessionProofs,
   type Entry,
   type EntryBody,
   multiaddrOf,
@@ -38,7 +38,7 @@ const incarnationsAhead = 16
 const refuteMs = 10_000
 
 /** The fields of this node's record that other components provide. */
-export type RecordContents = Pick<
+export type OwnRecordFields = Pick<
   NodeRecord,
   'claims' | 'exclusions' | 'witnessed' | 'observed' | 'kept' | 'awarded'
 >
@@ -67,7 +67,7 @@ export class OwnRecord {
   nat: NatLocation | undefined
   /** The published WireGuard settings that can change while the agent runs. */
   wireguard: Pick<AdvertisedWireguard, 'relays' | 'isUserspace' | 'isRequired'>
-  keys: ClusterKeyProofs | undefined
+  keys: ClusterKeyPossessionProofs | undefined
   staged: readonly StagedSetting[] = []
   #uplink: Uplink = { ifindex: 0, name: '', nextHops: [] }
   /**
@@ -166,13 +166,13 @@ export class OwnRecord {
   }
 
   /** Increments the sequence number, and builds this node's record. */
-  record(contents: RecordContents): NodeRecord {
+  record(contents: OwnRecordFields): NodeRecord {
     this.#seqno += 1
     return { ...this.preview(contents) }
   }
 
   /** Builds this node's record without incrementing its version. */
-  preview({ claims, exclusions, witnessed, observed, kept, awarded }: RecordContents): NodeRecord {
+  preview({ claims, exclusions, witnessed, observed, kept, awarded }: OwnRecordFields): NodeRecord {
     return {
       kind: 'record',
       ...this.underlay,

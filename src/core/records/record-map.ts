@@ -9,7 +9,6 @@ import type { Millis } from '../step/rng.ts'
 import type { EntryWithTtl, VersionStamp } from '../sync-message.ts'
 import { Digest, textHash } from './digest.ts'
 import {
-  type Claim,
   compareVersions,
   type Entry,
   type EntryBody,
@@ -17,6 +16,7 @@ import {
   type NodeId,
   type NodeRecord,
   type PrefixFencingToken,
+  type SubnetClaim,
   type Tombstone,
 } from './record.ts'
 
@@ -164,7 +164,7 @@ export class RecordMap {
     return undefined
   }
 
-  /** Returns the live records that affect the choice of subnets, sorted by node id. See `affectsSubnetChoice`. */
+  /** Returns the live records that affect the choice of subnets, sorted by node id. See `canAffectSubnetChoice`. */
   excluding(): NodeRecord[] {
     return [...this.#excluding.values()].sort((a, b) => (a.origin < b.origin ? -1 : 1))
   }
@@ -178,7 +178,7 @@ export class RecordMap {
   }
 
   /** True if the node has left or been evicted since it made the claim. */
-  isEnded(origin: NodeId, { prefix, fence }: Claim): boolean {
+  isEnded(origin: NodeId, { prefix, fence }: SubnetClaim): boolean {
     const raised = this.#fences.get(prefix.text)
     return raised !== undefined && fence < raised.fence && raised.proof.body.origin === origin
   }
@@ -297,7 +297,7 @@ export class RecordMap {
     const record = after?.body.kind === 'record' ? after.body : undefined
     if (record) this.#members.add(node)
     else this.#members.delete(node)
-    if (record && affectsSubnetChoice(record)) this.#excluding.set(node, record)
+    if (record && canAffectSubnetChoice(record)) this.#excluding.set(node, record)
   }
 
   #countName(entry: Entry | undefined, by: 1 | -1): void {
@@ -367,7 +367,7 @@ export function supersedes(a: Entry, b: Entry): boolean {
 }
 
 /** True if the record affects which subnets other nodes choose. */
-export const affectsSubnetChoice = (record: NodeRecord | undefined): boolean =>
+export const canAffectSubnetChoice = (record: NodeRecord | undefined): boolean =>
   record !== undefined && record.exclusions.length + record.kept.length > 0
 
 const fenceHash = ({ prefix, fence }: PrefixFencingToken): string =>

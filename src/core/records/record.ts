@@ -1,7 +1,7 @@
 /** A node's record or tombstone: the unit that is signed, gossiped and stored. */
 
 import type { Address } from '../ip/address.ts'
-import type { AddressList } from '../ip/address-list.ts'
+import type { PackedAddressList } from '../ip/address-list.ts'
 import type { Pool } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import { isEqual } from '../step/equal.ts'
@@ -18,7 +18,7 @@ export interface RecordVersion {
   readonly seqno: number
 }
 
-export interface Claim {
+export interface SubnetClaim {
   readonly prefix: Prefix
   readonly fence: number
   readonly state: 'tentative' | 'confirmed'
@@ -55,7 +55,7 @@ export interface FailureReport {
  * A decision by a subnet's owner that certain addresses in it belong to `node`. This is needed after a subnet changes
  * hands, while the previous owner's containers still use addresses in it.
  */
-export interface AddressAward extends AddressList {
+export interface AddressOwnershipAward extends PackedAddressList {
   /** The node that gets the addresses. This is the subnet's owner itself if its own containers use them. */
   readonly node: NodeId
 }
@@ -129,7 +129,7 @@ export interface AdvertisedWireguard extends PublicKeyWithProof {
 }
 
 /** Shows which cluster keys a node has. */
-export interface ClusterKeyProofs {
+export interface ClusterKeyPossessionProofs {
   /** The serial number of the node's last cluster key rotation, or 0. */
   readonly serial: number
   /** One MAC of the node's id for each key that the node accepts, newest first. */
@@ -144,7 +144,7 @@ export interface StagedSetting {
 }
 
 /** Identifies the current version of a container list that a node publishes, and carries the list's recent changes. */
-export interface ListHead {
+export interface ListVersionHeader {
   readonly name: string
   readonly root: string
   /**
@@ -168,7 +168,7 @@ export interface NodeRecord {
   readonly addresses: readonly string[]
   readonly pools: readonly Pool[]
   /** The node's subnet claims, at most one per pool. */
-  readonly claims: readonly Claim[]
+  readonly claims: readonly SubnetClaim[]
   readonly extras: readonly Prefix[]
   /** Parts of the pools that the host cannot route. */
   readonly exclusions: readonly Prefix[]
@@ -180,12 +180,12 @@ export interface NodeRecord {
    * Addresses that the node's containers still use in subnets that the node has lost. At most one list per prefix,
    * usually none.
    */
-  readonly kept: readonly AddressList[]
+  readonly kept: readonly PackedAddressList[]
   /**
    * If containers on other nodes still use addresses in this node's subnet, says which node gets each address. At most
    * one list per prefix and node; usually empty.
    */
-  readonly awarded: readonly AddressAward[]
+  readonly awarded: readonly AddressOwnershipAward[]
   readonly draining: boolean
   readonly software: string
   /** How many times the node's addresses have changed. Absent in records of older agents. */
@@ -206,14 +206,14 @@ export interface NodeRecord {
   /** Absent if the host does not encrypt. */
   readonly wireguard?: AdvertisedWireguard
   /** Absent without a cluster key, and in records of agents that cannot rotate it. */
-  readonly keys?: ClusterKeyProofs
+  readonly keys?: ClusterKeyPossessionProofs
   /** The settings that are waiting for other nodes before they take full effect, if any. */
   readonly staged?: readonly StagedSetting[]
   /**
    * The current version of each container list that the node publishes. Absent in records of older agents, which cannot
    * fetch lists in pages.
    */
-  readonly lists?: readonly ListHead[]
+  readonly lists?: readonly ListVersionHeader[]
   /**
    * The container lists embedded as plain strings, for older agents that cannot fetch them in pages. Absent if the
    * cluster has no such agent.
@@ -296,7 +296,7 @@ export function legacyListTextOf(
 }
 
 /** True if only the node's container lists have changed, which happens often. */
-export function haveOnlyListsChanged({
+export function isContainerListChangeOnly({
   before,
   after,
 }: Record<'before' | 'after', Entry | undefined>): boolean {
@@ -350,13 +350,13 @@ export const portOf = ({ addresses }: NodeRecord): number =>
  * Returns every address at which the node's agent may answer. The alternate addresses at the end may also exist on
  * other hosts.
  */
-export function dialAddresses({ addresses, paths }: NodeRecord): readonly string[] {
+export function agentMultiaddrsOf({ addresses, paths }: NodeRecord): readonly string[] {
   if (!paths?.probePort) return addresses
   return [...addresses, ...paths.alternates.map((one) => multiaddrOf(one, paths.probePort))]
 }
 
 /** Signs a body with this node's key. Pure: the same body and key give the same envelope (Ed25519, RFC 8032). */
-export type SignEntry = <B extends EntryBody>(body: B) => Entry<B>
+export type EntrySigner = <B extends EntryBody>(body: B) => Entry<B>
 
 /** Limits that keep a record far below gossipsub's message limit. The decoder rejects larger ones. */
 export const recordLimits = {
@@ -392,7 +392,7 @@ export const recordLimits = {
  * Limits on version numbers. They are far below the encoding's maximum, so that a node can always refute an entry with
  * a higher number.
  */
-export const versionLimits = {
+export const versionNumberLimits = {
   /** Limit on either part of a version. */
   version: 2 ** 52,
   fence: 2 ** 32 - 1,
@@ -400,7 +400,7 @@ export const versionLimits = {
 
 /** Increments a fence, the counter of how often a prefix was freed. The counter stops at its maximum. */
 export const incrementFencingToken = (fence: number): number =>
-  Math.min(fence + 1, versionLimits.fence)
+  Math.min(fence + 1, versionNumberLimits.fence)
 
 export function compareVersions(a: RecordVersion, b: RecordVersion): number {
   return a.incarnation - b.incarnation || a.seqno - b.seqno

@@ -2,7 +2,7 @@
 
 import type { Millis } from './rng.ts'
 
-export interface TokenRate {
+export interface TokenBucketRate {
   readonly burst: number
   readonly perMinute: number
 }
@@ -10,12 +10,12 @@ export interface TokenRate {
 const minuteMs = 60_000
 
 export class TokenBucket {
-  readonly #rate: TokenRate
+  readonly #rate: TokenBucketRate
   #left: number
   #at = Number.NEGATIVE_INFINITY
 
   /** The bucket starts full. */
-  constructor(rate: TokenRate) {
+  constructor(rate: TokenBucketRate) {
     this.#rate = rate
     this.#left = rate.burst
   }

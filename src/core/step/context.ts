@@ -11,10 +11,10 @@ import type { SyncMessage } from '../sync-message.ts'
 import type { AgentView } from '../view.ts'
 import { isEqual } from './equal.ts'
 import type { Millis, Rng } from './rng.ts'
-import { type Deadlines, Timer } from './timer.ts'
+import { Timer, type TimerDeadlines } from './timer.ts'
 
 /** The agent's components, in the order in which they run after each event. Only those scheduled with `wake` run. */
-export const partsInRunOrder = [
+export const componentsInRunOrder = [
   'record',
   'cluster',
   'claims',
@@ -31,7 +31,7 @@ export const partsInRunOrder = [
   'own-state',
 ] as const
 
-export type AgentPartName = (typeof partsInRunOrder)[number]
+export type AgentComponentName = (typeof componentsInRunOrder)[number]
 
 export type AgentPrecondition =
   /** The other nodes' records have been received, or there are known to be none. */
@@ -66,9 +66,9 @@ export class Context {
   isKernelAwaited = false
   /** True from `starling purge` until the next resync. */
   isPurged = false
-  readonly #deadlines: Deadlines = new Map()
+  readonly #deadlines: TimerDeadlines = new Map()
   readonly #problems: ProblemsByTopic
-  readonly #woken = new Set<AgentPartName>()
+  readonly #woken = new Set<AgentComponentName>()
   readonly #lacking = new Set<AgentPrecondition>(['cluster', 'kernel', 'uplink'])
   #effects: Effect[] = []
   #afterwards: Effect[] = []
@@ -123,14 +123,14 @@ export class Context {
 
   // Scheduling of components
 
-  wake(...woken: readonly AgentPartName[]): void {
+  wake(...woken: readonly AgentComponentName[]): void {
     for (const part of woken) this.#woken.add(part)
   }
 
   /** Dequeues the next component that is scheduled to run. */
-  takeWoken(): AgentPartName | undefined {
+  takeWoken(): AgentComponentName | undefined {
     if (this.#woken.size === 0) return undefined
-    const next = partsInRunOrder.find((part) => this.#woken.has(part))
+    const next = componentsInRunOrder.find((part) => this.#woken.has(part))
     if (next) this.#woken.delete(next)
     return next
   }

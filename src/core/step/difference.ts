@@ -14,14 +14,14 @@ export function difference<Item>(
   after: readonly Item[],
 ): Difference<Item> {
   if (before === after) return { added: [], removed: [] }
-  const { head, tail } = commonPrefixAndSuffix(before, after)
+  const { head, tail } = commonHeadAndTailLengths(before, after)
   const old = new Set(before.slice(head, before.length - tail))
   const added = after.slice(head, after.length - tail).filter((item) => !old.delete(item))
   return { added, removed: [...old] }
 }
 
 /** Returns the lengths of the lists' common prefix and common suffix, which never overlap. */
-export function commonPrefixAndSuffix<Item>(
+export function commonHeadAndTailLengths<Item>(
   before: readonly Item[],
   after: readonly Item[],
 ): { head: number; tail: number } {

@@ -3,20 +3,20 @@
 import type { Millis } from './rng.ts'
 
 /** The timers that are set, in the order in which they were set. */
-export type Deadlines = Map<Timer, Millis>
+export type TimerDeadlines = Map<Timer, Millis>
 
 export class Timer {
   /** Identifies the timer in traces. */
   readonly name: string
   readonly run: () => void
   readonly #clock: { readonly now: Millis }
-  readonly #deadlines: Deadlines
+  readonly #deadlines: TimerDeadlines
 
   constructor(
     name: string,
     run: () => void,
     clock: { readonly now: Millis },
-    deadlines: Deadlines,
+    deadlines: TimerDeadlines,
   ) {
     this.name = name
     this.run = run

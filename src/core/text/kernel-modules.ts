@@ -30,7 +30,7 @@ export const missingModulesAdvice = ({ release, modules }: MissingModules): stri
  * If `error` is about missing kernel modules, returns advice on getting them. `loss` says what does not work until
  * then.
  */
-export function moduleAdviceForError(error: string, loss?: string): string | undefined {
+export function adviceIfModulesMissing(error: string, loss?: string): string | undefined {
   const lack = parseMissingModules(error)
   return lack && `${missingModulesAdvice(lack)}${loss ? `; until then, ${loss}` : ''}`
 }
@@ -46,7 +46,7 @@ export function moduleInstallAdvice(release: string): string {
 }
 
 /** What stops working if each component's kernel module is missing. */
-export const missingModuleImpacts = {
+export const consequencesOfMissingModules = {
   bridge: 'containers have no network',
   masquerade: 'containers do not reach the outside',
   opening: "the host's firewall may drop containers' packets",

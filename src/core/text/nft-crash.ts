@@ -6,5 +6,5 @@ export const nftCrashMessage = {
   fix: "upgrade the host's nftables, run the agent from starling's image, or delete that set or rule with the nft that made it",
 } as const
 
-export const nftCrashFix = (error: string): string | undefined =>
+export const adviceIfNftCrashed = (error: string): string | undefined =>
   error.includes(nftCrashMessage.cause) ? nftCrashMessage.fix : undefined

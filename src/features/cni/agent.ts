@@ -5,7 +5,7 @@ import { hostContainerInspector } from '../../adapters/host/containers.ts'
 import { listenOnSocket } from '../../api/socket.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import type { CniSettings } from './feature.ts'
-import { maintainCniNetwork } from './kept-network.ts'
+import { maintainCniNetworkFile } from './kept-network.ts'
 import { listenForCni } from './listener.ts'
 import { pollPodmanStates } from './podman-states.ts'
 import { cniSocketPathFor, nonDefaultCniSocket } from './socket-path.ts'
@@ -28,7 +28,7 @@ export async function start(context: DaemonContext<CniSettings>): Promise<Runnin
   const all = [
     listener,
     pollPodmanStates(context),
-    ...(places ? [maintainCniNetwork({ ...context, places })] : []),
+    ...(places ? [maintainCniNetworkFile({ ...context, places })] : []),
   ]
   return { close: async () => void (await Promise.all(all.map((each) => each.close()))) }
 }

@@ -6,8 +6,8 @@
  */
 
 import {
-  type Attachment,
   attachmentKey,
+  type ContainerAttachment,
   isPlaceholderLease,
   type Lease,
 } from '../../core/addresses/lease.ts'
@@ -22,11 +22,11 @@ import { CniDelQueue } from './del-queue.ts'
 import type { PluginConnection, PluginResponse } from './plugin-connection.ts'
 import { withPodmanLabels } from './podman-labels.ts'
 import {
+  checkAddressesStillOwned,
   checkAgainstPrevResult,
-  checkForLostAddress,
   formatAddResult,
   formatResultWithDns,
-  unusedLeases,
+  leasesToGarbageCollect,
 } from './wire/answers.ts'
 import { type CniCall, parseCall } from './wire/call.ts'
 import {
@@ -78,7 +78,7 @@ export class CniCallHandler {
   /** When the agent stopped being ready to give containers addresses. Undefined while it is ready. */
   #unservedSince: Millis | undefined
   /** The container interfaces whose ADD was rolled back, but whose leases still have to be released. */
-  readonly #undone = new Map<string, Attachment>()
+  readonly #undone = new Map<string, ContainerAttachment>()
 
   constructor(deps: CniCallHandlerDeps) {
     this.#deps = deps
@@ -217,7 +217,7 @@ export class CniCallHandler {
     return { exitCode: 0, text: formatAddResult(leases, conf, this.#deps.dns?.settingsFor(leases)) }
   }
 
-  async #undo(key: string, attachment: Attachment): Promise<void> {
+  async #undo(key: string, attachment: ContainerAttachment): Promise<void> {
     this.#undone.set(key, attachment)
     if (await this.#release(attachment)) this.#undone.delete(key)
   }
@@ -275,14 +275,19 @@ export class CniCallHandler {
     if (areLeasesUnreadable(view)) return done
     const leases = view.ipam.of(request.attachment)
     return answerOf(
-      checkForLostAddress(leases, view) ?? checkAgainstPrevResult(leases, request.previous),
+      checkAddressesStillOwned(leases, view) ?? checkAgainstPrevResult(leases, request.previous),
       call,
     )
   }
 
   async #gc(request: GcRequest, call: UptimeTimestamp): Promise<void> {
     const now = this.#deps.now()
-    const leases = unusedLeases(request, this.#deps.operator.view().ipam.leases(), call, now)
+    const leases = leasesToGarbageCollect(
+      request,
+      this.#deps.operator.view().ipam.leases(),
+      call,
+      now,
+    )
     const answers = await this.#deps.containers.inspect(
       leases.map(({ address, witness: { path, inode } }) => ({ address, path, inode })),
     )
@@ -313,11 +318,11 @@ export class CniCallHandler {
     return caller.isGone || this.#deps.now().uptimeMs - uptimeMs > pluginMs
   }
 
-  #held(attachment: Attachment): readonly Lease[] {
+  #held(attachment: ContainerAttachment): readonly Lease[] {
     return this.#deps.operator.view().ipam.of(attachment)
   }
 
-  #isNewer(attachment: Attachment, call: UptimeTimestamp): boolean {
+  #isNewer(attachment: ContainerAttachment, call: UptimeTimestamp): boolean {
     const now = this.#deps.now()
     return this.#held(attachment).some((lease) => isLeaseNewerThanCall(lease, call, now))
   }
@@ -335,7 +340,7 @@ export class CniCallHandler {
     return answers.every((isReleased) => isReleased)
   }
 
-  async #release(attachment: Attachment): Promise<boolean> {
+  async #release(attachment: ContainerAttachment): Promise<boolean> {
     const { ok } = await this.#deps.operator.command({
       type: 'release',
       attachment,

@@ -1,11 +1,11 @@
 /** Gives addresses to the containers of CNI runtimes. */
 
-import { groupSettings, optionalSetting } from '../../config/field.ts'
+import { optionalSetting, withSettingGroup } from '../../config/field.ts'
 import { absolutePathParser } from '../../config/parsers.ts'
 import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'
 
-const settings = groupSettings('Process', {
+const settings = withSettingGroup('Process', {
   cniConfDir: optionalSetting(absolutePathParser(4_000), {
     value: 'directory',
     about:

@@ -12,14 +12,18 @@ import {
   InstallationError,
   isTemporaryFile,
   replaceIfChanged,
-  withInstallationErrors,
+  rethrowAsInstallationError,
 } from './installed-file.ts'
-import { addedPluginFiles, addMissingPlugins, isSymlinkOutOfContainer } from './standard-plugins.ts'
 import {
-  cniVersionsSupportedByAll,
+  addMissingPlugins,
+  isSymlinkOutOfContainer,
+  listPluginFilesWeInstalled,
+} from './standard-plugins.ts'
+import {
+  commonCniVersions,
   conflistFileName,
-  crashesOnCniCheck,
   formatConflist,
+  hasBandwidthPluginCheckBug,
   ipamPluginName,
   type OptionalPlugin,
   optionalPlugins,
@@ -98,7 +102,7 @@ export async function installPlugin(
     throw new InstallationError('no-plugin', message)
   }
   const beside = join(directory, socketFileOf(name))
-  if (cniSocket === undefined) await withInstallationErrors(() => rm(beside, { force: true }))
+  if (cniSocket === undefined) await rethrowAsInstallationError(() => rm(beside, { force: true }))
   else await replaceIfChanged(beside, `${cniSocket}\n`, 0o644)
   const path = join(directory, name)
   await replaceIfChanged(path, await readFile(source), 0o755)
@@ -108,12 +112,12 @@ export async function installPlugin(
 /** Undoes `installPlugin`, and returns the removed files. */
 export async function removePlugin(directory: string, name: string): Promise<readonly string[]> {
   const paths = [name, socketFileOf(name)].map((file) => join(directory, file)).filter(existsSync)
-  for (const path of paths) await withInstallationErrors(() => rm(path))
+  for (const path of paths) await rethrowAsInstallationError(() => rm(path))
   return paths
 }
 
 /** Returns the socket that each installed plugin calls, or undefined for a plugin that uses the default. */
-export function pluginSockets(
+export function socketsOfInstalledPlugins(
   directory: string | undefined,
   name: string = ipamPluginName,
 ): Promise<(string | undefined)[]> {
@@ -131,7 +135,7 @@ export function pluginSockets(
 /** Removes starling's CNI plugins and network files, and returns their paths. */
 export async function uninstall(places: CniDirectories): Promise<readonly string[]> {
   const ours = await installedFiles(places)
-  await withInstallationErrors(async () => {
+  await rethrowAsInstallationError(async () => {
     for (const path of ours) await rm(path, { recursive: true })
   })
   return ours
@@ -155,7 +159,7 @@ export async function installedFiles({
     const found = names.filter((name) => named.includes(name) || isTemporaryFile(name))
     ours.push(...found.map((name) => join(directory, name)))
   }
-  for (const directory of binDirs) ours.push(...(await addedPluginFiles(directory)))
+  for (const directory of binDirs) ours.push(...(await listPluginFilesWeInstalled(directory)))
   return ours
 }
 
@@ -164,7 +168,7 @@ interface Unread {
   readonly why: string
 }
 
-export interface CniInspection {
+export interface CniInstallationState {
   /** All network files, in the order in which runtimes read them. */
   readonly files: readonly string[]
   /** The files of starling's networks. */
@@ -186,7 +190,7 @@ export interface CniInspection {
 export async function inspectCniInstallation({
   binDir,
   confDir,
-}: CniDirectories): Promise<CniInspection> {
+}: CniDirectories): Promise<CniInstallationState> {
   const files = await networkFiles(confDir)
   const ours: string[] = []
   const unread: Unread[] = []
@@ -210,7 +214,7 @@ export async function inspectCniInstallation({
  * Returns the network's name if nobody has edited its file, or else undefined. The file is compared with what `install`
  * writes when `dns` is off.
  */
-export async function networkNameIfUnedited(
+export async function readNameOfUneditedNetwork(
   path: string,
   bridge: string,
 ): Promise<string | undefined> {
@@ -223,14 +227,16 @@ export async function networkNameIfUnedited(
     : undefined
 }
 
-export async function compareWithBundledPlugin(path: string): Promise<CniInspection['plugin']> {
+export async function compareWithBundledPlugin(
+  path: string,
+): Promise<CniInstallationState['plugin']> {
   if (!existsSync(path)) return 'absent'
   if (!existsSync(pluginFile())) return 'unknown'
   return (await readFile(path)).equals(await readFile(pluginFile())) ? 'same' : 'other'
 }
 
 /** Returns the networks that runtimes read before `conflist`. Most use only the first one. */
-export async function networksSortedBefore(conflist: string): Promise<readonly string[]> {
+export async function networkFilesTakingPrecedence(conflist: string): Promise<readonly string[]> {
   return (await networkFiles(dirname(conflist))).filter((path) => path < conflist)
 }
 
@@ -271,9 +277,9 @@ export async function findStandardPlugins(binDir: string | undefined): Promise<S
     further.push(name)
     known.push(plugin.versions)
     failsAtCheck ||=
-      name === 'bandwidth' && crashesOnCniCheck(await printed(plugin.path, '', 'stderr'))
+      name === 'bandwidth' && hasBandwidthPluginCheckBug(await printed(plugin.path, '', 'stderr'))
   }
-  const versions = cniVersionsSupportedByAll(known)
+  const versions = commonCniVersions(known)
   if (versions.length === 0) {
     const message =
       'the CNI plugins of this host have no version in common: install plugins of one release'

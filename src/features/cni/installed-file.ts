@@ -19,7 +19,7 @@ export function replaceIfChanged(
   contents: string | Buffer,
   mode: number,
 ): Promise<void> {
-  return withInstallationErrors(async () => {
+  return rethrowAsInstallationError(async () => {
     if (existsSync(path)) {
       const isSame = (await readFile(path)).equals(Buffer.from(contents))
       if (isSame && ((await stat(path)).mode & 0o777) === mode) return
@@ -32,13 +32,13 @@ export function replaceIfChanged(
  * Creates a file if it is missing. Never overwrites one, not even a file that another installer creates concurrently.
  */
 export const createIfMissing = (path: string, contents: Buffer, mode: number): Promise<void> =>
-  withInstallationErrors(async () =>
+  rethrowAsInstallationError(async () =>
     createFile(path, contents, mode, await draftFor(path)).catch((thrown) => {
       if (errorCodeOf(thrown) !== 'EEXIST') throw thrown
     }),
   )
 
-export async function withInstallationErrors(write: () => Promise<void>): Promise<void> {
+export async function rethrowAsInstallationError(write: () => Promise<void>): Promise<void> {
   try {
     await write()
   } catch (thrown) {

@@ -12,14 +12,14 @@ import {
   type CniInstallRequest,
   type CniInstallResult,
   install,
-  networksSortedBefore,
+  networkFilesTakingPrecedence,
 } from './installation.ts'
 
 /**
  * Writes the CNI network file as soon as containers can get addresses. It must not exist earlier, because runtimes take
  * it as a sign that the host is ready. The file stays when the agent exits, because runtimes still need it.
  */
-export function maintainCniNetwork(options: {
+export function maintainCniNetworkFile(options: {
   readonly places: Pick<CniInstallRequest, 'binDir' | 'confDir' | 'cniSocket'>
   readonly operator: Pick<AgentControl, 'view'>
   readonly clock: Clock
@@ -44,7 +44,7 @@ export function maintainCniNetwork(options: {
         written = await asWritten(await install({ ...places, ...host, networks: ['starling'] }))
       }
       unwritten(undefined)
-      const earlier = await networksSortedBefore(written.conflist)
+      const earlier = await networkFilesTakingPrecedence(written.conflist)
       preceded(earlier.length > 0 ? earlier.join(', ') : undefined)
     } catch (thrown) {
       unwritten(thrown)

@@ -6,7 +6,7 @@
 import { containerDnsNames } from '../../core/addresses/naming.ts'
 import { starlingLabels, type Workload, workloadOf } from '../../core/addresses/workload.ts'
 import { asStrings, type JsonObject, objectOrEmpty } from '../../wire/files/foreign-json.ts'
-import { mayBeServiceBackend } from '../offers.ts'
+import { isPossibleServiceBackend } from '../offers.ts'
 import { PodmanReadFailure, readPodmanRows } from './podman-database.ts'
 import type { ContainerDescription } from './wire/description.ts'
 import { CniFailure } from './wire/failure.ts'
@@ -26,7 +26,10 @@ export async function withPodmanLabels<T extends ContainerDescription>(
   if (!(read instanceof PodmanReadFailure))
     return {
       ...described,
-      ...(isolates ? detailsFromPodman : serviceDetailsFromPodman)(read.get(id) ?? {}, workload),
+      ...(isolates ? containerDetailsFromPodman : serviceDetailsFromPodman)(
+        read.get(id) ?? {},
+        workload,
+      ),
     }
   if (isolates)
     return new CniFailure(
@@ -36,17 +39,17 @@ export async function withPodmanLabels<T extends ContainerDescription>(
   return read.isLocked ? { ...described, workload: { ...workload, state: 'unread' } } : described
 }
 
-/** Like `detailsFromPodman`, but returns undefined for a container that belongs to no service. */
+/** Like `containerDetailsFromPodman`, but returns undefined for a container that belongs to no service. */
 export function serviceDetailsFromPodman(config: JsonObject, given: Workload): Details | undefined {
-  const details = detailsFromPodman(config, given)
-  return mayBeServiceBackend(details.workload) ? details : undefined
+  const details = containerDetailsFromPodman(config, given)
+  return isPossibleServiceBackend(details.workload) ? details : undefined
 }
 
 /**
  * Adds the details in podman's container config to `given`, the description of the container so far. An empty config
  * adds nothing.
  */
-export function detailsFromPodman(config: JsonObject, given: Workload): Details {
+export function containerDetailsFromPodman(config: JsonObject, given: Workload): Details {
   // podman stores image labels and command-line labels together, so use the create command to tell them apart.
   const command = asStrings(config.CreateCommand) ?? []
   const all = Object.entries(objectOrEmpty(config.labels)).map(
@@ -62,7 +65,7 @@ export function detailsFromPodman(config: JsonObject, given: Workload): Details 
     labels: [...new Map([...(given.labels ?? []), ...starlingLabels(own)])],
     imageLabels: starlingLabels(all.filter(([key]) => !own.has(key))),
   })
-  const state = 'id' in config && mayBeServiceBackend(workload) ? 'starting' : undefined
+  const state = 'id' in config && isPossibleServiceBackend(workload) ? 'starting' : undefined
   return {
     workload: workloadOf({ ...workload, state }),
     naming: containerDnsNames(workload),

@@ -6,7 +6,11 @@
 import { readFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { Lease, LeaseDetails } from '../../core/addresses/lease.ts'
-import { type ContainerState, type Workload, workloadOf } from '../../core/addresses/workload.ts'
+import {
+  type ContainerNotReadyReason,
+  type Workload,
+  workloadOf,
+} from '../../core/addresses/workload.ts'
 import { isEqual } from '../../core/step/equal.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import { runRepeatedly } from '../../ports/clock.ts'
@@ -17,16 +21,16 @@ import {
   objectOrEmpty,
   parseObjectOrEmpty,
 } from '../../wire/files/foreign-json.ts'
-import { mayBeServiceBackend } from '../offers.ts'
+import { isPossibleServiceBackend } from '../offers.ts'
 import { PodmanReadFailure, readPodmanRows } from './podman-database.ts'
-import { detailsFromPodman, serviceDetailsFromPodman } from './podman-labels.ts'
+import { containerDetailsFromPodman, serviceDetailsFromPodman } from './podman-labels.ts'
 
 /** A container's state, or false if it could not be read from podman. */
-type Found = ContainerState | 'running' | false
+type Found = ContainerNotReadyReason | 'running' | false
 
 const pollMs = 200
 /** Maps podman's numeric container states to ours. */
-const states = new Map<unknown, ContainerState | 'running'>([
+const states = new Map<unknown, ContainerNotReadyReason | 'running'>([
   [3, 'running'],
   [5, 'paused'],
   ...[4, 6, 7, 8].map((number) => [number, 'stopping'] as const),
@@ -61,7 +65,7 @@ export function pollPodmanStates({
     for (const { attachment, address, workload } of leases) {
       const config = read.get(attachment.id)
       if (!config || !workload) continue
-      const found = detailsFromPodman(config, workload)
+      const found = containerDetailsFromPodman(config, workload)
       const details = {
         ...found,
         workload: workloadOf({ ...found.workload, state: workload.state }),
@@ -112,7 +116,7 @@ export function pollPodmanStates({
 }
 
 const isFollowed = ({ attachment, workload }: Lease): boolean =>
-  attachment.door === 'cni' && (mayBeServiceBackend(workload) || workload?.state === 'unread')
+  attachment.door === 'cni' && (isPossibleServiceBackend(workload) || workload?.state === 'unread')
 
 function changeOf(workload: Workload, config: JsonObject, found: Found): LeaseDetails | undefined {
   const state = found === 'running' ? undefined : found

@@ -37,7 +37,7 @@ export async function addMissingPlugins(
 }
 
 /** Lists what `addMissingPlugins` installed, except for plugins that have been replaced since. */
-export async function addedPluginFiles(binDir: string): Promise<readonly string[]> {
+export async function listPluginFilesWeInstalled(binDir: string): Promise<readonly string[]> {
   return [...(await addedPlugins(binDir)), folder]
     .map((name) => join(binDir, name))
     .filter((path) => existsSync(path))

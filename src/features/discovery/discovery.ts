@@ -6,7 +6,7 @@
 import { type Backoff, backoffMs } from '../../core/step/backoff.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { Discovery, DiscoveryEvent, DiscoveryOptions } from '../../ports/discovery.ts'
-import { isLinkLocalText, type MulticastLink, multicastLinkOn } from './link.ts'
+import { isLinkLocalAddressString, type MulticastLink, multicastLinkOn } from './link.ts'
 import { DiscoveredNeighbours } from './neighbours.ts'
 import {
   decodePacket,
@@ -151,7 +151,7 @@ export class MdnsDiscovery implements Discovery {
     const { announcement, asks } = packet
     if (announcement) {
       if (announcement.instance === this.#instance || from === 'another-port') return
-      if (isLinkLocalText(sender)) return
+      if (isLinkLocalAddressString(sender)) return
       if (
         this.#neighbours.add({ address: sender, port: announcement.port }, announcement.forMs, now)
       )

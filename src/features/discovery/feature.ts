@@ -1,7 +1,7 @@
 /** Finds other nodes on the LAN by multicast DNS. */
 
-import { groupSettings, scalarSetting } from '../../config/field.ts'
-import { parseError, type SettingParser } from '../../config/parsers.ts'
+import { scalarSetting, withSettingGroup } from '../../config/field.ts'
+import { makeParseError, type SettingParser } from '../../config/parsers.ts'
 import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'
 
@@ -11,10 +11,10 @@ const onOffAuto: SettingParser<'on' | 'off' | 'auto'> = (written) => {
   if (/^(false|off)$/i.test(written)) return { value: 'off' }
   return written.toLowerCase() === 'auto'
     ? { value: 'auto' }
-    : parseError('is not known here', 'write on, off or auto')
+    : makeParseError('is not known here', 'write on, off or auto')
 }
 
-const settings = groupSettings('Cluster', {
+const settings = withSettingGroup('Cluster', {
   discover: scalarSetting(onOffAuto, {
     value: 'on|off|auto',
     default: ['auto'],

@@ -35,7 +35,7 @@ export function multicastLinkOn(
   if (own) return { link, family: 4, interface: own.address, networks: networksOf(v4) }
   if (v6.length === 0) return undefined
   const place = { link, family: 6, interface: `::%${link}`, networks: networksOf(v6) } as const
-  const dialable = v6.filter(({ address }) => !isLinkLocalText(address))
+  const dialable = v6.filter(({ address }) => !isLinkLocalAddressString(address))
   const source = dialable.find(isNextHop) ?? dialable[0]
   return source ? { ...place, source: source.address } : place
 }
@@ -55,7 +55,7 @@ export function isOnLink({ link, networks }: MulticastLink, sender: string): boo
  * True for a link-local address. Agents cannot be dialled there, because libp2p does not accept connections from such
  * addresses.
  */
-export function isLinkLocalText(text: string): boolean {
+export function isLinkLocalAddressString(text: string): boolean {
   const address = parseAddress(text.split('%')[0] ?? '')
   return address !== undefined && isLinkLocal(address)
 }

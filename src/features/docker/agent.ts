@@ -4,15 +4,15 @@ import { basename } from 'node:path'
 import { listenOnSocket } from '../../api/socket.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import { readDockerdInstanceId } from './dockerd.ts'
-import type { FindUnresponsiveAddresses } from './driver.ts'
+import type { UnresponsiveAddressFinder } from './driver.ts'
 import { createDockerClient } from './engine.ts'
 import type { DockerSettings } from './feature.ts'
-import { listenForDocker } from './listener.ts'
+import { serveDockerIpamPlugin } from './listener.ts'
 import { DockerEventWatcher } from './watch.ts'
 
 export async function start(context: DaemonContext<DockerSettings>): Promise<RunningFeature> {
   const { dockerPlugin = '', dockerSocket, stateDir } = context.config
-  const silent: FindUnresponsiveAddresses = async (queries) =>
+  const silent: UnresponsiveAddressFinder = async (queries) =>
     (await context.kernel.probeNeighbours(queries)).silent
   const watch =
     dockerSocket === undefined
@@ -27,7 +27,7 @@ export async function start(context: DaemonContext<DockerSettings>): Promise<Run
         })
   if (watch) context.offers.docker = watch
   // A failure to open the plugin socket is reported and retried, and does not stop the agent.
-  const listener = await listenForDocker({
+  const listener = await serveDockerIpamPlugin({
     ...context,
     silent,
     startGate: context.offers.startGate,

@@ -6,9 +6,9 @@ import { type Label, type Workload, workloadOf } from '../../core/addresses/work
 import { parseAddress } from '../../core/ip/address.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
-import { mayBeServiceBackend } from '../offers.ts'
+import { isPossibleServiceBackend } from '../offers.ts'
 import { ContainerIndex } from './container-index.ts'
-import { labelOriginsFile } from './dockerd.ts'
+import { labelProvenanceFile } from './dockerd.ts'
 import {
   type DockerEndpoint,
   type DockerEngine,
@@ -16,16 +16,16 @@ import {
   ignoreNotFound,
   isDockerErrorResponse,
 } from './engine.ts'
-import { LabelOriginStore } from './label-origins.ts'
+import { LabelProvenanceStore } from './label-origins.ts'
 import { SharedNetworkWarnings } from './shared-networks.ts'
 import {
-  containerStateOf,
   dockerWorkload,
+  notReadyReasonOf,
   type WorkloadLabels,
   workloadLabelsOf,
 } from './workload.ts'
 
-export interface ContainerDescriberDeps
+export interface ContainerMetadataSyncDeps
   extends Pick<DaemonContext, 'operator' | 'reportProblem' | 'clock'> {
   readonly engine: Pick<DockerEngine, 'containers' | 'container' | 'imageLabels'>
   readonly stateDir: string
@@ -40,12 +40,12 @@ const sigkill = 9
  */
 const ignoredSignalMs = 3_600_000
 
-export class ContainerDescriber {
+export class ContainerMetadataSync {
   readonly index = new ContainerIndex((endpoint) => this.#leasesOf(endpoint)[0]?.address)
   /** The ids of the containers for which Docker returned an error, and which are worth retrying. */
   readonly refused = new Set<string>()
-  readonly #deps: ContainerDescriberDeps
-  readonly #origins: LabelOriginStore
+  readonly #deps: ContainerMetadataSyncDeps
+  readonly #origins: LabelProvenanceStore
   /** The time until which each container counts as stopping. Docker reports a stop signal only as an event. */
   readonly #stopping = new Map<string, Millis>()
   /** For each container with a query in flight, the state changes that have arrived since the query was sent. */
@@ -56,9 +56,9 @@ export class ContainerDescriber {
    */
   readonly #shared: SharedNetworkWarnings | undefined
 
-  constructor(deps: ContainerDescriberDeps) {
+  constructor(deps: ContainerMetadataSyncDeps) {
     this.#deps = deps
-    this.#origins = new LabelOriginStore(labelOriginsFile(deps.stateDir))
+    this.#origins = new LabelProvenanceStore(labelProvenanceFile(deps.stateDir))
     const isolates = deps.operator.view().isolate === 'projects'
     this.#shared = isolates
       ? new SharedNetworkWarnings(deps.reportProblem, (id) => this.#labelsOf(id))
@@ -137,7 +137,7 @@ export class ContainerDescriber {
     Object.assign(this.#news.get(id) ?? {}, state)
     const before = this.index.of(id)
     const labelled = before && this.#storedFor(before)
-    if (!labelled || !mayBeServiceBackend(labelled)) return
+    if (!labelled || !isPossibleServiceBackend(labelled)) return
     const container = { ...before, ...state }
     this.index.set(container)
     await this.#describe(container, labelled)
@@ -220,10 +220,10 @@ export class ContainerDescriber {
       const facts = dockerWorkload(container, labelled, { ...endpoint, sideAddresses })
       const isStopping = this.#stopping.has(container.id)
       const run = {
-        state: containerStateOf(container, { isStopping }),
+        state: notReadyReasonOf(container, { isStopping }),
         startedAt: container.startedAt,
       }
-      const workload = mayBeServiceBackend(facts) ? workloadOf({ ...facts, ...run }) : facts
+      const workload = isPossibleServiceBackend(facts) ? workloadOf({ ...facts, ...run }) : facts
       const details = { workload, naming: containerDnsNames(workload) }
       for (const { attachment, address } of this.#leasesOf(endpoint)) {
         await operator.command({ type: 'describe', attachment, address, details })
@@ -253,9 +253,9 @@ export class ContainerDescriber {
     return addresses
       .flatMap((text) => parseAddress(text) ?? [])
       .flatMap((address) => ipam.at(address) ?? [])
-      .filter((lease) => mayBeDockerLease(lease) && (lease.mac === '' || lease.mac === mac))
+      .filter((lease) => isPossibleDockerLease(lease) && (lease.mac === '' || lease.mac === mac))
   }
 }
 
-export const mayBeDockerLease = (lease: Pick<Lease, 'attachment'>): boolean =>
+export const isPossibleDockerLease = (lease: Pick<Lease, 'attachment'>): boolean =>
   lease.attachment.door === 'docker' || isPlaceholderLease(lease)

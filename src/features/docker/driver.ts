@@ -1,6 +1,6 @@
 /** Implements Docker's remote IPAM protocol. Requests from Docker are checked like any other input. */
 
-import type { Attachment, Lease, LeaseRequest } from '../../core/addresses/lease.ts'
+import type { ContainerAttachment, Lease, LeaseRequest } from '../../core/addresses/lease.ts'
 import { toDnsNames } from '../../core/addresses/naming.ts'
 import type { CommandResult } from '../../core/effect.ts'
 import { type Address, type Family, parseAddress } from '../../core/ip/address.ts'
@@ -14,7 +14,7 @@ import { parseJson } from '../../wire/files/json.ts'
 import type { ContainerStartGate } from '../offers.ts'
 
 /** Probes addresses on the bridge, and returns those that do not respond. */
-export type FindUnresponsiveAddresses = (
+export type UnresponsiveAddressFinder = (
   questions: readonly NeighbourQuery[],
 ) => Promise<readonly Address[]>
 
@@ -23,7 +23,7 @@ export type DriverHandler = (body: JsonObject) => Promise<object>
 
 export interface DriverDeps {
   readonly operator: AgentControl
-  readonly silent: FindUnresponsiveAddresses
+  readonly silent: UnresponsiveAddressFinder
   readonly clock: Clock
   readonly closing: AbortSignal
   readonly startGate?: ContainerStartGate | undefined
@@ -123,7 +123,7 @@ class Driver {
     // When Docker replays requests at start-up, it may omit the MAC address. Answer with the existing lease on the
     // requested address.
     if (held) return granted(held.address, prefix)
-    const attachment: Attachment = {
+    const attachment: ContainerAttachment = {
       door: 'docker',
       network: prefix.text,
       id: mac === '' ? (requested?.text ?? '') : mac,

@@ -1,7 +1,7 @@
 /** Gives Docker's containers addresses, as its IPAM driver. */
 
-import { groupSettings, scalarSetting } from '../../config/field.ts'
-import { absolutePathParser, parseError, type SettingParser } from '../../config/parsers.ts'
+import { scalarSetting, withSettingGroup } from '../../config/field.ts'
+import { absolutePathParser, makeParseError, type SettingParser } from '../../config/parsers.ts'
 import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'
 
@@ -12,10 +12,10 @@ const socketOrNone =
     if (written.toLowerCase() === 'none') return { value: undefined }
     const path = absolutePathParser(107)(written)
     if ('fix' in path || /[^/]\.sock$/.test(path.value)) return path
-    return parseError('does not end in .sock', `write ${usual}`)
+    return makeParseError('does not end in .sock', `write ${usual}`)
   }
 
-const settings = groupSettings('Process', {
+const settings = withSettingGroup('Process', {
   dockerPlugin: scalarSetting(socketOrNone('/run/docker/plugins/starling.sock'), {
     value: 'path',
     default: ['none'],

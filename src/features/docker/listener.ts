@@ -19,7 +19,7 @@ import { readBody } from './engine.ts'
  * Starts the IPAM plugin's server, and resolves after the first attempt to listen. `listen` binds the server to its
  * socket.
  */
-export async function listenForDocker(
+export async function serveDockerIpamPlugin(
   options: Omit<DriverDeps, 'closing'> & {
     readonly listen: (server: Server) => Promise<void>
     readonly reportProblem: (report: ProblemReport) => void

@@ -4,13 +4,13 @@ import type { Lease } from '../../core/addresses/lease.ts'
 import { includesAddress } from '../../core/ip/address.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
-import type { FindUnresponsiveAddresses } from './driver.ts'
+import type { UnresponsiveAddressFinder } from './driver.ts'
 import { type DockerEngine, ignoreNotFound } from './engine.ts'
 
 export interface StaleLeaseDeps {
   readonly engine: Pick<DockerEngine, 'networks' | 'attached'>
   readonly operator: AgentControl
-  readonly silent: FindUnresponsiveAddresses
+  readonly silent: UnresponsiveAddressFinder
   readonly signal: AbortSignal
 }
 

@@ -13,8 +13,8 @@ import type { ClosableListener } from '../../ports/listener.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
 import type { DockerContainer, DockerContainers } from '../offers.ts'
 import type { ContainerIndex } from './container-index.ts'
-import { ContainerDescriber, mayBeDockerLease } from './descriptions.ts'
-import type { FindUnresponsiveAddresses } from './driver.ts'
+import { ContainerMetadataSync, isPossibleDockerLease } from './descriptions.ts'
+import type { UnresponsiveAddressFinder } from './driver.ts'
 import type { DockerEngine, DockerEvent } from './engine.ts'
 import { DockerHealthMonitor } from './health.ts'
 import { releaseStaleLeases } from './stale-leases.ts'
@@ -27,7 +27,7 @@ export interface DockerWatchDeps
   /** The name under which Docker knows the agent's IPAM driver. */
   readonly driver: string
   readonly stateDir: string
-  readonly silent: FindUnresponsiveAddresses
+  readonly silent: UnresponsiveAddressFinder
 }
 
 const backoff: Backoff = { minMs: 250, maxMs: 10_000 }
@@ -51,7 +51,7 @@ const describeTimeoutMs = 10_000
  */
 export class DockerEventWatcher implements ClosableListener, DockerContainers {
   readonly #deps: DockerWatchDeps
-  readonly #descriptions: ContainerDescriber
+  readonly #descriptions: ContainerMetadataSync
   readonly #index: ContainerIndex
   readonly #health: DockerHealthMonitor
   readonly #reportProblem: (thrown: unknown) => void
@@ -79,7 +79,7 @@ export class DockerEventWatcher implements ClosableListener, DockerContainers {
   constructor(deps: DockerWatchDeps) {
     const { operator, clock, reportProblem } = deps
     this.#deps = deps
-    this.#descriptions = new ContainerDescriber({
+    this.#descriptions = new ContainerMetadataSync({
       ...deps,
       described: (address) => this.#unnamed.delete(address),
     })
@@ -95,7 +95,7 @@ export class DockerEventWatcher implements ClosableListener, DockerContainers {
       'lease-released': ({ lease }) => this.#unnamed.delete(lease.address.text),
       'bridge-configured': () => this.#health.checkNetwork(),
     })
-    const leases = operator.view().ipam.leases().filter(mayBeDockerLease)
+    const leases = operator.view().ipam.leases().filter(isPossibleDockerLease)
     for (const lease of leases) if (!lease.naming) this.#expect(lease)
     this.#checking = runRepeatedly(clock, () => this.#check().then(() => pollMs))
   }
@@ -136,7 +136,7 @@ export class DockerEventWatcher implements ClosableListener, DockerContainers {
   }
 
   #granted({ address, attachment }: Lease): void {
-    if (!mayBeDockerLease({ attachment })) return
+    if (!isPossibleDockerLease({ attachment })) return
     const lease = this.#deps.operator.view().ipam.at(address)
     if (lease) this.#expect(lease)
     if (attachment.door === 'docker') this.#isExpected ||= !this.#isConnected

@@ -4,10 +4,10 @@
  */
 
 import {
-  type ContainerState,
-  explicitAliases,
-  runtimeAddedHostname,
+  type ContainerNotReadyReason,
+  hostnameAddedByRuntime,
   starlingLabels,
+  userDefinedAliases,
   type Workload,
   workloadOf,
 } from '../../core/addresses/workload.ts'
@@ -53,10 +53,10 @@ function isNamedByCompose({ name, labels, endpoints }: InspectedContainer): bool
   )
 }
 
-export function containerStateOf(
+export function notReadyReasonOf(
   { labels, isRunning, isPaused, hasHealthCheck, health }: InspectedContainer,
   { isStopping }: { readonly isStopping: boolean },
-): ContainerState | undefined {
+): ContainerNotReadyReason | undefined {
   if (labels.get(compose('oneoff'))?.toLowerCase() === 'true') return 'one-off'
   if (isStopping || !isRunning) return 'stopping'
   if (isPaused) return 'paused'
@@ -70,11 +70,11 @@ export function dockerWorkload(
   { project, service, labels, imageLabels }: WorkloadLabels,
   { aliases, sideAddresses }: Record<'aliases' | 'sideAddresses', readonly string[]>,
 ): Workload {
-  const chosen = explicitAliases(aliases, { id, name, project: project ?? '' })
+  const chosen = userDefinedAliases(aliases, { id, name, project: project ?? '' })
   return workloadOf({
     name,
     aliases: chosen,
-    hostname: runtimeAddedHostname(aliases, id),
+    hostname: hostnameAddedByRuntime(aliases, id),
     project,
     service,
     labels,

@@ -14,14 +14,14 @@ import { problemReporter } from '../../ports/problem-reporter.ts'
 import { KubernetesClient } from './api-server.ts'
 import { KubernetesNodes } from './nodes.ts'
 import { Reflector } from './reflector.ts'
-import { ApiRetries } from './retries.ts'
+import { ApiRetryBackoff } from './retries.ts'
 
 /** Runs a periodic task once, and returns the delay until the next run in ms. */
 type Task = () => Promise<number>
 
 const coalesceMs = 100
 
-export { fetchSharedSettings as prepare } from './shared-settings.ts'
+export { fetchClusterWideSettings as prepare } from './shared-settings.ts'
 
 export const coreConfigOverrides = { hasInventory: true }
 
@@ -70,7 +70,7 @@ function markNode(
   nodes: KubernetesNodes,
   { config, operator, reportProblem }: DaemonContext,
 ): Task {
-  const retries = new ApiRetries('clear NetworkUnavailable', reportProblem, Math.random)
+  const retries = new ApiRetryBackoff('clear NetworkUnavailable', reportProblem, Math.random)
   return () => retries.attempt(() => nodes.mark(config.name, () => isFullyReady(operator.view())))
 }
 

@@ -62,7 +62,7 @@ export function guessPodNetwork(nodes: readonly NodeFacts[]): Prefix[] {
  * Returns a pool that contains neither a Node's address nor the Service address `service`. Prefers the default pools in
  * `usual`, and falls back to them if no pool qualifies.
  */
-export function chooseUnusedNetwork(
+export function chooseUnusedPodNetwork(
   usual: readonly Prefix[],
   nodes: readonly NodeFacts[],
   service: string,

@@ -12,7 +12,7 @@ import { isEqual } from '../../core/step/equal.ts'
 import type { Millis, Rng } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { type KubernetesClient, KubernetesStatusError, requestTimeoutMs } from './api-server.ts'
-import { ApiRetries } from './retries.ts'
+import { ApiRetryBackoff } from './retries.ts'
 
 interface ApiObject {
   readonly metadata?: ObjectMeta
@@ -79,7 +79,7 @@ export class Reflector<T extends ApiObject, Facts> {
   readonly #server: KubernetesClient
   readonly #kind: ResourceKind<T, Facts>
   readonly #options: ReflectorOptions<Facts>
-  readonly #retries: ApiRetries
+  readonly #retries: ApiRetryBackoff
   #objects = new Map<string, ReflectedObject<Facts>>()
   /** The resource version of the mirrored objects. To the server, 0 means any version. */
   #version = '0'
@@ -94,7 +94,7 @@ export class Reflector<T extends ApiObject, Facts> {
     this.#server = server
     this.#kind = kind
     this.#options = options
-    this.#retries = new ApiRetries(`read ${kind.plural}`, options.reportProblem, options.rng)
+    this.#retries = new ApiRetryBackoff(`read ${kind.plural}`, options.reportProblem, options.rng)
   }
 
   /** The mirrored objects, keyed by `name` or `namespace/name`. */

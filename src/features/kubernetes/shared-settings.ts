@@ -18,13 +18,13 @@ import type { Pool } from '../../core/ip/pool.ts'
 import { recordOfEntry } from '../../core/records/record.ts'
 import { backoffMs, dialBackoff } from '../../core/step/backoff.ts'
 import type { AgentExit } from '../../daemon/hooks.ts'
-import { describeBaseNote } from '../../messages/catalogue.ts'
+import { describeNonFeatureLogEvent } from '../../messages/catalogue.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import { systemClock } from '../../ports/system-clock.ts'
 import { KubernetesClient, KubernetesStatusError } from './api-server.ts'
 import { type KubernetesNode, nodeResourceKind } from './nodes.ts'
 import {
-  chooseUnusedNetwork,
+  chooseUnusedPodNetwork,
   guessPodNetwork,
   readDeclaredPodNetwork,
   sizeSubnetsForPods,
@@ -57,11 +57,15 @@ const fetchTimeoutMs = 3_000
  * Fetches the shared settings into the local file that `loadConfig` reads. Returns undefined if the agent can start, or
  * else the reason to exit.
  */
-export async function fetchSharedSettings(
+export async function fetchClusterWideSettings(
   loaded: LoadedConfig,
   stop: AbortSignal,
 ): Promise<AgentExit | undefined> {
-  const log = createLogger({ ...loaded.config.log, clock: systemClock, describe: describeBaseNote })
+  const log = createLogger({
+    ...loaded.config.log,
+    clock: systemClock,
+    describe: describeNonFeatureLogEvent,
+  })
   try {
     if (new KubernetesClient(stop).host === '') {
       log.error(
@@ -188,7 +192,7 @@ async function choosePools(
     ? [own]
     : [await readDeclaredPodNetwork(server), guessPodNetwork(nodes)]
   const network =
-    known.find(({ length }) => length > 0) ?? chooseUnusedNetwork(own, nodes, server.host)
+    known.find(({ length }) => length > 0) ?? chooseUnusedPodNetwork(own, nodes, server.host)
   const lengths = isExplicitlySet(loaded, 'prefixLength')
     ? config.pools.map((pool) => pool.subnetLength)
     : []

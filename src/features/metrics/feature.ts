@@ -1,9 +1,9 @@
 /** Serves Prometheus metrics, and the liveness and readiness endpoints. */
 
-import { groupSettings, webListenerSetting } from '../../config/field.ts'
+import { webListenerSetting, withSettingGroup } from '../../config/field.ts'
 import { defineFeature } from '../feature.ts'
 
-const settings = groupSettings('Process', {
+const settings = withSettingGroup('Process', {
   metricsListen: webListenerSetting({
     about: 'Address and port of `/metrics`, `/healthz` and `/readyz`.',
     trade: 'Anyone who reaches it sees figures of the cluster, but no names.',

@@ -25,7 +25,7 @@ export interface MetricsOptions
   readonly software: string
 }
 
-/** Rejects with a WebError if it cannot listen. */
+/** Rejects with a HttpListenError if it cannot listen. */
 export async function serveMetrics(options: MetricsOptions): Promise<ClosableListener> {
   const { endpoint, operator, kernelWaitMs } = options
   const { counts, stop } = countLogEvents(operator.watch)

@@ -11,7 +11,7 @@ import { runRepeatedly } from '../../ports/clock.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
 import { dnsListenPort } from './core/table.ts'
-import type { NamesSettings } from './feature.ts'
+import type { DnsSettings } from './feature.ts'
 import { DnsForwarder } from './forwarder.ts'
 import { type DnsListener, listenForDns } from './listener.ts'
 import { HostResolvers } from './resolvers.ts'
@@ -20,7 +20,7 @@ import { NameResponder } from './responder.ts'
 const followMs = 1_000
 
 export async function start(
-  context: DaemonContext<NamesSettings>,
+  context: DaemonContext<DnsSettings>,
 ): Promise<RunningFeature | undefined> {
   const { config, operator, clock, offers, deliver, reportProblem } = context
   const { docker } = offers

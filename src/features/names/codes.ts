@@ -1,7 +1,7 @@
 /** Defines the diagnostic codes and messages for container DNS. */
 
 import { defineProblem, type ReportedProblemFields, warn } from '../../core/codes/code.ts'
-import type { FirewallBlockage } from '../../core/kernel/resources.ts'
+import type { BlockingFirewallRule } from '../../core/kernel/resources.ts'
 import { formatCountedNoun } from '../../core/text/listed.ts'
 
 declare module '../../core/note.ts' {
@@ -38,7 +38,7 @@ export const codes = {
     check: '`dig @ADDRESS example.com`',
     fix: 'Repair the resolver, or set `dnsResolver`. The agent tries again every few seconds. In a container it sees the copy of `/etc/resolv.conf` that its runtime made.',
   }),
-  'dns-dropped': defineProblem<{ bridge: string } & Pick<FirewallBlockage, 'family' | 'rule'>>({
+  'dns-dropped': defineProblem<{ bridge: string } & Pick<BlockingFirewallRule, 'family' | 'rule'>>({
     meaning:
       "The host's firewall drops the queries that containers send to their gateway, as ufw does by default. They cannot look up any name.",
     examples: [

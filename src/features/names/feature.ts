@@ -1,21 +1,24 @@
 /** Lets containers find each other by name, on all hosts. */
 
-import { booleanSetting, groupSettings, listSetting } from '../../config/field.ts'
-import { alsoAcceptingNone, parseError, type SettingParser } from '../../config/parsers.ts'
+import { booleanSetting, listSetting, withSettingGroup } from '../../config/field.ts'
+import { makeParseError, orNoneParser, type SettingParser } from '../../config/parsers.ts'
 import { type Address, isLoopback, isUnroutable, parseAddress } from '../../core/ip/address.ts'
 import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'
-import { dnsTable } from './core/table.ts'
+import { dnsRedirectTable } from './core/table.ts'
 
 /** Accepts the address of a server. */
 const serverAddress: SettingParser<Address> = (written) => {
   const value = parseAddress(written)
   return value && (isLoopback(value) || !isUnroutable(value))
     ? { value }
-    : parseError('is not the IP address of a server', 'write an address without a port, or none')
+    : makeParseError(
+        'is not the IP address of a server',
+        'write an address without a port, or none',
+      )
 }
 
-const settings = groupSettings('Host network', {
+const settings = withSettingGroup('Host network', {
   dns: booleanSetting({
     about:
       "Publishes the names of this host's containers, and answers their DNS queries (docs/guides/names.md).",
@@ -23,7 +26,7 @@ const settings = groupSettings('Host network', {
     bounds: 'true or false; not with kubernetes or bridge none',
     suggested: 'true',
   }),
-  dnsResolver: listSetting(alsoAcceptingNone(serverAddress), 3, {
+  dnsResolver: listSetting(orNoneParser(serverAddress), 3, {
     value: 'address',
     defaultText: 'those of /etc/resolv.conf',
     about: 'Resolver for names outside the cluster. `none`: this host has no resolver.',
@@ -31,7 +34,7 @@ const settings = groupSettings('Host network', {
   }),
 })
 
-export type NamesSettings = typeof settings
+export type DnsSettings = typeof settings
 
 export const names = defineFeature({
   title: 'Names of containers',
@@ -43,7 +46,7 @@ export const names = defineFeature({
     }
   },
   codes,
-  tables: [dnsTable],
+  tables: [dnsRedirectTable],
   isOn: ({ dns }) => dns,
   part: () => import('./core/names.ts'),
   agent: () => import('./agent.ts'),

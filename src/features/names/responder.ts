@@ -5,7 +5,7 @@ import { parseAddressFast } from '../../core/ip/fast-parser.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { AgentView } from '../../core/view.ts'
 import { type Clock, pollUntil } from '../../ports/clock.ts'
-import type { DockerContainer, DockerContainers, NamesView } from '../offers.ts'
+import type { ContainerNamesView, DockerContainer, DockerContainers } from '../offers.ts'
 import { ClientConcurrencyLimit } from './concurrency-limit.ts'
 import type { DnsForwarder } from './forwarder.ts'
 import type { DnsResponder } from './listener.ts'
@@ -19,11 +19,11 @@ import {
   rcode,
   truncateIfTooLong,
 } from './message.ts'
-import { answerQuestion, mayBeClusterName } from './zone.ts'
+import { answerQuestion, isPossibleClusterName } from './zone.ts'
 
 export interface NameResponderDeps {
   readonly view: Pick<AgentView, 'self' | 'ipam' | 'services'>
-  readonly names: NamesView
+  readonly names: ContainerNamesView
   readonly forwarder: Pick<DnsForwarder, 'forward'>
   readonly clock: Clock
   readonly docker: DockerContainers | undefined
@@ -84,7 +84,7 @@ export class NameResponder implements DnsResponder {
     const isEarly = this.#isEarly(client)
     const query = decodeQuery(bytes)
     if (Buffer.isBuffer(query)) return query
-    if (known ? isEarly && mayBeClusterName(query.question) : this.#isPending(client))
+    if (known ? isEarly && isPossibleClusterName(query.question) : this.#isPending(client))
       return this.#waiting.during(client, () => this.#respondLater(bytes, client, transport))
     if (!known) return encodeFailure(query, rcode.refused)
     if (query.question.class !== 'IN') return encodeFailure(query, rcode.notImp)

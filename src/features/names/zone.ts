@@ -3,7 +3,7 @@
 import type { Answer, Question } from 'dns-packet'
 import { clusterDomain, isDnsName } from '../../core/addresses/naming.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
-import type { NamesView, ServicesView } from '../offers.ts'
+import type { ContainerNamesView, ServicesView } from '../offers.ts'
 
 /** The data of an answer record. The record's name is always the queried name. */
 export type DnsRecordData = Address | NonAddressRecordData
@@ -47,13 +47,13 @@ export const soa: NonAddressRecordData = {
 const deadEndAddresses = ['255.255.255.255', 'ff01::1'].flatMap((text) => parseAddress(text) ?? [])
 
 /** Whether the answer to a question may depend on the cluster's names. */
-export function mayBeClusterName({ name, type }: Question): boolean {
+export function isPossibleClusterName({ name, type }: Question): boolean {
   return type === 'PTR' || relativeOf(name.toLowerCase()) !== undefined || isBare(name, type)
 }
 
 /** Answers a question from the cluster's names. Returns undefined if it must be forwarded to the host's resolvers. */
 export function answerQuestion(
-  names: NamesView,
+  names: ContainerNamesView,
   question: Question,
   asker: DnsClientContext,
 ): DnsLookupResult | undefined {
@@ -113,7 +113,7 @@ const isBare = (name: string, type: string): boolean =>
   name !== 'localhost'
 
 function addressRecords(
-  names: NamesView,
+  names: ContainerNamesView,
   name: string,
   queryType: string,
   asker: DnsClientContext,
@@ -126,7 +126,11 @@ function addressRecords(
   return ofFamily.length > 1 ? shuffled(ofFamily) : ofFamily
 }
 
-function addressesOf(names: NamesView, name: string, asker: DnsClientContext): readonly Address[] {
+function addressesOf(
+  names: ContainerNamesView,
+  name: string,
+  asker: DnsClientContext,
+): readonly Address[] {
   const { project, services } = asker
   const ofProject =
     project === '' ? undefined : services?.answerFor(`${name}.${project}`, asker.turn)

@@ -2,17 +2,17 @@
 
 import { queryClusterHealth } from '../../api/cluster-health.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
-import type { PageSettings } from './feature.ts'
-import { servePage } from './server.ts'
+import type { WebUiSettings } from './feature.ts'
+import { serveWebUi } from './server.ts'
 import { createSnapshotSource } from './snapshot.ts'
 
 export async function listen(
-  context: DaemonContext<PageSettings>,
+  context: DaemonContext<WebUiSettings>,
 ): Promise<RunningFeature | undefined> {
   const { config, operator, clock, log, recent, explain } = context
   const { uiListen: at, web } = config
   if (!at) return undefined
-  const page = await servePage({
+  const page = await serveWebUi({
     ...(await createSnapshotSource(context)),
     clock,
     recent,

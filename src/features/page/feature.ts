@@ -1,16 +1,16 @@
 /** Serves a web page that shows the cluster. */
 
-import { groupSettings, webListenerSetting } from '../../config/field.ts'
+import { webListenerSetting, withSettingGroup } from '../../config/field.ts'
 import { defineFeature } from '../feature.ts'
 
-const settings = groupSettings('Process', {
+const settings = withSettingGroup('Process', {
   uiListen: webListenerSetting({
     about: 'Address and port of the web page that shows the cluster.',
     trade: 'Whoever reaches it sees names, addresses and leases of the whole cluster.',
   }),
 })
 
-export type PageSettings = typeof settings
+export type WebUiSettings = typeof settings
 
 export const page = defineFeature({
   title: 'The page',

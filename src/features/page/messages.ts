@@ -51,9 +51,9 @@ export type SnapshotLists = {
   readonly services: ReadonlyMap<string, ServiceRow>
 }
 
-export interface PageSnapshot {
+export interface WebUiSnapshot {
   readonly head: SnapshotHeader
   readonly lists: SnapshotLists
 }
 
-export type SnapshotEvent = Omit<api.EventMessage, 'fields' | 'dropped'>
+export type WebUiLogEvent = Omit<api.EventMessage, 'fields' | 'dropped'>

@@ -4,19 +4,19 @@ import { existsSync, readFileSync } from 'node:fs'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { extname, join } from 'node:path'
 import {
+  HttpListenError,
   replyWithText,
   startHttpServer,
   type WebEndpoint,
-  WebError,
 } from '../../adapters/web/listener.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import { type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
 import type { ClosableListener } from '../../ports/listener.ts'
 import { toSafeJson } from './changes.ts'
-import { type PageDataSource, PageEventStream } from './stream.ts'
+import { type WebUiDataSource, WebUiEventStream } from './stream.ts'
 import { viewersMax } from './viewers.ts'
 
-export interface PageOptions extends PageDataSource {
+export interface WebUiOptions extends WebUiDataSource {
   readonly endpoint: WebEndpoint
   readonly explainAddress: (address: Address) => Promise<object>
   readonly explainPrefix: (prefix: Prefix) => object
@@ -25,10 +25,10 @@ export interface PageOptions extends PageDataSource {
   readonly directory?: string
 }
 
-/** Rejects with a WebError if it cannot listen or the page is not built. */
-export async function servePage(options: PageOptions): Promise<ClosableListener> {
-  const files = readPageFiles(options.directory)
-  const stream = new PageEventStream(options)
+/** Rejects with a HttpListenError if it cannot listen or the page is not built. */
+export async function serveWebUi(options: WebUiOptions): Promise<ClosableListener> {
+  const files = readWebUiAssets(options.directory)
+  const stream = new WebUiEventStream(options)
   const explain = explainer(options)
   const health = healthSharer(options)
   try {
@@ -85,7 +85,7 @@ function isForeign({ headers }: IncomingMessage): boolean {
   return site !== undefined && site !== 'same-origin' && site !== 'none'
 }
 
-function sendFile(request: IncomingMessage, response: ServerResponse, file: PageFile): void {
+function sendFile(request: IncomingMessage, response: ServerResponse, file: WebUiAsset): void {
   const packed = /(^|[, ])gzip\b/.test(String(request.headers['accept-encoding'] ?? ''))
   const body = packed ? file.gzip : file.plain
   response.writeHead(200, {
@@ -97,7 +97,7 @@ function sendFile(request: IncomingMessage, response: ServerResponse, file: Page
   response.end(request.method === 'HEAD' ? undefined : body)
 }
 
-function watch(stream: PageEventStream, request: IncomingMessage, response: ServerResponse): void {
+function watch(stream: WebUiEventStream, request: IncomingMessage, response: ServerResponse): void {
   response.writeHead(200, { 'content-type': 'text/event-stream; charset=utf-8' })
   if (request.method === 'HEAD') response.end()
   else if (stream.isFull) response.end(`event: refused\ndata: ${toSafeJson({ problem: full })}\n\n`)
@@ -109,7 +109,10 @@ const full = `${viewersMax} viewers are already connected: close one of them.`
 /** How long a cluster health result is cached for all viewers, because each query contacts every host. */
 const healthMs = 5_000
 
-function healthSharer({ health, clock }: PageOptions): (response: ServerResponse) => Promise<void> {
+function healthSharer({
+  health,
+  clock,
+}: WebUiOptions): (response: ServerResponse) => Promise<void> {
   let last: { readonly at: number; readonly result: Promise<object> } | undefined
   return async (response) => {
     if (!last || clock.now() - last.at >= healthMs) last = { at: clock.now(), result: health() }
@@ -124,7 +127,7 @@ function explainer({
   explainAddress,
   explainPrefix,
   failed,
-}: PageOptions): (of: string, response: ServerResponse) => Promise<void> {
+}: WebUiOptions): (of: string, response: ServerResponse) => Promise<void> {
   let pending = 0
   return async (of, response) => {
     const address = parseAddress(of)
@@ -156,16 +159,19 @@ function answer(response: ServerResponse, status: number, body: object): void {
   response.end(toSafeJson(body))
 }
 
-export interface PageFile {
+export interface WebUiAsset {
   readonly type: string
   readonly plain: Buffer
   readonly gzip: Buffer
 }
 
-/** Reads the page's static files, keyed by URL path. Throws a WebError if `npm run build` has not created them. */
-export function readPageFiles(directory: string = builtPage): ReadonlyMap<string, PageFile> {
+/** Reads the page's static files, keyed by URL path. Throws a HttpListenError if `npm run build` has not created them. */
+export function readWebUiAssets(directory: string = builtPage): ReadonlyMap<string, WebUiAsset> {
   if (!existsSync(directory)) {
-    throw new WebError(`the page is not built: there is no ${directory}`, 'run npm run build')
+    throw new HttpListenError(
+      `the page is not built: there is no ${directory}`,
+      'run npm run build',
+    )
   }
   return new Map(
     Object.entries(pageFiles).map(([path, [name, type]]) => {

@@ -9,7 +9,7 @@ import { readLinkNames } from '../../api/link-names.ts'
 import {
   claimMessage,
   eventMessage,
-  type LinkNames,
+  type LinkNamesByIndex,
   peerMessage,
   routeMessage,
   statusMessage,
@@ -19,22 +19,22 @@ import { effectiveExclusionsInPools } from '../../core/claims/subnets.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
 import type { AgentView, ClaimView, NodeView, RouteView } from '../../core/view.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
-import type { DescribeNote } from '../../messages/catalogue.ts'
-import type { TimestampedNote } from '../../ports/telemetry.ts'
+import type { LogEventDescriber } from '../../messages/catalogue.ts'
+import type { TimestampedLogEvent } from '../../ports/telemetry.ts'
 import type * as api from '../../wire/proto/starling.ts'
-import type { NamesView, ServicesView } from '../offers.ts'
+import type { ContainerNamesView, ServicesView } from '../offers.ts'
 import type {
   ClaimWithCellRange,
   ExcludedPrefixMessage,
   NamedContainerRow,
-  PageSnapshot,
-  SnapshotEvent,
+  WebUiLogEvent,
+  WebUiSnapshot,
 } from './messages.ts'
 import { cellRangeOf, layOutPoolMap, type PoolMapLayout } from './pool-map.ts'
 import { RowCache, tableRowsMax } from './rows.ts'
 
 interface HostSide {
-  readonly links: LinkNames
+  readonly links: LinkNamesByIndex
   readonly inabilities: readonly api.InabilityMessage[]
 }
 
@@ -67,7 +67,7 @@ export async function createSnapshotSource({
         return snapshot(view(), host)
       }
     },
-    event: (noted: TimestampedNote): SnapshotEvent | undefined => {
+    event: (noted: TimestampedLogEvent): WebUiLogEvent | undefined => {
       const { fields, dropped, ...event } = eventMessage(noted, describe)
       return event.level === 'debug' ? undefined : event
     },
@@ -77,8 +77,8 @@ export async function createSnapshotSource({
 
 /** Creates successive snapshots of one agent. Unchanged rows are the same objects as before. */
 export function createSnapshotBuilder(
-  describe: DescribeNote,
-): (live: AgentView, host: HostSide) => PageSnapshot {
+  describe: LogEventDescriber,
+): (live: AgentView, host: HostSide) => WebUiSnapshot {
   const nodes = new RowCache<NodeView, api.PeerMessage>()
   const claims = new RowCache<ClaimView, ClaimWithCellRange>()
   const routes = new RowCache<RouteView, api.RouteMessage>()
@@ -155,7 +155,7 @@ export function createSnapshotBuilder(
  * Returns the first `containersMax` named containers. It stops reading there, so the cost does not grow with the
  * cluster.
  */
-function namedIn(view: NamesView | undefined) {
+function namedIn(view: ContainerNamesView | undefined) {
   const first = Iterator.from(view?.all() ?? [])
     .take(containersMax + 1)
     .toArray()

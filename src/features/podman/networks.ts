@@ -37,7 +37,7 @@ export async function listNetworks(): Promise<readonly PodmanNetwork[]> {
 }
 
 /** Returns the names of starling's networks, or none without podman. */
-export async function ownNetworks(): Promise<readonly string[]> {
+export async function listStarlingNetworks(): Promise<readonly string[]> {
   try {
     return (await listNetworks())
       .filter((each) => each.driver === podmanDriver)

@@ -7,15 +7,15 @@ import { invariant } from '../../core/step/invariant.ts'
 import { firewallTableName } from '../../core/text/device-names.ts'
 import type { DaemonContext, FeatureMetric, RunningFeature } from '../../daemon/hooks.ts'
 import { runRepeatedly } from '../../ports/clock.ts'
-import type { FlowEvaluator } from '../../ports/inspection.ts'
+import type { FlowTraceHook } from '../../ports/inspection.ts'
 import { ConntrackCleaner } from './conntrack.ts'
 import { directions } from './core/connection-rules.ts'
 import { explainPolicy } from './core/explain.ts'
 import { policyTable } from './core/table.ts'
 import type { PolicySettings } from './feature.ts'
 import { watchBridgeLinks } from './links.ts'
-import { containerLister } from './list.ts'
-import { PolicyStartGate } from './start-gate.ts'
+import { createContainerPolicyLister } from './list.ts'
+import { PolicyContainerStartGate } from './start-gate.ts'
 
 const conntrackCheckMs = 10_000
 
@@ -29,7 +29,7 @@ export async function start(context: DaemonContext<PolicySettings>): Promise<Run
     warn: (message) => log.warn(message),
     idle: () => gate.recheck(),
   })
-  const gate: PolicyStartGate = new PolicyStartGate({ policy, conntrack, clock })
+  const gate: PolicyContainerStartGate = new PolicyContainerStartGate({ policy, conntrack, clock })
   let lastLack: string | undefined
   const checking = runRepeatedly(clock, async () => {
     const lack = await conntrack.lack()
@@ -60,7 +60,10 @@ export async function start(context: DaemonContext<PolicySettings>): Promise<Run
 
   offers.startGate = (leases) => gate.wait(leases)
   offers.policy = {
-    containers: containerLister(policy, firewallTableName(config.protocol) + policyTable.suffix),
+    containers: createContainerPolicyLister(
+      policy,
+      firewallTableName(config.protocol) + policyTable.suffix,
+    ),
     find: (name) => (kubernetes ?? policy.source).find?.(name) ?? [],
   }
   return {
@@ -72,7 +75,7 @@ export async function start(context: DaemonContext<PolicySettings>): Promise<Run
   }
 }
 
-export const explain: FlowEvaluator = ({ from, to, port }, { policy, own, ipam }) => {
+export const explain: FlowTraceHook = ({ from, to, port }, { policy, own, ipam }) => {
   const host = [...own.nextHops, ...ipam.subnets.map(({ prefix }) => gatewayOf(prefix))]
   const connection = { server: to, ...(port && { port }) }
   const [leaving, arriving] = [

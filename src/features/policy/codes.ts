@@ -1,9 +1,9 @@
 /** Defines the diagnostic codes and messages for network policy. */
 
 import { debug, defineEvent, defineProblem, error, warn } from '../../core/codes/code.ts'
-import { moduleAdviceForError } from '../../core/text/kernel-modules.ts'
+import { adviceIfModulesMissing } from '../../core/text/kernel-modules.ts'
 import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
-import { nftCrashFix } from '../../core/text/nft-crash.ts'
+import { adviceIfNftCrashed } from '../../core/text/nft-crash.ts'
 import {
   type EnforcementObstacle,
   enforcementObstacles,
@@ -32,7 +32,9 @@ export const codes = {
     describe: ({ why, error: detail }) =>
       warn(
         `this host cannot isolate containers: ${formatEnforcementObstacle(why, detail)}`,
-        nftCrashFix(detail) ?? moduleAdviceForError(detail) ?? enforcementObstacles[why].fix,
+        adviceIfNftCrashed(detail) ??
+          adviceIfModulesMissing(detail) ??
+          enforcementObstacles[why].fix,
       ),
     check: '`ls /proc/sys/net/bridge`; `nft list chains`',
     fix: 'The message names it. See also [what a host needs](../guides/policy.md#before-you-switch-it-on).',

@@ -3,8 +3,8 @@
 import { release } from 'node:os'
 import {
   type ConntrackEntry,
-  checkConntrack,
-  removeConnections,
+  checkConntrackSupport,
+  deleteConntrackEntries,
 } from '../../adapters/netlink/conntrack.ts'
 import { netlinkNetfilterProtocol } from '../../adapters/netlink/rtnetlink.ts'
 import { RequestSocket } from '../../adapters/netlink/socket.ts'
@@ -89,7 +89,7 @@ export class ConntrackCleaner {
   }
 
   async #check(): Promise<void> {
-    await checkConntrack(this.#socket)
+    await checkConntrackSupport(this.#socket)
   }
 
   async #removeWaiting(): Promise<void> {
@@ -111,6 +111,6 @@ export class ConntrackCleaner {
     const isMeant = ({ original, isAnswered }: ConntrackEntry): boolean =>
       original.from === from.value &&
       (which === 'all' || (!isAnswered && isInPools(address(from.family, original.to))))
-    await removeConnections(this.#socket, { family: from.family, from }, isMeant)
+    await deleteConntrackEntries(this.#socket, { family: from.family, from }, isMeant)
   }
 }

@@ -1,15 +1,15 @@
 /** Lets containers reach only what their project, their labels or Kubernetes' NetworkPolicies allow. */
 
-import { groupSettings, scalarSetting } from '../../config/field.ts'
+import { scalarSetting, withSettingGroup } from '../../config/field.ts'
 import { oneOf } from '../../config/parsers.ts'
 import type { DisabledFeatureCheck } from '../../core/feature-part.ts'
-import { publishesList } from '../../core/lists/list-kind.ts'
+import { hasPublishedList } from '../../core/lists/list-kind.ts'
 import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'
-import { legacyMemberListField } from './core/fields.ts'
+import { legacyProjectMembersField } from './core/fields.ts'
 import { policyTable } from './core/table.ts'
 
-const settings = groupSettings('Host network', {
+const settings = withSettingGroup('Host network', {
   isolate: scalarSetting(oneOf('off', 'projects', 'policies'), {
     default: ['off'],
     about:
@@ -36,7 +36,7 @@ const checkWhileOff: DisabledFeatureCheck = ({ ipam, cluster }) => {
   ]
   const nodes = cluster.records
     .records()
-    .flatMap((record) => (publishesList(record, legacyMemberListField) ? record.name : []))
+    .flatMap((record) => (hasPublishedList(record, legacyProjectMembersField) ? record.name : []))
   return [
     ...(containers.length > 0 ? [{ code: 'label-ignored', containers } as const] : []),
     ...(nodes.length > 0 ? [{ code: 'isolation-differs', nodes, isOnHere: false } as const] : []),

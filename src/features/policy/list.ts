@@ -5,13 +5,13 @@ import { families } from '../../core/kernel/tables/table.ts'
 import { compareStrings } from '../../core/text/order.ts'
 import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import type { ContainerPolicyLookup } from './api.ts'
-import { type DirectionName, isolatedSetName } from './core/connection-rules.ts'
+import { isolatedAddressSetName, type PolicyDirection } from './core/connection-rules.ts'
 import { describePeer, formatPorts, unrestrictedPolicy } from './core/isolation.ts'
 import type { LocalContainer } from './core/layout.ts'
 import type { PolicyView } from './core/policy.ts'
 import type { DirectionPolicyMessage } from './proto/starling.ts'
 
-export const containerLister = (
+export const createContainerPolicyLister = (
   policy: PolicyView,
   table: string,
 ): ContainerPolicyLookup['containers'] =>
@@ -35,7 +35,7 @@ export const containerLister = (
 
 async function describer(
   containers: readonly LocalContainer[],
-  direction: DirectionName,
+  direction: PolicyDirection,
   table: string,
 ): Promise<(container: LocalContainer) => DirectionPolicyMessage> {
   const isolated = containers
@@ -51,7 +51,7 @@ async function describer(
       'set',
       'inet',
       table,
-      isolatedSetName(direction, v),
+      isolatedAddressSetName(direction, v),
     ]).catch(() => '')
     for (const [, address, packets] of listing.matchAll(/(\S+) counter packets (\d+)/g))
       dropped.set(address, Number(packets))

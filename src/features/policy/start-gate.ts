@@ -24,7 +24,7 @@ interface StartGateDeps {
   readonly clock: Clock
 }
 
-export class PolicyStartGate {
+export class PolicyContainerStartGate {
   readonly #deps: StartGateDeps
   readonly #waiting = new Set<() => void>()
 

@@ -2,12 +2,12 @@
 
 import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'
-import { lanTable, servicesTable } from './core/table.ts'
+import { lanVipTable, servicesTable } from './core/table.ts'
 
 export const services = defineFeature({
   title: 'Service addresses',
   codes,
-  tables: [servicesTable, lanTable],
+  tables: [servicesTable, lanVipTable],
   isOn: ({ kubernetes }) => !kubernetes,
   part: () => import('./core/dormant.ts'),
   agent: () => import('./agent.ts'),

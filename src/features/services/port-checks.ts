@@ -2,18 +2,18 @@
 
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import { runRepeatedly } from '../../ports/clock.ts'
-import type { PortCheck } from './core/own-containers.ts'
+import type { TcpReadinessCheck } from './core/own-containers.ts'
 import { probeTcpPort } from './tcp-probe.ts'
 
 const pauseMs = { open: 500, closed: 200 }
 
-export function checkPorts(
+export function startTcpReadinessChecks(
   { clock, deliver }: Pick<DaemonContext, 'clock' | 'deliver'>,
   closing: AbortSignal,
-): { update(wanted: readonly PortCheck[]): void; close(): Promise<void> } {
+): { update(wanted: readonly TcpReadinessCheck[]): void; close(): Promise<void> } {
   const running = new Map<string, ReturnType<typeof runRepeatedly>>()
   const open = new Map<string, boolean>()
-  const follow = (check: PortCheck) => {
+  const follow = (check: TcpReadinessCheck) => {
     let localPort = 0
     return runRepeatedly(clock, async () => {
       const result = await probeTcpPort({ ...check, localPort }, closing)

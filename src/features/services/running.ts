@@ -1,7 +1,7 @@
 /** Performs the effects of the services feature: port checks, bridge settings, conntrack sweeps and LAN elections. */
 
 import { setMaxListeners } from 'node:events'
-import { removeConnections } from '../../adapters/netlink/conntrack.ts'
+import { deleteConntrackEntries } from '../../adapters/netlink/conntrack.ts'
 import { netlinkNetfilterProtocol } from '../../adapters/netlink/rtnetlink.ts'
 import { RequestSocket } from '../../adapters/netlink/socket.ts'
 import { isEqual } from '../../core/step/equal.ts'
@@ -11,11 +11,11 @@ import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
 import { ServiceBridgePorts } from './bridge.ts'
 import type { ConntrackCleanupRequest } from './core/effects.ts'
-import { servicesPartFactory } from './core/services.ts'
-import { startLanReplyChecks } from './lan/answers.ts'
-import { runElections } from './lan/elections.ts'
-import { LanAddressKernelAdapter } from './lan/kernel.ts'
-import { checkPorts } from './port-checks.ts'
+import { servicesComponentFactory } from './core/services.ts'
+import { startLanVipReachabilityChecks } from './lan/answers.ts'
+import { runLanVipElections } from './lan/elections.ts'
+import { LanVipKernelAdapter } from './lan/kernel.ts'
+import { startTcpReadinessChecks } from './port-checks.ts'
 
 const routineMs = 5_000
 
@@ -51,7 +51,7 @@ export async function startServiceAdapters(context: DaemonContext): Promise<Runn
     const isTranslated = request.coverage === swept?.coverage
     const from = clock.now()
     for (const { family } of config.pools.map(({ prefix }) => prefix))
-      await removeConnections(conntrack, { family, isTranslated }, (flow) =>
+      await deleteConntrackEntries(conntrack, { family, isTranslated }, (flow) =>
         request.isStale(family, flow),
       )
     swept = request
@@ -61,10 +61,10 @@ export async function startServiceAdapters(context: DaemonContext): Promise<Runn
 
   const closing = new AbortController()
   setMaxListeners(0, closing.signal)
-  const checks = checkPorts(context, closing.signal)
-  const kernel = new LanAddressKernelAdapter({ socket, clock, protocol: config.protocol })
-  const lan = runElections(context, { kernel, guarded })
-  const answers = startLanReplyChecks(context, closing.signal)
+  const checks = startTcpReadinessChecks(context, closing.signal)
+  const kernel = new LanVipKernelAdapter({ socket, clock, protocol: config.protocol })
+  const lan = runLanVipElections(context, { kernel, guarded })
+  const answers = startLanVipReachabilityChecks(context, closing.signal)
   const unsubscribe = context.effects.subscribe({
     'check-ports': (effect) => checks.update(effect.checks),
     'check-lan-answers': (effect) => answers.update(effect.checks),
@@ -80,7 +80,7 @@ export async function startServiceAdapters(context: DaemonContext): Promise<Runn
   })
   deliver({
     type: 'services-loaded',
-    createPart: servicesPartFactory({ ...facts, isolates: view.isolate !== undefined }),
+    createPart: servicesComponentFactory({ ...facts, isolates: view.isolate !== undefined }),
   })
   const routine = runRepeatedly(clock, async () => {
     void sweep()

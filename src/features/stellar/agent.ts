@@ -6,7 +6,7 @@
 import { forwardCall } from '../../api/forward.ts'
 import { CallRefusedError } from '../../api/grpc-handlers.ts'
 import { readProto } from '../../api/read-proto.ts'
-import { type FeatureService, loadService, type UnaryHandler } from '../../api/service.ts'
+import { type FeatureGrpcService, loadService, type UnaryHandler } from '../../api/service.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import { StellarNetwork } from './network.ts'
 import files from './proto/files.json' with { type: 'json' }
@@ -28,7 +28,9 @@ export function service({
   config,
   operator,
   remote,
-}: Pick<DaemonContext, 'operator' | 'remote'> & { readonly config: TcpSettings }): FeatureService {
+}: Pick<DaemonContext, 'operator' | 'remote'> & {
+  readonly config: TcpSettings
+}): FeatureGrpcService {
   const { grpcListen } = config
   const definition = loadService(descriptor, name)
   const forClients = new StellarNetwork(operator, (node, method, request) =>

@@ -1,11 +1,11 @@
 /** Serves the gRPC network API of the Stellar container system, for compatibility with its clients. */
 
-import { groupSettings, optionalSetting, pathSetting } from '../../config/field.ts'
+import { optionalSetting, pathSetting, withSettingGroup } from '../../config/field.ts'
 import { endpointParser } from '../../config/parsers.ts'
 import { isLoopback } from '../../core/ip/address.ts'
 import { defineFeature } from '../feature.ts'
 
-const settings = groupSettings('Process', {
+const settings = withSettingGroup('Process', {
   grpcListen: optionalSetting(endpointParser, {
     value: 'address:port',
     about: "Address and port of Stellar's network service over TCP.",

@@ -2,13 +2,13 @@
 
 import grpc from '@grpc/grpc-js'
 import { CallRefusedError, unwrapCommandResult } from '../../api/grpc-handlers.ts'
-import type { Attachment, Lease } from '../../core/addresses/lease.ts'
+import type { ContainerAttachment, Lease } from '../../core/addresses/lease.ts'
 import type { Command } from '../../core/event.ts'
 import { type Address, type Family, parseAddress } from '../../core/ip/address.ts'
 import { gatewayOf, type Pool, subnetAt, subnetCount } from '../../core/ip/pool.ts'
 import { contains, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
 import { shortenNodeName } from '../../core/records/node-name.ts'
-import type { Claim, NodeRecord } from '../../core/records/record.ts'
+import type { NodeRecord, SubnetClaim } from '../../core/records/record.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
 
 /** Stellar's clients match these exact error messages. */
@@ -27,7 +27,7 @@ const subnetsMax = 65_536
 const idBytesMax = 1_024
 
 /** Makes the same call to `node` and resolves with its response. */
-export type ForwardStellarCall = (
+export type StellarCallForwarder = (
   node: NodeRecord,
   method: string,
   request: object,
@@ -44,9 +44,9 @@ type Empty = Readonly<Record<never, never>>
 /** Implements every call of the service. The methods reject with a CallRefusedError. */
 export class StellarNetwork {
   readonly #operator: AgentControl
-  readonly #forward: ForwardStellarCall
+  readonly #forward: StellarCallForwarder
 
-  constructor(operator: AgentControl, forward: ForwardStellarCall) {
+  constructor(operator: AgentControl, forward: StellarCallForwarder) {
     this.#operator = operator
     this.#forward = forward
   }
@@ -242,7 +242,7 @@ export class StellarNetwork {
     return [own, ...nodes.map(({ record }) => record).filter(({ origin }) => origin !== self)]
   }
 
-  #heldBy(attachment: Attachment): Lease | undefined {
+  #heldBy(attachment: ContainerAttachment): Lease | undefined {
     return this.#operator.view().ipam.of(attachment)[0]
   }
 
@@ -263,11 +263,11 @@ export class StellarNetwork {
 const noSuchSubnet = (): CallRefusedError =>
   new CallRefusedError('no-subnet', text.noSubnet, grpc.status.NOT_FOUND)
 
-const confirmed = ({ claims }: NodeRecord): readonly Claim[] =>
+const confirmed = ({ claims }: NodeRecord): readonly SubnetClaim[] =>
   claims.filter(({ state }) => state === 'confirmed')
 
 /** Returns a node's confirmed subnet claim. Prefers IPv4, because Stellar's plugin expects four-byte addresses. */
-function subnetOf(record: NodeRecord): Claim | undefined {
+function subnetOf(record: NodeRecord): SubnetClaim | undefined {
   const claims = confirmed(record)
   return claims.find(({ prefix }) => prefix.family === 4) ?? claims[0]
 }
@@ -287,7 +287,7 @@ function subnetsOf(pool: Pool): Words<'cidr' | 'gateway'>[] {
 const hopOf = ({ nextHops }: NodeRecord, family: Family): string =>
   (nextHops.find((hop) => hop.family === family) ?? nextHops[0])?.text ?? ''
 
-function attachmentOf(id: string): Attachment {
+function attachmentOf(id: string): ContainerAttachment {
   if (id === '') throw new CallRefusedError('invalid-id', 'id is empty: name the container')
   if (Buffer.byteLength(id) > idBytesMax) {
     throw new CallRefusedError('invalid-id', `id has more than ${idBytesMax} bytes`)

@@ -12,10 +12,10 @@ const states: ReadonlyMap<string, State> = new Map([
   ['not-converged', { tone: 'bad', word: 'not converged' }],
 ])
 
-export const hostStateDisplayOf = (state: string): State =>
+export const toneAndLabelForHostState = (state: string): State =>
   states.get(state) ?? { tone: 'bad', word: 'unknown' }
 
-export function clusterVerdictOf({ well, hosts }: ClusterHealthResponse): StatusSummary {
+export function summarizeClusterHealth({ well, hosts }: ClusterHealthResponse): StatusSummary {
   const all = formatCountedNoun(hosts.length, 'host')
   if (well) {
     const text = hosts.length === 1 ? 'the only host is well' : `all ${all} are well`
@@ -23,9 +23,9 @@ export function clusterVerdictOf({ well, hosts }: ClusterHealthResponse): Status
   }
   const counts = [...Map.groupBy(hosts, ({ state }) => state)].map(
     ([state, { length }]) =>
-      `${length} ${state === 'problems' ? 'with problems' : hostStateDisplayOf(state).word}`,
+      `${length} ${state === 'problems' ? 'with problems' : toneAndLabelForHostState(state).word}`,
   )
-  const isBad = hosts.some(({ state }) => hostStateDisplayOf(state).tone === 'bad')
+  const isBad = hosts.some(({ state }) => toneAndLabelForHostState(state).tone === 'bad')
   return {
     tone: isBad ? 'bad' : 'warn',
     word: 'Not all well',

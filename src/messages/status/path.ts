@@ -12,5 +12,5 @@ export const formatRtt = ({ rttUs }: PathMessage): string =>
   rttUs === 0 ? '' : `${(rttUs / 1_000).toFixed(1)} ms`
 
 /** Formats how long ago a probe was last answered. Empty if none has been. */
-export const formatLastReply = ({ answeredAt }: PathMessage, nowMs: number): string =>
+export const formatTimeSinceLastReply = ({ answeredAt }: PathMessage, nowMs: number): string =>
   answeredAt && `${formatDuration(nowMs - Date.parse(answeredAt))} ago`

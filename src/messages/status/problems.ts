@@ -12,7 +12,7 @@ export interface NestedProblem extends ProblemMessage {
  * total. Without the limit per code, one fault that breaks a thousand routes would push all other problems off the
  * screen.
  */
-export function nestedProblems(
+export function nestProblemsUnderCauses(
   problems: readonly ProblemMessage[],
   atMost: number,
 ): readonly NestedProblem[] {

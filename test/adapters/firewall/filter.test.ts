@@ -1,8 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { addAcceptRulesScript, ownIptablesRulesFor } from '../../../src/adapters/firewall/filter.ts'
+import {
+  ownIptablesChainFor,
+  scriptToAddAcceptRules,
+} from '../../../src/adapters/firewall/filter.ts'
 
-const ours = ownIptablesRulesFor('starling')
+const ours = ownIptablesChainFor('starling')
 
 for (const [targets, inserted] of [
   ['KUBE-SERVICES KUBE-FORWARD other', 'FORWARD 3'],
@@ -18,7 +21,7 @@ for (const [targets, inserted] of [
       ['FORWARD', forward],
       [ours.chain, ['-i b -j ACCEPT', '-o b -j ACCEPT']],
     ])
-    const lines = addAcceptRulesScript({ chains: new Map([['DOCKER-USER', '-']]), rules }, ours, {
+    const lines = scriptToAddAcceptRules({ chains: new Map([['DOCKER-USER', '-']]), rules }, ours, {
       bridge: 'b',
       families: [4],
     })

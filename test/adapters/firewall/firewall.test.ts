@@ -14,20 +14,20 @@ import { until } from '../../../simulations/lab/poll.ts'
 import { createFirewall } from '../../../src/adapters/firewall/firewall.ts'
 import { findFirewallLeftovers } from '../../../src/adapters/firewall/leftovers.ts'
 import {
+  type FirewallCommandRunner,
   ProgramError,
-  type RunFirewallCommand,
   runProgram,
   tryRunProgram,
 } from '../../../src/adapters/firewall/program.ts'
 import { ManagedTable } from '../../../src/adapters/firewall/table.ts'
 import { NftablesListener } from '../../../src/adapters/netlink/nftables-listener.ts'
 import type { DesiredResources } from '../../../src/core/kernel/resources.ts'
-import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
+import { tunnelFilterTable } from '../../../src/core/kernel/tables/guard.ts'
 import type { MasqueradeState } from '../../../src/core/kernel/tables/masquerade.ts'
 import { masqueradeTable } from '../../../src/core/kernel/tables/masquerade.ts'
 import type { OwnNftTableStates } from '../../../src/core/kernel/tables/tables.ts'
 import type { Firewall } from '../../../src/ports/firewall.ts'
-import type { ListenToNftables } from '../../../src/ports/nftables.ts'
+import type { NftListenerFactory } from '../../../src/ports/nftables.ts'
 import { addressOf, prefixOf, realClock } from '../../cli/fake-agent.ts'
 import { ownTables } from '../../product.ts'
 import { rerunInNamespace } from '../netlink/in-namespace.ts'
@@ -39,7 +39,7 @@ async function configure(wanted: HostFirewall, port: Firewall = firewall) {
   const outcomes = await Promise.all([
     port.reconcile({ resource: 'masquerade', table: masqueradeTable, desired: wanted.masquerade }),
     port.reconcile({ resource: 'opening', desired: wanted.opening }),
-    port.reconcile({ resource: 'guard', table: tunnelGuardTable, desired: wanted.guard }),
+    port.reconcile({ resource: 'guard', table: tunnelFilterTable, desired: wanted.guard }),
   ])
   return {
     restored: outcomes.flatMap(({ restored = [] }) => restored),
@@ -92,8 +92,8 @@ let firewall: Firewall
 
 const firewalls: Firewall[] = []
 
-function started(write: RunFirewallCommand = runProgram): Firewall {
-  const listen: ListenToNftables = (handlers) => new NftablesListener(handlers)
+function started(write: FirewallCommandRunner = runProgram): Firewall {
+  const listen: NftListenerFactory = (handlers) => new NftablesListener(handlers)
   const port = createFirewall({ ownTables, name: 'starling', clock: realClock, listen, write })
   firewalls.push(port)
   return port

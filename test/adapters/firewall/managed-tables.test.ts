@@ -7,17 +7,17 @@ import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { afterEach, describe, test } from 'node:test'
 import { until } from '../../../simulations/lab/poll.ts'
-import { childrenOf } from '../../../simulations/lab/processes.ts'
+import { childPidsOf } from '../../../simulations/lab/processes.ts'
 import { createFirewall } from '../../../src/adapters/firewall/firewall.ts'
-import { type RunFirewallCommand, runProgram } from '../../../src/adapters/firewall/program.ts'
+import { type FirewallCommandRunner, runProgram } from '../../../src/adapters/firewall/program.ts'
 import { nativeMonitorPath } from '../../../src/adapters/netlink/monitor.ts'
 import { NftablesListener } from '../../../src/adapters/netlink/nftables-listener.ts'
-import type { TableContents, TableDefinition } from '../../../src/core/kernel/tables/table.ts'
+import type { NftTableContents, NftTableDefinition } from '../../../src/core/kernel/tables/table.ts'
 import type { Firewall } from '../../../src/ports/firewall.ts'
 import { ownTables } from '../../product.ts'
 import { rerunInNamespace } from '../netlink/in-namespace.ts'
 
-const table: TableDefinition<TableContents> = {
+const table: NftTableDefinition<NftTableContents> = {
   name: 'test',
   suffix: '-test',
   part: 'test',
@@ -28,7 +28,7 @@ const inet = 'inet starling-test'
 const bridge = 'bridge starling-test'
 
 /** Admits UDP to port 9 at 127.0.0.1 and at `more`, and counts what it drops for 127.0.0.2. */
-const contentsWith = (more: readonly string[] = []): TableContents => ({
+const contentsWith = (more: readonly string[] = []): NftTableContents => ({
   sets: [
     { name: 'admitted', type: 'type ipv4_addr', elements: ['127.0.0.1', ...more] },
     { name: 'isolated', type: 'type ipv4_addr; counter', elements: ['127.0.0.1', '127.0.0.2'] },
@@ -55,7 +55,7 @@ const addresses = (count: number): string[] =>
 const nft = (script: string): string => execFileSync('nft', [script], { encoding: 'utf8' })
 const listed = (): string[] => nft('list ruleset').split('\n').sort()
 const monitorPid = (): number | undefined =>
-  childrenOf(process.pid).find((pid) =>
+  childPidsOf(process.pid).find((pid) =>
     /nftables/.test(readFileSync(`/proc/${pid}/cmdline`, 'utf8')),
   )
 
@@ -64,7 +64,7 @@ const firewalls: Firewall[] = []
 /** Its clock moves only by the waits, which end at once. */
 function keeper(
   program: string,
-  write: RunFirewallCommand = runProgram,
+  write: FirewallCommandRunner = runProgram,
   buffer: { receiveBytes?: number } = {},
 ) {
   const seen = { scripts: [] as string[], waitsMs: [] as number[], reports: 0, now: 0 }
@@ -204,7 +204,7 @@ function listening(program: string): void {
 
   test('an overflow by its own write leads to no other write, and hides no foreign change', async () => {
     const during = { overflows: false, harm: '' }
-    const overflowing: RunFirewallCommand = async (words, input) => {
+    const overflowing: FirewallCommandRunner = async (words, input) => {
       if (!during.overflows) return runProgram(words, input)
       const pid = monitorPid() ?? Number.NaN
       process.kill(pid, 'SIGSTOP')
@@ -267,7 +267,7 @@ function writing(program: string): void {
   test('with many intervals loses an element without a command for which nft reads them', async () => {
     const { keep, seen } = keeper(program)
     const elements = addresses(10_001)
-    const withBlock = ({ sets, ...rest }: TableContents) => ({
+    const withBlock = ({ sets, ...rest }: NftTableContents) => ({
       ...rest,
       sets: [...sets, { name: 'block', type: 'type ipv4_addr; flags interval', elements }],
     })

@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { parseIptablesChains } from '../../../src/adapters/firewall/iptables-chains.ts'
 import {
-  findForwardBlockage,
-  findInboundBlockage,
-  needsConntrack,
+  findRuleBlockingForwarding,
+  findRuleBlockingInbound,
+  isConntrackNeededForTunnel,
 } from '../../../src/adapters/firewall/survey.ts'
 import { gatewayOf } from '../../../src/core/ip/pool.ts'
 import { prefixOf } from '../../cli/fake-agent.ts'
@@ -51,7 +51,7 @@ test('only rules that let no connection begin count as closed', () => {
     [false, '-m set --match-set allowed src -j ACCEPT'],
   ] as const) {
     assert.equal(
-      findForwardBlockage(dropping('FORWARD', rules), passage) !== undefined,
+      findRuleBlockingForwarding(dropping('FORWARD', rules), passage) !== undefined,
       isClosed,
       rules,
     )
@@ -71,7 +71,7 @@ test('tracking is needed only if a rule for outer packets asks for it', () => {
     [false, `-p udp -m udp --dport 53 -m state --state NEW -j ACCEPT; -i eth0 ${port} -j ACCEPT`],
   ] as const) {
     for (const chain of ['INPUT', 'OUTPUT'])
-      assert.equal(needsConntrack(dropping(chain, rules), 4, 4790), isNeeded, rules)
+      assert.equal(isConntrackNeededForTunnel(dropping(chain, rules), 4, 4790), isNeeded, rules)
   }
 })
 
@@ -89,7 +89,7 @@ test('DNS counts as dropped only if no rule may accept it', () => {
     [false, '-s 172.16.0.0/12 -j ACCEPT'],
     [false, '-m set --match-set allowed src -j ACCEPT'],
   ] as const) {
-    const found = findInboundBlockage(dropping('INPUT', rules), {
+    const found = findRuleBlockingInbound(dropping('INPUT', rules), {
       bridge: 'starling0',
       from: subnet,
       to: gatewayOf(subnet),
@@ -104,7 +104,7 @@ test('dropped DNS is blamed on the rule that drops it, behind a chain like that 
   const queries = { bridge: 'starling0', from: subnet, to: gatewayOf(subnet), port: 53 }
   const local =
     '-j not-local; -A not-local -m addrtype --dst-type LOCAL -j RETURN; -A not-local -j DROP'
-  const blamed = (rules: string) => findInboundBlockage(dropping('INPUT', rules), queries)?.rule
+  const blamed = (rules: string) => findRuleBlockingInbound(dropping('INPUT', rules), queries)?.rule
   assert.match(blamed(local) ?? '', /^policy drop of INPUT/)
   assert.match(blamed(`${local}; -p udp -j REJECT`) ?? '', /-p udp -j REJECT$/)
   assert.equal(blamed(`${local}; -i starling0 -j ACCEPT`), undefined)

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { readlinkSync } from 'node:fs'
 import { describe, it } from 'node:test'
-import type { AgentLimitation } from '../../../src/adapters/host/limitations.ts'
+import type { MissingPrivilege } from '../../../src/adapters/host/limitations.ts'
 import { rerunInNamespace } from '../netlink/in-namespace.ts'
 
 const module = new URL('../../../src/adapters/host/limitations.ts', import.meta.url).pathname
@@ -74,15 +74,15 @@ function isFirst(): boolean {
 }
 
 /** Returns the inability to see processes, as reported by an agent started through `within`. */
-function blindness(...within: string[]): AgentLimitation | undefined {
+function blindness(...within: string[]): MissingPrivilege | undefined {
   return inabilities([ofCtr], within).find(({ code }) => code === 'see-processes')
 }
 
 /** `paths`: the network namespaces of the agent's leases. */
-function inabilities(paths: readonly string[], within: readonly string[]): AgentLimitation[] {
+function inabilities(paths: readonly string[], within: readonly string[]): MissingPrivilege[] {
   const leases = paths.map((path) => ({ witness: { path } }))
-  const program = `import { readLimitations } from ${JSON.stringify(module)}
-    console.log(JSON.stringify(await readLimitations(${JSON.stringify(leases)})))`
+  const program = `import { readMissingPrivileges } from ${JSON.stringify(module)}
+    console.log(JSON.stringify(await readMissingPrivileges(${JSON.stringify(leases)})))`
   const node = [process.execPath, '--input-type=module', '--eval', program]
   return JSON.parse(run('env', '--unset=INVOCATION_ID', ...within, ...node))
 }

@@ -7,7 +7,7 @@ import { once } from 'node:events'
 import { type TestContext, test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
 import { until } from '../../../simulations/lab/poll.ts'
-import { UdpProbes } from '../../../src/adapters/host/udp-probes.ts'
+import { UdpProbeSender } from '../../../src/adapters/host/udp-probes.ts'
 import type { ProbeEvent } from '../../../src/ports/probes.ts'
 import { addressOf, testNode } from '../../core/fixtures.ts'
 
@@ -19,7 +19,7 @@ async function sent(t: TestContext, isTaken = false) {
   await once(other, 'listening')
   const { port } = other.address()
   const events: ProbeEvent[] = []
-  const probes = new UdpProbes(isTaken ? port : 0, (event) => events.push(event))
+  const probes = new UdpProbeSender(isTaken ? port : 0, (event) => events.push(event))
   t.after(() => {
     probes.stop()
     other.close()

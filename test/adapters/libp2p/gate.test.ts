@@ -6,7 +6,11 @@ import { test } from 'node:test'
 import type { MultiaddrConnection } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
 import { PeerRateLimiters, peerRateLimits } from '../../../src/adapters/libp2p/accounts.ts'
-import { ConnectionGate, gateLimits, rateLimitKeyOf } from '../../../src/adapters/libp2p/gate.ts'
+import {
+  ConnectionGate,
+  connectionGateLimits,
+  rateLimitKeyOf,
+} from '../../../src/adapters/libp2p/gate.ts'
 import type { ProblemReport } from '../../../src/core/event.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import { recordOf, testNode } from '../../core/fixtures.ts'
@@ -61,7 +65,7 @@ function world(known: readonly string[] = [], phase = { joins: false }) {
 
 test('half-open connections from one address end oldest first, and do not block others', () => {
   const { knock } = world()
-  const { mostEach } = gateLimits.halfOpen
+  const { mostEach } = connectionGateLimits.halfOpen
   const idle = Array.from({ length: 512 }, () => knock('10.0.1.9'))
   assert.equal(idle.filter(({ aborted }) => !aborted).length, mostEach)
   assert.ok(idle.slice(-mostEach).every(({ aborted }) => !aborted))
@@ -70,7 +74,7 @@ test('half-open connections from one address end oldest first, and do not block 
 
 test('if many addresses take all half-open connections, the one with most loses one', () => {
   const { knock } = world()
-  const { most, mostEach } = gateLimits.halfOpen
+  const { most, mostEach } = connectionGateLimits.halfOpen
   const idle = Array.from({ length: most }, (_, index) =>
     knock(`10.0.2.${Math.floor(index / mostEach)}`),
   )
@@ -81,7 +85,7 @@ test('if many addresses take all half-open connections, the one with most loses 
 
 test('the handshakes of one address are limited, and allowed again later', async () => {
   const { clock, knock } = world()
-  for (let index = 0; index < gateLimits.handshakes.burst; index += 1) {
+  for (let index = 0; index < connectionGateLimits.handshakes.burst; index += 1) {
     knock('10.0.1.9').dispatchEvent(new Event('close'))
   }
   assert.equal(knock('10.0.1.9').aborted, true)
@@ -93,13 +97,13 @@ test('the handshakes of one address are limited, and allowed again later', async
 test('a peer that sends more than a handshake too early is disconnected', () => {
   const { knock, enter } = world()
   const loud = knock('10.0.1.9')
-  loud.socket.emit('data', Buffer.alloc(gateLimits.handshakeBytes))
+  loud.socket.emit('data', Buffer.alloc(connectionGateLimits.handshakeBytes))
   assert.equal(loud.aborted, false)
   loud.socket.emit('data', Buffer.alloc(1))
   assert.equal(loud.aborted, true)
   const proper = knock('10.0.1.9')
   enter(proper, 'p')
-  proper.socket.emit('data', Buffer.alloc(gateLimits.handshakeBytes + 1))
+  proper.socket.emit('data', Buffer.alloc(connectionGateLimits.handshakeBytes + 1))
   assert.equal(proper.aborted, false)
 })
 
@@ -107,9 +111,9 @@ test('a connection that sends too much is read more slowly, and continues', asyn
   const { clock, knock, enter } = world()
   const loud = knock('10.0.1.9')
   enter(loud, 'p')
-  loud.socket.emit('data', Buffer.alloc(gateLimits.bytes.burst))
+  loud.socket.emit('data', Buffer.alloc(connectionGateLimits.bytes.burst))
   assert.equal(loud.socket.isPaused(), false)
-  loud.socket.emit('data', Buffer.alloc(gateLimits.bytes.perMinute / 60))
+  loud.socket.emit('data', Buffer.alloc(connectionGateLimits.bytes.perMinute / 60))
   assert.equal(loud.socket.isPaused(), true)
   await clock.advance(1_000)
   assert.equal(loud.socket.isPaused(), false)
@@ -125,7 +129,7 @@ test('a connection whose bytes cannot be counted is refused', () => {
 
 test('a node may have only a few connections, until one of them ends', () => {
   const { knock, enter } = world()
-  const all = Array.from({ length: gateLimits.ofPeer }, () => knock('10.0.1.9'))
+  const all = Array.from({ length: connectionGateLimits.ofPeer }, () => knock('10.0.1.9'))
   assert.ok(all.every((connection) => enter(connection, 'p')))
   assert.equal(enter(knock('10.0.1.9'), 'p'), false)
   assert.equal(enter(knock('10.0.1.9'), 'q'), true)
@@ -135,7 +139,7 @@ test('a node may have only a few connections, until one of them ends', () => {
 
 test('strangers from one address are limited, the newest lose, and a known node always gets in', () => {
   const { knock, enter } = world(['known'])
-  const { mostEach } = gateLimits.strangers
+  const { mostEach } = connectionGateLimits.strangers
   const crowd = Array.from({ length: mostEach }, (_, index) => {
     const connection = knock('10.0.1.9')
     assert.ok(enter(connection, `stranger-${index}`))

@@ -5,8 +5,8 @@ import { test } from 'node:test'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { InboundMessageQueue } from '../../../src/adapters/libp2p/inbox.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
-import { decodeMessage, encodeMessage, splitDelta } from '../../../src/wire/codec.ts'
-import { nodesInOrder, recordOf } from '../../core/fixtures.ts'
+import { decodeMessage, encodeMessage, splitDeltaMessage } from '../../../src/wire/codec.ts'
+import { nodesInIdOrder, recordOf } from '../../core/fixtures.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
 
 const clock = new ManualClock()
@@ -39,7 +39,7 @@ test('less than 8 MiB wait', () => {
 })
 
 test('only the last part of a delta asks for entries and ends the comparison', () => {
-  const carried = nodesInOrder(5).map((node) => ({
+  const carried = nodesInIdOrder(5).map((node) => ({
     entry: node.seal(recordOf(node)),
     remainMs: Number.POSITIVE_INFINITY,
   }))
@@ -48,7 +48,7 @@ test('only the last part of a delta asks for entries and ends the comparison', (
     { ...delta, carried: carried.slice(0, 4), want: [], last: false },
     { ...delta, carried: carried.slice(4) },
   ]
-  assert.deepEqual(splitDelta(encodeMessage(delta), 4), parts.map(encodeMessage))
-  const [scrap] = splitDelta(encodeMessage(delta).subarray(0, 100), 4)
+  assert.deepEqual(splitDeltaMessage(encodeMessage(delta), 4), parts.map(encodeMessage))
+  const [scrap] = splitDeltaMessage(encodeMessage(delta).subarray(0, 100), 4)
   assert.equal(scrap && decodeMessage(scrap).ok, false)
 })

@@ -54,13 +54,13 @@ export class ExternalRouteWriter {
 }
 
 /** Returns the pid of the monitor, the child process that reads the kernel's notifications. */
-export function monitorPid(parent = process.pid): number | undefined {
+export function kernelMonitorPid(parent = process.pid): number | undefined {
   const children = readFileSync(`/proc/${parent}/task/${parent}/children`, 'utf8').split(' ')
-  const pid = children.find((child) => child !== '' && isMonitor(child))
+  const pid = children.find((child) => child !== '' && isKernelMonitorProcess(child))
   return pid === undefined ? undefined : Number(pid)
 }
 
-export function isMonitor(pid: number | string): boolean {
+export function isKernelMonitorProcess(pid: number | string): boolean {
   try {
     return (
       readFileSync(`/proc/${pid}/cmdline`, 'utf8').match(/starling-monitor|monitor-child/) !== null

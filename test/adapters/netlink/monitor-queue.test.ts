@@ -2,20 +2,20 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { writeAddress } from '../../../src/adapters/netlink/address-message.ts'
+import { encodeAddressChange } from '../../../src/adapters/netlink/address-message.ts'
 import { AddressInterner } from '../../../src/adapters/netlink/interner.ts'
-import { readLink, writeLinkChange } from '../../../src/adapters/netlink/link-message.ts'
+import { decodeLinkMessage, encodeLinkChange } from '../../../src/adapters/netlink/link-message.ts'
 import { MessageWriter, walkMessages } from '../../../src/adapters/netlink/message.ts'
 import {
-  MonitorQueue,
+  KernelNotificationQueue,
   type NotificationBatch,
 } from '../../../src/adapters/netlink/monitor-queue.ts'
-import { readNotifications } from '../../../src/adapters/netlink/notification.ts'
+import { decodeNotifications } from '../../../src/adapters/netlink/notification.ts'
 import {
   headerOnlyMessage,
   NotificationFilter,
 } from '../../../src/adapters/netlink/notification-filter.ts'
-import { writeRouteChange } from '../../../src/adapters/netlink/route-message.ts'
+import { encodeRouteChange } from '../../../src/adapters/netlink/route-message.ts'
 import { messageType } from '../../../src/adapters/netlink/rtnetlink.ts'
 import {
   RouteScopeFilter,
@@ -44,7 +44,7 @@ function route(reported: Reported): Buffer {
   const nextHop = addressOf(reported.via ?? '10.0.1.71')
   const target = { type: 'via', nextHop, ifindex: 3 } as const
   writer.seq = reported.seq ?? 0
-  writeRouteChange(
+  encodeRouteChange(
     writer,
     reported.type === 'add' ? { type: 'add', key, target } : { type: 'remove', key },
     {
@@ -63,7 +63,7 @@ function route(reported: Reported): Buffer {
 function address(action: 'add' | 'remove', text: string): Buffer {
   const writer = new MessageWriter(128)
   const { family, value } = addressOf(text)
-  writeAddress(writer, action, { family, value, length: 24, ifindex: 3, protocol: 83 })
+  encodeAddressChange(writer, action, { family, value, length: 24, ifindex: 3, protocol: 83 })
   return Buffer.from(writer.bytes)
 }
 
@@ -73,7 +73,7 @@ function link(state: 'up' | 'down'): Buffer {
 
 function linkWith(flags: number, mtu = 1500): Buffer {
   const writer = new MessageWriter(128)
-  writeLinkChange(writer, 3, { up: true, mtu })
+  encodeLinkChange(writer, 3, { up: true, mtu })
   const bytes = Buffer.from(writer.bytes)
   bytes.writeUInt32LE(flags, 16 + 8)
   return bytes
@@ -82,7 +82,7 @@ function linkWith(flags: number, mtu = 1500): Buffer {
 /** Passes notifications from the reader to the queue. */
 class GatewayProbe {
   readonly #sieve = new NotificationFilter()
-  readonly #queue = new MonitorQueue()
+  readonly #queue = new KernelNotificationQueue()
 
   watch(watched: readonly string[]): void {
     this.#sieve.order = {
@@ -128,7 +128,7 @@ function textsOf(news: NotificationBatch, watched: readonly string[] = []): stri
   const { protocol } = testRouteScope
   const filter = new RouteScopeFilter(serializeKernelScope(testRouteScope))
   for (const key of watched) filter.watch(key)
-  return readNotifications(news.notifications, {
+  return decodeNotifications(news.notifications, {
     interner: new AddressInterner(),
     filter,
     protocol,
@@ -233,7 +233,7 @@ test('a link has lost its carrier once its routes are dead, not as soon as its d
   const lowerUp = 0x1_0000
   const carriers = [up | running | lowerUp, up | running, up | lowerUp, up].map((flags) => {
     const found: (boolean | undefined)[] = []
-    walkMessages(linkWith(flags), (message) => found.push(readLink(message)?.carrier))
+    walkMessages(linkWith(flags), (message) => found.push(decodeLinkMessage(message)?.carrier))
     return found[0]
   })
   assert.deepEqual(carriers, [true, true, true, false])

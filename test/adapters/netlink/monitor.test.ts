@@ -25,9 +25,9 @@ import {
   eventually,
   hostRouteKeys,
   ip,
-  isMonitor,
+  isKernelMonitorProcess,
+  kernelMonitorPid,
   makeHost,
-  monitorPid,
   prefixOf,
   testRouteScope,
 } from './host.ts'
@@ -67,7 +67,7 @@ function suite(reader: string): void {
     return results.map(({ outcome }) => outcome)
   }
   const pidOfMonitor = () => {
-    const pid = monitorPid()
+    const pid = kernelMonitorPid()
     assert.ok(pid, 'the monitor runs')
     return pid
   }
@@ -176,7 +176,7 @@ function suite(reader: string): void {
     const pid = pidOfMonitor()
     process.kill(pid, 'SIGSTOP')
     await host.kernel.stop()
-    assert.equal(isMonitor(pid), false)
+    assert.equal(isKernelMonitorProcess(pid), false)
   })
 
   test('it ends with its parent, however that ends', async () => {
@@ -187,10 +187,10 @@ function suite(reader: string): void {
     )
     await once(parent.stdout, 'data')
     assert.ok(parent.pid)
-    const pid = monitorPid(parent.pid)
+    const pid = kernelMonitorPid(parent.pid)
     assert.ok(pid)
     parent.kill('SIGKILL')
-    await eventually('the end of the monitor', () => !isMonitor(pid))
+    await eventually('the end of the monitor', () => !isKernelMonitorProcess(pid))
   })
 }
 

@@ -16,8 +16,8 @@ import {
   hostRouteKeys,
   ip,
   ipBatch,
+  kernelMonitorPid,
   makeHost,
-  monitorPid,
   prefixOf,
   testRouteScope,
 } from './host.ts'
@@ -217,7 +217,7 @@ function suite(): void {
 
   test('more own writes than the monitor can hold cost one dump, and it continues to watch', async () => {
     const capacityMax = 40_000
-    const pid = monitorPid()
+    const pid = kernelMonitorPid()
     const keys = hostRouteKeys(capacityMax)
     await apply(keys.map((key) => add(key)))
     await model.log.event('the overrun', (event) => event.type === 'kernel-overrun')
@@ -227,7 +227,7 @@ function suite(): void {
       (change) =>
         change.type === 'route-removed' && change.route.prefix.text === keys[5]?.prefix.text,
     )
-    assert.equal(monitorPid(), pid)
+    assert.equal(kernelMonitorPid(), pid)
     await model.check()
     assert.equal(model.overruns, 1)
   })

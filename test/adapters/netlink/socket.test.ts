@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { writeLinkQuery } from '../../../src/adapters/netlink/link-message.ts'
+import { encodeLinkQuery } from '../../../src/adapters/netlink/link-message.ts'
 import { MessageWriter } from '../../../src/adapters/netlink/message.ts'
 import { type NetlinkRequestBatch, RequestSocket } from '../../../src/adapters/netlink/socket.ts'
 
@@ -10,7 +10,7 @@ function dump(socket: RequestSocket, visit: NetlinkRequestBatch['visit']): Promi
   const writer = new MessageWriter(64)
   const seq = socket.reserve(1)
   writer.seq = seq
-  writeLinkQuery(writer)
+  encodeLinkQuery(writer)
   return socket.exchange({ bytes: writer.bytes, firstSeq: seq, lastSeq: seq, visit })
 }
 

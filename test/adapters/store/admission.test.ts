@@ -5,7 +5,11 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, it } from 'node:test'
 import { loadAdmissionConfig } from '../../../src/adapters/store/admission.ts'
-import { formatCredential, formatOperatorKey, formatToken } from '../../../src/wire/credential.ts'
+import {
+  formatCredential,
+  formatJoinToken,
+  formatOperatorKey,
+} from '../../../src/wire/credential.ts'
 import { certificateFor, operatorKeyPair, testJoinToken } from '../../core/admission/operator.ts'
 import { testClusterName, testNode } from '../../core/fixtures.ts'
 import { textEncodings } from '../../wire/files/text-encodings.ts'
@@ -42,7 +46,7 @@ describe('the papers of a node', () => {
         await writeFile(certificateFile, save(`# h1\n${formatCredential(certificate)}\n`))
         assert.deepEqual(await admitted({ certificateFile }), certificate)
         const joinTokenFile = join(directory, 'token')
-        await writeFile(joinTokenFile, save(`"${formatToken(testJoinToken(1))}" \n`))
+        await writeFile(joinTokenFile, save(`"${formatJoinToken(testJoinToken(1))}" \n`))
         assert.ok((await admitted({ joinTokenFile })) instanceof Uint8Array)
       }))
   }

@@ -3,12 +3,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
-  decodeKnownEntries,
+  decodeCachedNodeEntries,
   decodeOwnState,
   decodeStateFile,
   encodeStateFile,
-  knownEntriesMax,
-  packKnownEntries,
+  maxCachedNodeEntries,
+  packCachedNodeEntries,
   packOwnState,
 } from '../../../src/adapters/store/frame.ts'
 import { credentialLimits } from '../../../src/core/admission/credential.ts'
@@ -25,7 +25,7 @@ import { decodeEntry, decodeMessage, encodeMessage } from '../../../src/wire/cod
 import { anyEntry, anyPrefix } from '../../core/arbitraries.ts'
 import { addressOf, claimOf, recordOf, testNode } from '../../core/fixtures.ts'
 import { fc } from '../../seed.ts'
-import { anyBodyBy } from '../../wire/arbitraries.ts'
+import { anyEntryBodyBy } from '../../wire/arbitraries.ts'
 
 const self = testNode(1)
 
@@ -40,7 +40,7 @@ function stored(contents: unknown): unknown {
 test('every body within its limits fits an envelope, a message and the state files', () => {
   fc.assert(
     fc.property(
-      anyBodyBy(self.id),
+      anyEntryBodyBy(self.id),
       fc.nat(),
       fc.array(anyPrefix),
       (body, incarnation, announced) => {
@@ -50,7 +50,7 @@ test('every body within its limits fits an envelope, a message and the state fil
         const carried = [{ entry, remainMs }]
         const message = { type: 'delta', carried, want: [], last: true } as const
         assert.deepEqual(decodeMessage(encodeMessage(message)), { ok: true, value: message })
-        assert.deepEqual(decodeKnownEntries(stored(packKnownEntries(carried))), carried)
+        assert.deepEqual(decodeCachedNodeEntries(stored(packCachedNodeEntries(carried))), carried)
         const extras = announced.slice(0, recordLimits.extras)
         const credentials = body.certificate
           ? { credentials: [body.certificate, body.certificate] }
@@ -115,7 +115,7 @@ test("a record set can always be stored and sent within its readers' limits", ()
         set.merge({ entry, remainMs: isRecord ? Number.POSITIVE_INFINITY : remainMs }, 0)
       }
       const all = set.allCarried(0)
-      assert.deepEqual(decodeKnownEntries(stored(packKnownEntries(all))), all)
+      assert.deepEqual(decodeCachedNodeEntries(stored(packCachedNodeEntries(all))), all)
       const empty = new RecordMap(60_000)
       for (const summary of answerBucketDigests(empty, set.buckets)) {
         assert.ok(decodeMessage(encodeMessage(summary)).ok)
@@ -135,10 +135,13 @@ test('a list of known nodes at its limit is read whole, and a longer one as far 
   const one = self.seal(recordOf(self))
   const another = testNode(2).seal(recordOf(testNode(2)))
   const item = { entry: one, remainMs: Number.POSITIVE_INFINITY }
-  const full = Array.from({ length: knownEntriesMax }, () => item)
+  const full = Array.from({ length: maxCachedNodeEntries }, () => item)
   const beyond = [...full, { ...item, entry: another }]
-  const packed = packKnownEntries(full)
-  assert.equal(decodeKnownEntries(packed).length, knownEntriesMax)
-  assert.deepEqual(packKnownEntries(beyond), packed)
-  assert.equal(decodeKnownEntries([...(packed as unknown[]), 'nonsense']).length, knownEntriesMax)
+  const packed = packCachedNodeEntries(full)
+  assert.equal(decodeCachedNodeEntries(packed).length, maxCachedNodeEntries)
+  assert.deepEqual(packCachedNodeEntries(beyond), packed)
+  assert.equal(
+    decodeCachedNodeEntries([...(packed as unknown[]), 'nonsense']).length,
+    maxCachedNodeEntries,
+  )
 })

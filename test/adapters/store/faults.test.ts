@@ -10,11 +10,11 @@ import { describe, it } from 'node:test'
 import { until } from '../../../simulations/lab/poll.ts'
 import { loadOrCreateIdentity } from '../../../src/adapters/store/identity.ts'
 import { openStore } from '../../../src/adapters/store/store.ts'
-import { selfKeys } from '../../conformance/store.ts'
+import { ownKeyPair } from '../../conformance/store.ts'
 import {
   collectProcessOutput,
-  spawnWriter,
-  spawnWriterOnTmpfs,
+  spawnStoreWriter,
+  spawnStoreWriterOnTmpfs,
   withTempDirectory,
 } from './scratch.ts'
 
@@ -23,12 +23,12 @@ describe('store under kill -9', () => {
     withTempDirectory(async (directory) => {
       let durable = 0
       for (let round = 0; round < 8; round += 1) {
-        const writer = spawnWriter('loop', directory)
+        const writer = spawnStoreWriter('loop', directory)
         durable = await killAfter(writer, { writes: 1 + round * 3, before: durable })
         const keys = await loadOrCreateIdentity(directory, () =>
           assert.fail('a new identity was made'),
         )
-        assert.equal(keys.id, selfKeys.id)
+        assert.equal(keys.id, ownKeyPair.id)
         const store = await openStore(directory, keys.id)
         const { own } = await store.load()
         assert.ok(
@@ -44,13 +44,16 @@ describe('store under kill -9', () => {
     withTempDirectory(async (scratch) => {
       for (let round = 0; round < 6; round += 1) {
         const directory = join(scratch, String(round))
-        const writer = spawnWriter('loop', directory)
+        const writer = spawnStoreWriter('loop', directory)
         // No pause, so that the writer is killed while it is still starting.
         const hasBegun = async () => (await readdir(scratch)).includes(String(round))
         await until('the writer makes its directory', hasBegun, 60_000, { pauseMs: 0 })
         writer.kill('SIGKILL')
         await once(writer, 'close')
-        assert.equal((await loadOrCreateIdentity(directory, () => selfKeys.seed)).id, selfKeys.id)
+        assert.equal(
+          (await loadOrCreateIdentity(directory, () => ownKeyPair.seed)).id,
+          ownKeyPair.id,
+        )
       }
     }))
 })
@@ -59,7 +62,7 @@ describe('store on a disk that fails', () => {
   it('says what to do if the filesystem is read-only', () =>
     withTempDirectory(async (directory) => {
       const output = await collectProcessOutput(
-        spawnWriterOnTmpfs({ options: 'size=1m,ro', mode: 'once' }, directory),
+        spawnStoreWriterOnTmpfs({ options: 'size=1m,ro', mode: 'once' }, directory),
       )
       assert.match(output, /^identity: unwritable: .*identity cannot be written \(EROFS\): mount/m)
       assert.match(output, /^own: unwritable: .*own cannot be written \(EROFS\)/m)
@@ -68,7 +71,7 @@ describe('store on a disk that fails', () => {
   it('says what to do if the disk is full, and continues with what fits', () =>
     withTempDirectory(async (directory) => {
       const output = await collectProcessOutput(
-        spawnWriterOnTmpfs({ options: 'size=64k', mode: 'once' }, directory),
+        spawnStoreWriterOnTmpfs({ options: 'size=64k', mode: 'once' }, directory),
       )
       assert.match(output, /^known: unwritable: .*known cannot be written \(ENOSPC\): free space/m)
       for (const step of ['identity', 'own', 'own again']) {
@@ -79,7 +82,7 @@ describe('store on a disk that fails', () => {
 
   it('says what to do if it has no permission', () =>
     withTempDirectory(async (directory) => {
-      const output = await collectProcessOutput(spawnWriter('unprivileged', directory))
+      const output = await collectProcessOutput(spawnStoreWriter('unprivileged', directory))
       assert.match(output, /^identity: unwritable: .*identity cannot be written \(EACCES\): give/m)
       assert.match(output, /^own: unwritable: /m)
     }))

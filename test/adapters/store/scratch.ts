@@ -20,11 +20,11 @@ export async function withTempDirectory<T>(use: (directory: string) => Promise<T
 const writer = fileURLToPath(new URL('./writer.ts', import.meta.url))
 
 /** Starts a process that writes into `directory`. See writer.ts for the modes. */
-export const spawnWriter = (mode: string, directory: string): ChildProcess =>
+export const spawnStoreWriter = (mode: string, directory: string): ChildProcess =>
   spawn(process.execPath, [writer, mode, directory], { stdio: ['ignore', 'pipe', 'inherit'] })
 
-/** Like `spawnWriter`, but on a tmpfs that is mounted at `directory` for that process only. */
-export const spawnWriterOnTmpfs = (
+/** Like `spawnStoreWriter`, but on a tmpfs that is mounted at `directory` for that process only. */
+export const spawnStoreWriterOnTmpfs = (
   mount: { readonly options: string; readonly mode: string },
   directory: string,
 ): ChildProcess =>

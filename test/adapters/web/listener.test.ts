@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { request } from 'node:http'
 import { connect } from 'node:net'
 import { after, before, describe, test } from 'node:test'
-import { startHttpServer, WebError } from '../../../src/adapters/web/listener.ts'
+import { HttpListenError, startHttpServer } from '../../../src/adapters/web/listener.ts'
 import type { ClosableListener } from '../../../src/ports/listener.ts'
 import { freePort } from '../free-port.ts'
 
@@ -80,7 +80,7 @@ test('reports a port in use, with the setting to change', async () => {
   await assert.rejects(
     startHttpServer(endpoint(port), '--metrics-listen', () => {}),
     (thrown) =>
-      thrown instanceof WebError &&
+      thrown instanceof HttpListenError &&
       /EADDRINUSE.*set --metrics-listen to another one/.test(thrown.message),
   )
 })

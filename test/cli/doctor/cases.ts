@@ -27,7 +27,7 @@ export const filterTableFacts = (...lines: readonly string[]) => ({
   ]),
 })
 
-export function testChecks<Known extends DoctorFacts>(
+export function registerDoctorCheckTests<Known extends DoctorFacts>(
   checks: readonly DoctorCheck<Known>[],
   sound: () => Known,
   cases: readonly DoctorCase<Known>[],

@@ -10,7 +10,12 @@ import { allChecks, runChecks as diagnoseBy, worstVerdict } from '../../../src/c
 import { loadFeatureChecks } from '../../../src/cli/feature.ts'
 import { features } from '../../../src/features/features.ts'
 import { prefixOf } from '../fake-agent.ts'
-import { type DoctorCase, filterTableFacts, testChecks, unreadableFact } from './cases.ts'
+import {
+  type DoctorCase,
+  filterTableFacts,
+  registerDoctorCheckTests,
+  unreadableFact,
+} from './cases.ts'
 import { agentFacts, doctorSettings, healthyFacts, hostRouteOf } from './facts.ts'
 
 const sysctls = (...changed: readonly (readonly [string, string | undefined])[]) => ({
@@ -602,7 +607,7 @@ const linesOf = (code: string, change: Partial<DoctorFacts>): readonly ReportLin
   diagnose({ ...healthyFacts(), ...change }).filter((line) => line.code === code)
 
 describe('the doctor', () => {
-  testChecks(baseChecks, healthyFacts, cases)
+  registerDoctorCheckTests(baseChecks, healthyFacts, cases)
 
   test('has one code for each check', () => {
     assert.equal(new Set(checks.map(({ code }) => code)).size, checks.length)

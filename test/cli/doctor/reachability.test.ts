@@ -5,7 +5,7 @@ import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
 import { describe, test } from 'node:test'
 import { parseIpRoutes } from '../../../src/adapters/doctor/routes.ts'
-import type { Reachability } from '../../../src/cli/doctor/check.ts'
+import type { GatewayReachability } from '../../../src/cli/doctor/check.ts'
 import { guessUplink } from '../../../src/cli/doctor/gather.ts'
 import { probeGateways, randomSample } from '../../../src/cli/doctor/reachability.ts'
 import { parseSeedEndpoint } from '../../../src/wire/seed.ts'
@@ -26,7 +26,7 @@ describe('a thousand gateways', () => {
     })),
     peers: [peer],
   }
-  const ask = async (port: number, all: boolean): Promise<Reachability> => {
+  const ask = async (port: number, all: boolean): Promise<GatewayReachability> => {
     const reachability = await probeGateways(thousand, port, all)
     assert.ok(typeof reachability !== 'string')
     return reachability

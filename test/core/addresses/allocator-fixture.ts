@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { LeaseTable } from '../../../simulations/sim/lease-table.ts'
 import { Ipam } from '../../../src/core/addresses/ipam.ts'
 import type {
-  Attachment,
+  ContainerAttachment,
   LeaseChange,
   LeaseRequest,
   StoredLeases,
@@ -181,7 +181,7 @@ export class AllocatorFixture {
   }
 }
 
-export const attachmentOf = (id: string): Attachment => ({
+export const attachmentOf = (id: string): ContainerAttachment => ({
   door: 'cni',
   network: 'pods',
   id,

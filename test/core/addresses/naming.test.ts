@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import { clusterDomain, containerDnsNames, toDnsNames } from '../../../src/core/addresses/naming.ts'
-import { explicitAliases } from '../../../src/core/addresses/workload.ts'
+import { userDefinedAliases } from '../../../src/core/addresses/workload.ts'
 import { fc } from '../../seed.ts'
 
 for (const [text, name] of [
@@ -42,7 +42,7 @@ it('aliases belong to the project, and the short id is no name', () => {
     containerDnsNames({
       name,
       project,
-      aliases: explicitAliases(given, { id: '4f2a9c0011223344', name, project }),
+      aliases: userDefinedAliases(given, { id: '4f2a9c0011223344', name, project }),
     })
   assert.deepEqual(naming('shop-db-1', aliases, 'shop'), {
     names: ['shop-db-1', 'db.shop', 'sql.shop'],

@@ -3,20 +3,20 @@
 import type { Certificate } from '../../../src/core/admission/credential.ts'
 import type { AdmissionConfig } from '../../../src/core/config.ts'
 import {
-  certifyWithToken,
   createCredentialVerifier,
+  createJoinToken,
   type JoinToken,
-  makeToken,
   signCertificate,
+  signCertificateWithJoinToken,
   signRevocation,
 } from '../../../src/wire/credential.ts'
 import { keyPairFromSeed } from '../../../src/wire/signature.ts'
 import { type NodeFixture, testClusterName } from '../fixtures.ts'
 
 export const operatorKeyPair = keyPairFromSeed(new Uint8Array(32).fill(200))
-export const untrustedOperator = keyPairFromSeed(new Uint8Array(32).fill(201))
+export const untrustedOperatorKeyPair = keyPairFromSeed(new Uint8Array(32).fill(201))
 
-export const readTestCredential = createCredentialVerifier([operatorKeyPair.publicKey])
+export const verifyTestCredential = createCredentialVerifier([operatorKeyPair.publicKey])
 
 type Content = Omit<Certificate, 'kind' | 'token'>
 
@@ -47,14 +47,14 @@ export const testJoinToken = (
   number: number,
   more: { names?: string; notAfterMs?: number } = {},
 ): JoinToken =>
-  makeToken(
+  createJoinToken(
     { cluster: testClusterName, serial: 1, names: more.names ?? '*', notAfterMs: more.notAfterMs },
     operatorKeyPair,
     new Uint8Array(32).fill(number),
   )
 
 export const certificateFromToken = (token: JoinToken, node: NodeFixture): Uint8Array =>
-  certifyWithToken(token, node.id, node.name)
+  signCertificateWithJoinToken(token, node.id, node.name)
 
 /**
  * Returns the settings for a cluster that admits only nodes with a certificate from the operator. Omit `certificate`
@@ -65,7 +65,7 @@ export const signedAdmissionConfig = (
 ): { admission: AdmissionConfig } => ({
   admission: {
     mode: 'signed',
-    read: readTestCredential,
+    read: verifyTestCredential,
     listen: [],
     ...(certificate ? { certificate } : {}),
   },

@@ -7,17 +7,17 @@ import { tombstoneOf as endOf, isRecord } from '../../../src/core/records/record
 import {
   certificateFor,
   certificateFromToken,
-  readTestCredential,
   revocationOf,
   signedAdmissionConfig,
   testJoinToken,
-  untrustedOperator,
+  untrustedOperatorKeyPair,
+  verifyTestCredential,
 } from '../admission/operator.ts'
 import {
   addressOf,
   claimOf,
   type NodeFixture,
-  nodesInOrder,
+  nodesInIdOrder,
   prefixOf,
   recordOf,
   testNode,
@@ -25,7 +25,7 @@ import {
 } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
-const [a, b, c, d] = nodesInOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
+const [a, b, c, d] = nodesInIdOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
 const day = 24 * 3_600_000
 /** The harness starts at this time. */
 const wallMs = 1_700_000_000_000
@@ -95,7 +95,10 @@ describe('a cluster of certified nodes', () => {
     for (const [why, record] of [
       ['no-certificate', plain],
       ['forged', { ...plain, certificate: tampered(certificateFor(b)) }],
-      ['foreign-operator', { ...plain, certificate: certificateFor(b, {}, untrustedOperator) }],
+      [
+        'foreign-operator',
+        { ...plain, certificate: certificateFor(b, {}, untrustedOperatorKeyPair) },
+      ],
       ['foreign-cluster', { ...plain, certificate: certificateFor(b, { cluster: 'other' }) }],
       ['other-node', { ...plain, certificate: certificateFor(c) }],
       ['malformed', { ...plain, certificate: new Uint8Array([1, 2, 3]) }],
@@ -334,11 +337,11 @@ describe('a node without a certificate', () => {
     for (const [code, credential] of [
       ['other-node', certificateFor(a)],
       ['wrong-name', certificateFor(b, { name: 'else' })],
-      ['foreign-operator', certificateFor(b, {}, untrustedOperator)],
+      ['foreign-operator', certificateFor(b, {}, untrustedOperatorKeyPair)],
       ['foreign-cluster', certificateFor(b, { cluster: 'other' })],
       ['expired', certificateFor(b, { notAfterMs: wallMs - 2 * day })],
       ['malformed', new Uint8Array([7])],
-      ['foreign-operator', revocationOf(a, 2, untrustedOperator)],
+      ['foreign-operator', revocationOf(a, 2, untrustedOperatorKeyPair)],
     ] as const) {
       assert.equal(asked(testCluster, host, { type: 'install', credentials: [credential] }), code)
     }
@@ -517,7 +520,7 @@ describe('a revocation', () => {
       peer: b.id,
       message: {
         type: 'papers',
-        credentials: [revocationOf(b, 9, untrustedOperator), new Uint8Array(3)],
+        credentials: [revocationOf(b, 9, untrustedOperatorKeyPair), new Uint8Array(3)],
       },
     })
     table.settle()
@@ -565,7 +568,7 @@ describe('a join token', () => {
     )
     const [first, second] = hosts as [TestHost, TestHost]
     assert.equal(first.routes.length, 1)
-    const credential = readTestCredential(certificateFromToken(token, b))
+    const credential = verifyTestCredential(certificateFromToken(token, b))
     assert.ok(
       typeof credential === 'object' && credential.kind === 'certificate' && credential.token,
     )
@@ -607,7 +610,7 @@ describe('what an operator sees', () => {
 
   it('warns that admission is open if the internet can reach it', () => {
     const open = (listen: string) => ({
-      admission: { mode: 'open' as const, read: readTestCredential, listen: [addressOf(listen)] },
+      admission: { mode: 'open' as const, read: verifyTestCredential, listen: [addressOf(listen)] },
     })
     const testCluster = new TestCluster()
     assert.deepEqual(codes(testCluster.running(a, open('0.0.0.0'))), [])

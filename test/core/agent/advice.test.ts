@@ -5,10 +5,10 @@ import { describe, it } from 'node:test'
 import type { CommandResult } from '../../../src/core/effect.ts'
 import type { Command } from '../../../src/core/event.ts'
 import { messages } from '../../product.ts'
-import { type NodeFixture, nodesInOrder } from '../fixtures.ts'
+import { type NodeFixture, nodesInIdOrder } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
-const [a, b, c, d] = nodesInOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
+const [a, b, c, d] = nodesInIdOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
 
 function cluster(
   testCluster: TestCluster,

@@ -5,7 +5,7 @@ import { describe, it } from 'node:test'
 import {
   claimOf,
   type NodeFixture,
-  nodesInOrder,
+  nodesInIdOrder,
   poolOf,
   prefixOf,
   recordOf,
@@ -14,7 +14,7 @@ import {
 } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
-const [a, b, c, d] = nodesInOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
+const [a, b, c, d] = nodesInIdOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
 
 /** Starts all hosts at the same moment, each connected to each other. */
 function together(
@@ -123,7 +123,7 @@ describe('agents that start at the same moment', () => {
   for (const count of [2, 3, 16, 40]) {
     it(`get ${count} subnets, the lowest ones, and routes to all others`, () => {
       const cluster = new TestCluster(count)
-      const hosts = together(cluster, nodesInOrder(count))
+      const hosts = together(cluster, nodesInIdOrder(count))
       cluster.pass(5_000)
       assert.deepEqual(
         new Set(claimsOf(hosts)),
@@ -144,7 +144,7 @@ describe('agents that start at the same moment', () => {
 
   it('write nothing more once they have settled', () => {
     const cluster = new TestCluster()
-    const hosts = together(cluster, nodesInOrder(8))
+    const hosts = together(cluster, nodesInIdOrder(8))
     cluster.pass(5_000)
     const before = hosts.map((host) => [host.writes.length, host.of('publish').length])
     cluster.pass(60_000)

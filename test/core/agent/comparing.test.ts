@@ -6,7 +6,7 @@ import type { Entry } from '../../../src/core/records/record.ts'
 import {
   claimOf,
   type NodeFixture,
-  nodesInOrder,
+  nodesInIdOrder,
   prefixOf,
   recordOf,
   testNode,
@@ -14,7 +14,7 @@ import {
 } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
-const [a, b, c] = nodesInOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
+const [a, b, c] = nodesInIdOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
 
 const sent = (hosts: readonly TestHost[]) =>
   hosts.reduce((sum, host) => sum + host.of('send').length, 0)
@@ -75,7 +75,7 @@ describe('agents that compare', () => {
 
   it('know within three seconds that all peers agree, even if each is connected to few', () => {
     const cluster = new TestCluster()
-    const hosts = nodesInOrder(40).map((node) => cluster.host(node, { seeded: true }))
+    const hosts = nodesInIdOrder(40).map((node) => cluster.host(node, { seeded: true }))
     for (const host of hosts) host.start()
     cluster.pass(100)
     for (const [index, host] of hosts.entries()) {
@@ -210,7 +210,7 @@ describe('the verdict on gossip', () => {
 })
 
 it('a new peer is asked again each second, however long an earlier one has not answered', () => {
-  const [self, mute, late] = nodesInOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
+  const [self, mute, late] = nodesInIdOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
   const cluster = new TestCluster()
   const host = cluster.running(self, { timing: { antiEntropyMs: 600_000 } })
   cluster.pass(3_000)

@@ -8,7 +8,7 @@ import { recordLimits } from '../../../src/core/records/record.ts'
 import {
   claimOf,
   type NodeFixture,
-  nodesInOrder,
+  nodesInIdOrder,
   prefixOf,
   recordOf,
   testNode,
@@ -67,7 +67,7 @@ const problemsOf = (host: TestHost): string[] => host.agent.view().problems.map(
 describe('a claim that pretends to be first', () => {
   it('takes nothing from a holder that had routes for a minute', () => {
     const testCluster = new TestCluster()
-    const hosts = cluster(testCluster, nodesInOrder(4), minute)
+    const hosts = cluster(testCluster, nodesInIdOrder(4), minute)
     const [victim] = hosts as [TestHost]
     const before = stateOf(hosts)
     for (const host of hosts) host.receive(thief(stranger, victim))
@@ -83,7 +83,7 @@ describe('a claim that pretends to be first', () => {
 
   it('takes nothing from a holder whose agent is down either', () => {
     const testCluster = new TestCluster()
-    const hosts = cluster(testCluster, nodesInOrder(4), minute)
+    const hosts = cluster(testCluster, nodesInIdOrder(4), minute)
     const [victim, ...others] = hosts as [TestHost, ...TestHost[]]
     for (const other of others) testCluster.cut(victim, other)
     for (const host of others) host.receive(thief(stranger, victim))
@@ -100,7 +100,10 @@ describe('a claim that pretends to be first', () => {
 
   it('is made known to the holder as ended, before the witnesses fall silent', () => {
     const testCluster = new TestCluster()
-    const [victim, witness] = cluster(testCluster, nodesInOrder(3), minute) as [TestHost, TestHost]
+    const [victim, witness] = cluster(testCluster, nodesInIdOrder(3), minute) as [
+      TestHost,
+      TestHost,
+    ]
     const claim = thief(stranger, victim)
     witness.receive(claim)
     testCluster.pass(decidedMs)
@@ -120,7 +123,7 @@ describe('a claim that pretends to be first', () => {
 
   it('takes nothing even if others support it, while those are fewer than the hosts', () => {
     const testCluster = new TestCluster()
-    const hosts = cluster(testCluster, nodesInOrder(5), minute)
+    const hosts = cluster(testCluster, nodesInIdOrder(5), minute)
     const [victim] = hosts as [TestHost]
     const before = stateOf(hosts)
     const prefix = prefixOf(victim.claims[0] ?? '')
@@ -135,7 +138,7 @@ describe('a claim that pretends to be first', () => {
 
   it('takes nothing after all agents were restarted, one after another', () => {
     const testCluster = new TestCluster()
-    const hosts = cluster(testCluster, nodesInOrder(3), minute)
+    const hosts = cluster(testCluster, nodesInIdOrder(3), minute)
     const [victim] = hosts as [TestHost]
     const held = victim.claims
     for (const host of hosts) {
@@ -150,7 +153,7 @@ describe('a claim that pretends to be first', () => {
 
   it('costs each host few records, however often it changes', () => {
     const testCluster = new TestCluster()
-    const hosts = cluster(testCluster, nodesInOrder(4), minute)
+    const hosts = cluster(testCluster, nodesInIdOrder(4), minute)
     const published = () => hosts.reduce((sum, host) => sum + host.of('publish').length, 0)
     const before = published()
     for (let seqno = 1; seqno <= 120; seqno += 1) {
@@ -166,7 +169,7 @@ describe('a claim that pretends to be first', () => {
 
   it('is no longer reported or contested once it is withdrawn', () => {
     const testCluster = new TestCluster()
-    const hosts = cluster(testCluster, nodesInOrder(3), minute)
+    const hosts = cluster(testCluster, nodesInIdOrder(3), minute)
     const [victim] = hosts as [TestHost]
     const entry = thief(stranger, victim)
     for (const host of hosts) host.receive(entry)
@@ -188,7 +191,7 @@ describe('a claim that pretends to be first', () => {
 
   it('takes a subnet that nobody had seen held for long', () => {
     const testCluster = new TestCluster()
-    const hosts = cluster(testCluster, nodesInOrder(3), 0)
+    const hosts = cluster(testCluster, nodesInIdOrder(3), 0)
     const newest = hosts.at(-1) as TestHost
     const held = newest.claims[0] ?? ''
     for (const host of hosts) host.receive(thief(stranger, newest))
@@ -199,7 +202,7 @@ describe('a claim that pretends to be first', () => {
 
   it('takes no further subnets either if it claims more than a record can hold', () => {
     const testCluster = new TestCluster()
-    const [one, two] = cluster(testCluster, nodesInOrder(2), 0) as [TestHost, TestHost]
+    const [one, two] = cluster(testCluster, nodesInIdOrder(2), 0) as [TestHost, TestHost]
     const count = recordLimits.witnessed + 8
     const subnets = Array.from({ length: count }, (_, index) => subnetAt(index))
     const holders = Array.from({ length: count }, (_, index) => testNode(1_000 + index))
@@ -224,7 +227,7 @@ describe('a claim that pretends to be first', () => {
 describe('two clusters that never met', () => {
   function joined(sizes: readonly [number, number], heldMs: number) {
     const testCluster = new TestCluster()
-    const nodes = nodesInOrder(sizes[0] + sizes[1])
+    const nodes = nodesInIdOrder(sizes[0] + sizes[1])
     const halves = [nodes.slice(0, sizes[0]), nodes.slice(sizes[0])].map((half) =>
       cluster(testCluster, half, heldMs),
     ) as [TestHost[], TestHost[]]
@@ -260,7 +263,7 @@ describe('two clusters that never met', () => {
 
   it('agree within seconds if both are young', () => {
     const testCluster = new TestCluster()
-    const nodes = nodesInOrder(4)
+    const nodes = nodesInIdOrder(4)
     const one = cluster(testCluster, nodes.slice(0, 2), 0)
     const two = cluster(testCluster, nodes.slice(2), 0)
     testCluster.connectAll()
@@ -272,7 +275,7 @@ describe('two clusters that never met', () => {
 describe('the two sides of a partition', () => {
   it('that accepted newcomers agree within seconds on the claim that most others saw', () => {
     const testCluster = new TestCluster()
-    const hosts = cluster(testCluster, nodesInOrder(7), minute)
+    const hosts = cluster(testCluster, nodesInIdOrder(7), minute)
     const sides: [TestHost[], TestHost[]] = [hosts.slice(0, 2), hosts.slice(2)]
     for (const a of sides[0]) for (const b of sides[1]) testCluster.cut(a, b)
     // The newcomer on the smaller side is older.

@@ -6,7 +6,7 @@ import type { Entry } from '../../../src/core/records/record.ts'
 import {
   claimOf,
   type NodeFixture,
-  nodesInOrder,
+  nodesInIdOrder,
   prefixOf,
   recordOf,
   testNode,
@@ -14,7 +14,7 @@ import {
 } from '../fixtures.ts'
 import { type DeliveryFaults, TestCluster, type TestHost } from './harness.ts'
 
-const [a, b, c, d] = nodesInOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
+const [a, b, c, d] = nodesInIdOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
 
 interface Scene {
   readonly name: string

@@ -4,12 +4,16 @@ import assert from 'node:assert/strict'
 import { describe, it, mock } from 'node:test'
 import type { CommandResult } from '../../../src/core/effect.ts'
 import type { Command } from '../../../src/core/event.ts'
-import { tombstoneOf as endOf, isRecord, versionLimits } from '../../../src/core/records/record.ts'
+import {
+  tombstoneOf as endOf,
+  isRecord,
+  versionNumberLimits,
+} from '../../../src/core/records/record.ts'
 import { decodeEntry } from '../../../src/wire/codec.ts'
 import {
   claimOf,
   type NodeFixture,
-  nodesInOrder,
+  nodesInIdOrder,
   prefixOf,
   recordOf,
   testNode,
@@ -17,7 +21,7 @@ import {
 } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
-const [a, b, c, d] = nodesInOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
+const [a, b, c, d] = nodesInIdOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
 
 /** Creates hosts that know each other. The first has subnet 0, the second subnet 1, and so on. */
 function cluster(
@@ -321,7 +325,7 @@ describe('an eviction', () => {
     const host = testCluster.running(a)
     testCluster.pass(5_000)
     const [subnet = ''] = host.claims
-    const top = recordOf(c, { claims: [claimOf(subnet, { fence: versionLimits.fence })] })
+    const top = recordOf(c, { claims: [claimOf(subnet, { fence: versionNumberLimits.fence })] })
     const known = [{ entry: c.seal(tombstoneOf(top)), remainMs: 1_000_000 }]
     host.stored = { ...host.stored, known }
     host.restart()
@@ -463,7 +467,7 @@ for (const [what, name, endedMs] of [
   ['lost its address to another one', 'other', 100_000],
 ] as const) {
   it(`a node whose host ${what} is reported with both names, and ended`, () => {
-    const [a, b, c, d] = nodesInOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
+    const [a, b, c, d] = nodesInIdOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
     const testCluster = new TestCluster()
     const hosts = [a, b, c].map((node) => testCluster.running(node))
     const [first, second, third] = hosts as [TestHost, TestHost, TestHost]

@@ -3,13 +3,13 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { FirewallConfig } from '../../../src/core/config.ts'
-import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
+import { tunnelFilterTable } from '../../../src/core/kernel/tables/guard.ts'
 import { masqueradeTable } from '../../../src/core/kernel/tables/masquerade.ts'
 import {
   addressOf,
   claimOf,
   type NodeFixture,
-  nodesInOrder,
+  nodesInIdOrder,
   prefixOf,
   recordOf,
   testNode,
@@ -17,7 +17,7 @@ import {
 } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
-const [a, b] = nodesInOrder(2) as [NodeFixture, NodeFixture]
+const [a, b] = nodesInIdOrder(2) as [NodeFixture, NodeFixture]
 
 const masquerading: FirewallConfig = {
   masquerades: true,
@@ -59,7 +59,7 @@ describe('a firewall that is not configured', () => {
     first.push({ type: 'firewall-changed' })
     first.command({ type: 'purge' })
     table.pass(100_000)
-    for (const table of [masqueradeTable, tunnelGuardTable])
+    for (const table of [masqueradeTable, tunnelFilterTable])
       assert.deepEqual(first.desired<unknown>(table), [undefined])
     assert.deepEqual(first.desired('opening'), [undefined])
   })

@@ -10,10 +10,10 @@ import type { AdapterCallKind, AdapterCallWrapper } from '../../../simulations/s
 import { createFakeKernelAdapters } from '../../../simulations/sim/host-ports.ts'
 import { FakeKernel } from '../../../simulations/sim/kernel.ts'
 import { LeaseTable } from '../../../simulations/sim/lease-table.ts'
-import { FakeProbes } from '../../../simulations/sim/probes.ts'
+import { FakeProbeSender } from '../../../simulations/sim/probes.ts'
 import { Random } from '../../../simulations/sim/random.ts'
-import { withStoredLists } from '../../../simulations/sim/store.ts'
-import { VirtualPromise } from '../../../simulations/sim/virtual-promise.ts'
+import { replaceStoredListsOfNode } from '../../../simulations/sim/store.ts'
+import { VirtualTimePromise } from '../../../simulations/sim/virtual-promise.ts'
 import type { LeaseChange } from '../../../src/core/addresses/lease.ts'
 import { Agent } from '../../../src/core/agent.ts'
 import type { CoreLimits, CoreTiming } from '../../../src/core/config.ts'
@@ -30,10 +30,10 @@ import type { Address } from '../../../src/core/ip/address.ts'
 import type {
   DesiredResources,
   ResourceName,
-  ResourceOutcome,
+  ResourceReconcileResult,
 } from '../../../src/core/kernel/resources.ts'
 import type { KernelChange, RouteChange } from '../../../src/core/kernel/route.ts'
-import type { TableDefinition as NftTable } from '../../../src/core/kernel/tables/table.ts'
+import type { NftTableDefinition as NftTable } from '../../../src/core/kernel/tables/table.ts'
 import type { PeerProbeResult } from '../../../src/core/liveness/watch.ts'
 import type { Note, Problem } from '../../../src/core/note.ts'
 import type { AgentConfig } from '../../../src/core/parts.ts'
@@ -120,10 +120,10 @@ export class TestHost {
    * Overrides the result that the fake firewall reports when it applies a resource, such as an nftables table. Keyed by
    * resource name.
    */
-  firewallAnswers: Record<string, ResourceOutcome> = {}
+  firewallAnswers: Record<string, ResourceReconcileResult> = {}
   readonly failing = new Set<AdapterCallKind>()
   disorder: DeliveryFaults = {}
-  probes: FakeProbes | undefined
+  probes: FakeProbeSender | undefined
   /** A filter that drops every event for which it returns true. */
   loses: (event: Event) => boolean = () => false
   #isEarlier = false
@@ -316,7 +316,7 @@ export class TestHost {
         }
       },
     }
-    this.probes = new FakeProbes({
+    this.probes = new FakeProbeSender({
       kernel: this.kernel,
       random: this.#cluster.random,
       now: clock.now,
@@ -341,7 +341,7 @@ export class TestHost {
         persistLists: (lists) =>
           this.#written(() => ({
             ...this.stored,
-            lists: withStoredLists(this.stored.lists ?? [], lists),
+            lists: replaceStoredListsOfNode(this.stored.lists ?? [], lists),
           })),
       },
       leases: {
@@ -414,7 +414,7 @@ export class TestHost {
   }
 
   readonly #call: AdapterCallWrapper = (port, act) =>
-    new VirtualPromise(
+    new VirtualTimePromise(
       (answer) => this.#kernelWork.push(answer),
       () => {
         if (this.failing.has(port)) throw new Error('EIO')
@@ -423,7 +423,7 @@ export class TestHost {
     )
 
   #written(change: () => StoredState): AsyncResult<void> {
-    return new VirtualPromise(
+    return new VirtualTimePromise(
       (answer) => this.#diskWork.push(answer),
       () => {
         if (this.disk === 'full') throw new Error('ENOSPC')

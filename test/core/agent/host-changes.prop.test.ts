@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { uplinkIndex } from '../../../simulations/sim/kernel.ts'
+import { uplinkIfindex } from '../../../simulations/sim/kernel.ts'
 import { address } from '../../../src/core/ip/address.ts'
 import type { Prefix } from '../../../src/core/ip/prefix.ts'
-import { sameRouteTarget } from '../../../src/core/kernel/kernel-routes.ts'
+import { isSameRouteTarget } from '../../../src/core/kernel/kernel-routes.ts'
 import type { KernelRoute, RouteTarget } from '../../../src/core/kernel/route.ts'
 import { fc } from '../../seed.ts'
 import { addressOf, claimOf, prefixOf, recordOf, testNode } from '../fixtures.ts'
@@ -23,9 +23,9 @@ type Change = (host: TestHost) => void
 
 const target: fc.Arbitrary<RouteTarget> = fc.constantFrom<RouteTarget>(
   { type: 'other', ifindex: undefined, text: 'blackhole' },
-  { type: 'other', ifindex: uplinkIndex, text: 'nhid 7' },
+  { type: 'other', ifindex: uplinkIfindex, text: 'nhid 7' },
   { type: 'other', ifindex: 3, text: '' },
-  { type: 'via', nextHop: addressOf('10.0.9.9'), ifindex: uplinkIndex },
+  { type: 'via', nextHop: addressOf('10.0.9.9'), ifindex: uplinkIfindex },
 )
 
 const alien: fc.Arbitrary<KernelRoute> = fc
@@ -50,7 +50,7 @@ const alien: fc.Arbitrary<KernelRoute> = fc
     ...(table === undefined ? {} : { otherTable: table }),
   }))
 
-const second = { ifindex: uplinkIndex, address: addressOf('192.168.7.9'), length: 25 }
+const second = { ifindex: uplinkIfindex, address: addressOf('192.168.7.9'), length: 25 }
 
 const change: fc.Arbitrary<Change> = fc.oneof(
   alien.map(
@@ -97,7 +97,7 @@ const change: fc.Arbitrary<Change> = fc.oneof(
   ),
 )
 
-const lan = (host: TestHost) => ({ ifindex: uplinkIndex, address: host.node.nextHop, length: 16 })
+const lan = (host: TestHost) => ({ ifindex: uplinkIfindex, address: host.node.nextHop, length: 16 })
 
 test("after any changes and a quiet period, the agent's beliefs are true", () => {
   const steps = fc.array(fc.tuple(change, fc.constantFrom(0, 1, 30, 300, 900)), { maxLength: 12 })
@@ -127,7 +127,7 @@ function judge(host: TestHost): void {
   for (const route of view.routes) {
     const inKernel = owned.find(({ prefix }) => prefix.text === route.prefix.text)
     const isThere =
-      inKernel !== undefined && !!route.wanted && sameRouteTarget(inKernel.target, route.wanted)
+      inKernel !== undefined && !!route.wanted && isSameRouteTarget(inKernel.target, route.wanted)
     const isUsed = usesOf(host, route.prefix).every((type) => type === 'ours')
     assert.equal(
       route.state === 'installed',

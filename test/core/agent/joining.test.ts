@@ -13,14 +13,14 @@ import {
   addressOf,
   claimOf,
   type NodeFixture,
-  nodesInOrder,
+  nodesInIdOrder,
   prefixOf,
   recordOf,
   testNode,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
-const [a, b, c] = nodesInOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
+const [a, b, c] = nodesInIdOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
 const other = testNode(400)
 
 const ownedRoute = (prefix: string, nextHop: string): KernelRoute => ({

@@ -8,7 +8,7 @@ import {
   addressOf,
   claimOf,
   type NodeFixture,
-  nodesInOrder,
+  nodesInIdOrder,
   prefixOf,
   recordOf,
   tombstoneOf,
@@ -16,7 +16,7 @@ import {
 import { TestCluster, type TestHost } from './harness.ts'
 
 const subnet = prefixOf('172.16.0.0/22')
-const [low, ...nodes] = nodesInOrder(5) as [NodeFixture, ...NodeFixture[]]
+const [low, ...nodes] = nodesInIdOrder(5) as [NodeFixture, ...NodeFixture[]]
 
 let containers = 0
 function grant(cluster: TestCluster, host: TestHost, addresses: readonly string[] = []): string {

@@ -11,14 +11,14 @@ import {
   claimOf,
   defaultPool,
   type NodeFixture,
-  nodesInOrder,
+  nodesInIdOrder,
   prefixOf,
   recordOf,
   testNode,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
-const [a] = nodesInOrder(1) as [NodeFixture]
+const [a] = nodesInIdOrder(1) as [NodeFixture]
 const other = testNode(300)
 const theirs = prefixOf('172.16.20.0/22')
 const key = { prefix: theirs, metric: 0 }

@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { defaultTiming } from '../../../src/core/config.ts'
-import { claimOf, type NodeFixture, nodesInOrder, recordOf } from '../fixtures.ts'
+import { claimOf, type NodeFixture, nodesInIdOrder, recordOf } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
-const [a, b, c, d] = nodesInOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
+const [a, b, c, d] = nodesInIdOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
 const address = b.nextHop.text
 const route = `172.16.8.0/22 via ${address}`
 

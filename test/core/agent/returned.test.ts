@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { Entry } from '../../../src/core/records/record.ts'
-import { claimOf, type NodeFixture, nodesInOrder, recordOf } from '../fixtures.ts'
+import { claimOf, type NodeFixture, nodesInIdOrder, recordOf } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
-const [a, b, c, d] = nodesInOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
+const [a, b, c, d] = nodesInIdOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
 const routed = [`172.16.8.0/22 via ${b.nextHop.text}`]
 const turned = ['172.16.8.0/22']
 
@@ -77,7 +77,7 @@ describe('a node that has returned', () => {
   it('asks a reported node for heartbeats, so that it notices if that dies before it answers', () => {
     const [cluster, host] = returned()
     // These are between the host and b on the ring.
-    const others = nodesInOrder(24).filter(({ id }) => ![a, b, c, d].some((one) => one.id === id))
+    const others = nodesInIdOrder(24).filter(({ id }) => ![a, b, c, d].some((one) => one.id === id))
     host.receive(...others.map((other) => other.seal(recordOf(other))))
     const isWatched = () =>
       host

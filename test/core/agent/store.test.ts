@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import { requestOf } from '../addresses/allocator-fixture.ts'
-import { type NodeFixture, nodesInOrder, prefixOf } from '../fixtures.ts'
+import { type NodeFixture, nodesInIdOrder, prefixOf } from '../fixtures.ts'
 import { TestCluster } from './harness.ts'
 
-const [a, b, c] = nodesInOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
+const [a, b, c] = nodesInIdOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
 const report = { code: 'store-unwritable', subject: 'known nodes', reason: 'EMFILE' } as const
 
 it('writes the known nodes again until that works, even without a change', () => {

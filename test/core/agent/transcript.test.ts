@@ -6,7 +6,7 @@ import {
   addressOf,
   claimOf,
   type NodeFixture,
-  nodesInOrder,
+  nodesInIdOrder,
   prefixOf,
   recordOf,
   testNode,
@@ -15,7 +15,7 @@ import { TestCluster } from './harness.ts'
 import { transcriptOf } from './transcript.ts'
 
 const transcripts = join(import.meta.dirname, '../../transcripts')
-const [a, b, c] = nodesInOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
+const [a, b, c] = nodesInIdOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
 const names = new Map([
   [a.id, 'node-a'],
   [b.id, 'node-b'],

@@ -6,14 +6,14 @@ import { adapterCallKinds } from '../../../simulations/sim/host-ports.ts'
 import { gatewayOf } from '../../../src/core/ip/pool.ts'
 import { outermostPrefixes } from '../../../src/core/ip/prefix.ts'
 import { formatIpRoute } from '../../../src/core/kernel/route-text.ts'
-import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
+import { tunnelFilterTable } from '../../../src/core/kernel/tables/guard.ts'
 import type { Entry, NodeRecord } from '../../../src/core/records/record.ts'
 import {
   addressOf,
   claimOf,
   defaultPool,
   type NodeFixture,
-  nodesInOrder,
+  nodesInIdOrder,
   poolOf,
   prefixOf,
   recordOf,
@@ -21,7 +21,7 @@ import {
 } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
-const [a] = nodesInOrder(1) as [NodeFixture]
+const [a] = nodesInIdOrder(1) as [NodeFixture]
 const far = testNode(300)
 const outer = addressOf('10.9.0.1')
 const tunnel = { device: 'starling-x', id: 83, port: 4790, isAlways: false }
@@ -138,13 +138,13 @@ describe('a host behind a router', () => {
     const { table, host } = apart()
     table.pass(5_000)
     const { writes } = host.kernel
-    const before = host.desired(tunnelGuardTable).length
+    const before = host.desired(tunnelFilterTable).length
     host.restart()
     host.receive(wordOf())
     table.pass(20_000)
     assert.equal(host.kernel.writes, writes)
     // Nobody is locked out meanwhile either.
-    for (const guard of host.desired(tunnelGuardTable).slice(before))
+    for (const guard of host.desired(tunnelFilterTable).slice(before))
       assert.equal(guard?.senders.length, 1)
   })
 

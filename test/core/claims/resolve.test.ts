@@ -5,25 +5,25 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import {
+  type ClaimPrecedenceRule,
   type ClaimRankingRules,
+  type ClaimWithOwner,
   compareClaims,
-  type OwnedClaim,
-  type PrecedenceRule,
   PrefixOwnership,
   type ResolvedClaim,
   resolveClaims,
 } from '../../../src/core/claims/ownership.ts'
 import { overlaps, type Prefix } from '../../../src/core/ip/prefix.ts'
-import type { Claim, NodeId } from '../../../src/core/records/record.ts'
+import type { NodeId, SubnetClaim } from '../../../src/core/records/record.ts'
 import { fc } from '../../seed.ts'
 import { anyClaim, anyOverlappingSubnet } from '../arbitraries.ts'
-import { claimOf, defaultPool, nodesInOrder, prefixOf } from '../fixtures.ts'
+import { claimOf, defaultPool, nodesInIdOrder, prefixOf } from '../fixtures.ts'
 
-const nodes = nodesInOrder(8).map(({ id }) => id)
+const nodes = nodesInIdOrder(8).map(({ id }) => id)
 const node = fc.constantFrom(...nodes)
 
 /** As in a record set, one origin has each prefix only once. */
-const claims: fc.Arbitrary<OwnedClaim[]> = fc.uniqueArray(
+const claims: fc.Arbitrary<ClaimWithOwner[]> = fc.uniqueArray(
   fc.record({ origin: node, claim: anyClaim }),
   { maxLength: 20, selector: ({ origin, claim }) => `${origin} ${claim.prefix.text}` },
 )
@@ -128,7 +128,12 @@ describe('the order of precedence', () => {
 
   const low = nodes[0] as NodeId
   const high = nodes[7] as NodeId
-  const pairs: readonly [string, Partial<Claim>, Partial<Claim>, PrecedenceRule][] = [
+  const pairs: readonly [
+    string,
+    Partial<SubnetClaim>,
+    Partial<SubnetClaim>,
+    ClaimPrecedenceRule,
+  ][] = [
     [
       'confirmed before tentative',
       { confirmedAtMs: at(9) },
@@ -262,7 +267,7 @@ describe('the order of precedence', () => {
 
 describe('ownership', () => {
   type Change =
-    | { readonly type: 'claims'; readonly origin: NodeId; readonly claims: readonly Claim[] }
+    | { readonly type: 'claims'; readonly origin: NodeId; readonly claims: readonly SubnetClaim[] }
     | { readonly type: 'fence'; readonly prefix: Prefix; readonly fence: number }
 
   const change: fc.Arbitrary<Change> = fc.oneof(
@@ -291,7 +296,7 @@ describe('ownership', () => {
         fc.array(anyOverlappingSubnet),
         (changes, asked) => {
           const raised = new Map<string, { prefix: Prefix; fence: number }>()
-          const held = new Map<NodeId, readonly Claim[]>()
+          const held = new Map<NodeId, readonly SubnetClaim[]>()
           // All other lengths belong to another pool.
           const rules: ClaimRankingRules = {
             ...plain,

@@ -3,13 +3,13 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import {
-  computeExclusions,
-  effectiveExclusions,
+  buildExcludedPrefixTrie,
+  effectivePoolExclusions,
   excludedFractionOfPool,
-  exclusionTrie,
   findFreeSubnet,
+  ownRankAmongClaimLosers,
   poolUsage,
-  rankAmongLosingClaims,
+  subnetsOverlappingHostNetworks,
 } from '../../../src/core/claims/subnets.ts'
 import { type Pool, subnetAt, subnetCount } from '../../../src/core/ip/pool.ts'
 import {
@@ -20,12 +20,12 @@ import {
   prefix,
 } from '../../../src/core/ip/prefix.ts'
 import { fc } from '../../seed.ts'
-import { defaultPool, nodesInOrder, poolOf, prefixOf } from '../fixtures.ts'
+import { defaultPool, nodesInIdOrder, poolOf, prefixOf } from '../fixtures.ts'
 
 const occupied = (...taken: readonly string[]) => occupiedBy(taken.map(prefixOf))
 
 function occupiedBy(taken: readonly Prefix[]) {
-  const trie = exclusionTrie(taken)
+  const trie = buildExcludedPrefixTrie(taken)
   return { holder: (subnet: Prefix) => trie.overlapping(subnet).next().value ?? undefined }
 }
 
@@ -82,29 +82,31 @@ describe('the free subnet', () => {
   })
 
   it('differs for each of many losers', () => {
-    const losers = nodesInOrder(40).map(({ id }) => id)
+    const losers = nodesInIdOrder(40).map(({ id }) => id)
     const taken = occupied('172.16.0.0/22', '172.16.12.0/22')
     const chosen = losers.map((self) =>
-      findFreeSubnet(defaultPool, rankAmongLosingClaims(losers, self), taken),
+      findFreeSubnet(defaultPool, ownRankAmongClaimLosers(losers, self), taken),
     )
     assert.equal(new Set(chosen.map((subnet) => subnet?.text)).size, losers.length)
   })
 })
 
 describe('the rank of a node', () => {
-  const [first, second, newcomer] = nodesInOrder(3).map(({ id }) => id) as [never, never, never]
+  const [first, second, newcomer] = nodesInIdOrder(3).map(({ id }) => id) as [never, never, never]
 
   it('is its place among the losers, and after them all for a newcomer', () => {
-    assert.equal(rankAmongLosingClaims([], newcomer), 0)
-    assert.equal(rankAmongLosingClaims([first, second], first), 0)
-    assert.equal(rankAmongLosingClaims([first, second], second), 1)
-    assert.equal(rankAmongLosingClaims([first, second], newcomer), 2)
+    assert.equal(ownRankAmongClaimLosers([], newcomer), 0)
+    assert.equal(ownRankAmongClaimLosers([first, second], first), 0)
+    assert.equal(ownRankAmongClaimLosers([first, second], second), 1)
+    assert.equal(ownRankAmongClaimLosers([first, second], newcomer), 2)
   })
 })
 
 describe('the list of networks that a host excludes', () => {
   const textsOf = (locals: readonly string[], pool: Pool = defaultPool, held: string[] = []) =>
-    computeExclusions(pool, locals.map(prefixOf), held.map(prefixOf)).map(({ text }) => text)
+    subnetsOverlappingHostNetworks(pool, locals.map(prefixOf), held.map(prefixOf)).map(
+      ({ text }) => text,
+    )
 
   it('is exactly 172.17.0.0/16 on a host with docker0', () => {
     assert.deepEqual(textsOf(['172.17.0.0/16', '172.17.0.1/32']), ['172.17.0.0/16'])
@@ -135,7 +137,7 @@ describe('the list of networks that a host excludes', () => {
       .map(([index, length]) => prefix(4, pool.prefix.first + BigInt(index) * 64n, length))
     fc.assert(
       fc.property(fc.array(local, { maxLength: 12 }), (locals) => {
-        const exclusions = computeExclusions(pool, locals, [])
+        const exclusions = subnetsOverlappingHostNetworks(pool, locals, [])
         for (const [index, exclusion] of exclusions.entries()) {
           assert.ok(contains(pool.prefix, exclusion))
           assert.ok(exclusion.length <= pool.subnetLength)
@@ -159,7 +161,10 @@ describe('the list of networks that a host excludes', () => {
             inside.some((at) => overlaps(at, subnet)),
           )
         }
-        assert.deepEqual(computeExclusions(pool, [...locals].reverse(), []), exclusions)
+        assert.deepEqual(
+          subnetsOverlappingHostNetworks(pool, [...locals].reverse(), []),
+          exclusions,
+        )
       }),
       { numRuns: 300 },
     )
@@ -168,7 +173,7 @@ describe('the list of networks that a host excludes', () => {
 
 describe('the exclusions of another host', () => {
   const texts = (...exclusions: string[]) =>
-    effectiveExclusions(exclusions.map(prefixOf), defaultPool).map(({ text }) => text)
+    effectivePoolExclusions(exclusions.map(prefixOf), defaultPool).map(({ text }) => text)
 
   it('count only inside the pool', () => {
     assert.deepEqual(texts('172.17.0.0/16', '10.0.0.0/8'), ['172.17.0.0/16'])

@@ -2,12 +2,12 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { admitEntry } from '../../../src/core/gossip/receiver.ts'
+import { decideEntryAdmission } from '../../../src/core/gossip/receiver.ts'
 import {
   type Entry,
   type EntryBody,
   type NodeRecord,
-  versionLimits,
+  versionNumberLimits,
 } from '../../../src/core/records/record.ts'
 import {
   claimOf,
@@ -28,7 +28,7 @@ function judge(
   more: { known?: EntryBody; alive?: boolean; isFull?: boolean } = {},
 ) {
   const known: Entry | undefined = more.known && node.seal(more.known)
-  const admission = admitEntry(author.seal(body), {
+  const admission = decideEntryAdmission(author.seal(body), {
     cluster: testClusterName,
     known,
     hasRoom: () => more.isFull !== true,
@@ -108,7 +108,7 @@ describe('an eviction', () => {
   })
 
   it('may raise a fence by any amount, so that nodes that missed earlier ones end up equal', () => {
-    const claims = [claimOf('172.16.4.0/22', { fence: versionLimits.fence })]
+    const claims = [claimOf('172.16.4.0/22', { fence: versionNumberLimits.fence })]
     assert.equal(judge(tombstoneOf(recordOf(node, { claims }), author.id)), 'admitted')
   })
 

@@ -2,14 +2,14 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { PeerClocks } from '../../../src/core/gossip/clocks.ts'
+import { PeerClockOffsets } from '../../../src/core/gossip/clocks.ts'
 import { TestCluster } from '../agent/harness.ts'
 import { recordOf, testNode } from '../fixtures.ts'
 
 const year = 31_536_000_000
 
-function clocksOf(...ahead: number[]): PeerClocks {
-  const clocks = new PeerClocks()
+function clocksOf(...ahead: number[]): PeerClockOffsets {
+  const clocks = new PeerClockOffsets()
   for (const [index, each] of ahead.entries()) {
     const { id } = testNode(index)
     // This is the answer to a question.
@@ -18,7 +18,7 @@ function clocksOf(...ahead: number[]): PeerClocks {
   return clocks
 }
 
-const odd = (clocks: PeerClocks, count: number): number[] =>
+const odd = (clocks: PeerClockOffsets, count: number): number[] =>
   Array.from({ length: count }, (_, index) => clocks.aheadMs(testNode(index).id))
 
 describe('clocks', () => {
@@ -46,7 +46,7 @@ describe('clocks', () => {
   })
 
   it('are right if a first message was late, and nobody is suspected meanwhile', () => {
-    const clocks = new PeerClocks()
+    const clocks = new PeerClockOffsets()
     const { id } = testNode(0)
     assert.equal(clocks.read(id, -6_000, 0), true)
     assert.deepEqual([clocks.aheadMs(id), clocks.ownAheadMs], [0, 0])
@@ -63,8 +63,8 @@ describe('clocks', () => {
   })
 
   it('of two that heard each other late are compared once more, and both are content', () => {
-    const one = new PeerClocks()
-    const other = new PeerClocks()
+    const one = new PeerClockOffsets()
+    const other = new PeerClockOffsets()
     const { id } = testNode(0)
     assert.deepEqual([one.read(id, -7_000, 0), other.read(id, -8_000, 0)], [true, true])
     assert.deepEqual([one.read(id, -30, 0), other.read(id, -30, 0)], [false, false])
@@ -112,7 +112,7 @@ it('a late reading is checked again if it causes a report, although it is within
     [-4_950, 100, 100, 100],
     [-4_950, -4_950, -4_950, 100],
   ]) {
-    const clocks = new PeerClocks()
+    const clocks = new PeerClockOffsets()
     for (const [at, id] of ids.entries()) clocks.read(id, readings[at] ?? 0, 0)
     assert.ok(ids.some((id) => clocks.aheadMs(id) !== 0))
     assert.deepEqual(

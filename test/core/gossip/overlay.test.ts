@@ -5,9 +5,9 @@ import { describe, it } from 'node:test'
 import { selectOverlayNeighbours } from '../../../src/core/gossip/overlay.ts'
 import { fullMeshNodeLimit } from '../../../src/core/records/peers.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
-import { nodesInOrder } from '../fixtures.ts'
+import { nodesInIdOrder } from '../fixtures.ts'
 
-const idsOf = (count: number): NodeId[] => nodesInOrder(count).map(({ id }) => id)
+const idsOf = (count: number): NodeId[] => nodesInIdOrder(count).map(({ id }) => id)
 
 type Graph = ReadonlyMap<NodeId, ReadonlySet<NodeId>>
 

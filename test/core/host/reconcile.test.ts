@@ -5,10 +5,10 @@ import { describe, it } from 'node:test'
 import { prefix } from '../../../src/core/ip/prefix.ts'
 import {
   FibView,
+  isSameRouteTarget,
   type ReconcileOptions,
   reconcileRoute,
   routeKeyString,
-  sameRouteTarget,
   type WantedRoute,
 } from '../../../src/core/kernel/kernel-routes.ts'
 import type {
@@ -152,7 +152,7 @@ describe('reconciling', () => {
         for (const text of new Set([...wants.keys(), ...has.keys()])) {
           const want = wants.get(text)
           const have = has.get(text)
-          const isRight = want && have?.owned && sameRouteTarget(have.target, want.target)
+          const isRight = want && have?.owned && isSameRouteTarget(have.target, want.target)
           if (isRight || (have && !have.owned)) continue
           fewest += (have ? 1 : 0) + (want ? 1 : 0)
         }

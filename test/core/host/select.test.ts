@@ -9,13 +9,13 @@ import {
   claimOf,
   defaultPool,
   type NodeFixture,
-  nodesInOrder,
+  nodesInIdOrder,
   poolOf,
   prefixOf,
   recordOf,
 } from '../fixtures.ts'
 
-const [self, low, high] = nodesInOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
+const [self, low, high] = nodesInIdOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
 
 const openPolicy: RoutePolicy = {
   self: self.id,

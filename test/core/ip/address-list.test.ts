@@ -4,16 +4,17 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { address } from '../../../src/core/ip/address.ts'
 import {
-  type AddressList,
   addressesIn,
   isAddressListWellFormed,
+  type PackedAddressList,
   packAddresses,
 } from '../../../src/core/ip/address-list.ts'
 import { fc } from '../../seed.ts'
 import { anyPrefix } from '../arbitraries.ts'
 import { addressOf, prefixOf } from '../fixtures.ts'
 
-const textsIn = (list: AddressList): string[] => [...addressesIn(list)].map(({ text }) => text)
+const textsIn = (list: PackedAddressList): string[] =>
+  [...addressesIn(list)].map(({ text }) => text)
 
 const prefixAndAddresses = fc
   .tuple(anyPrefix, fc.array(fc.bigInt({ min: 0n, max: 2n ** 128n - 1n }), { maxLength: 40 }))

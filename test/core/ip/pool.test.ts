@@ -6,7 +6,7 @@ import { IPv4CidrRange, IPv6CidrRange } from 'ip-num'
 import {
   countUsableAddresses,
   gatewayOf,
-  isSubnet,
+  isSubnetOfPool,
   subnetAt,
   subnetCount,
   subnetIndex,
@@ -27,7 +27,7 @@ describe('the pool 172.16.0.0/12 divided into /22', () => {
       assert.equal(countUsableAddresses(subnet), 1022n)
       assert.equal(subnetIndex(pool, subnet.first), BigInt(index))
       assert.equal(subnetIndex(pool, subnet.last), BigInt(index))
-      assert.ok(isSubnet(pool, subnet))
+      assert.ok(isSubnetOfPool(pool, subnet))
     }
   })
 
@@ -114,9 +114,9 @@ describe('a pool', () => {
 
   it('distinguishes its subnets from other prefixes', () => {
     const pool = poolOf('172.16.0.0/12', 22)
-    assert.ok(isSubnet(pool, prefixOf('172.31.252.0/22')))
+    assert.ok(isSubnetOfPool(pool, prefixOf('172.31.252.0/22')))
     for (const other of ['172.32.0.0/22', '172.16.0.0/23', '172.16.0.0/12', 'fd00::/22']) {
-      assert.ok(!isSubnet(pool, prefixOf(other)), other)
+      assert.ok(!isSubnetOfPool(pool, prefixOf(other)), other)
     }
   })
 })

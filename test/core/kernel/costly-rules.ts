@@ -3,7 +3,7 @@
  * than compare header bytes.
  */
 
-import type { TableContents } from '../../../src/core/kernel/tables/table.ts'
+import type { NftTableContents } from '../../../src/core/kernel/tables/table.ts'
 
 /**
  * Matches port comparisons that the kernel evaluates inline. `udp dport` is slower, because it first calls a function
@@ -16,7 +16,7 @@ const exit = /^th [sd]port != \d+ return$/
  * Returns the expensive rules that a packet unrelated to starling would pass through. `nat` chains are ignored, because
  * they see only a connection's first packet.
  */
-export const findExpensiveRules = ({ chains }: TableContents): string[] =>
+export const findExpensiveRules = ({ chains }: NftTableContents): string[] =>
   chains
     .filter(({ base }) => base?.startsWith('type filter'))
     .flatMap(({ rules }) => {

@@ -3,16 +3,16 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { Event } from '../../../src/core/event.ts'
-import type { Base, FeaturePartFactory } from '../../../src/core/feature-part.ts'
-import { definePlainList } from '../../../src/core/lists/list-kind.ts'
+import type { Base, FeatureComponentFactory } from '../../../src/core/feature-part.ts'
+import { defineLineBasedList } from '../../../src/core/lists/list-kind.ts'
 import { allLines, type PagedList } from '../../../src/core/lists/pages.ts'
 import { type NodeId, recordOfEntry } from '../../../src/core/records/record.ts'
 import { encodeMessage } from '../../../src/wire/codec.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from '../agent/harness.ts'
-import { type NodeFixture, nodesInOrder, recordOf, testNode } from '../fixtures.ts'
-import { storedLines } from './stored-lines.ts'
+import { type NodeFixture, nodesInIdOrder, recordOf, testNode } from '../fixtures.ts'
+import { storedListLines } from './stored-lines.ts'
 
-const kind = definePlainList({ name: 'test', bytesMax: 1_000 })
+const kind = defineLineBasedList({ name: 'test', bytesMax: 1_000 })
 
 interface Feature {
   readonly lists: Base['lists']
@@ -23,7 +23,7 @@ interface Feature {
 
 const features = new Map<NodeId, Feature>()
 
-const createPart: FeaturePartFactory = ({ config }, { lists }) => {
+const createPart: FeatureComponentFactory = ({ config }, { lists }) => {
   const feature: Feature = { lists, known: new Map(), sizes: [] }
   features.set(config.self, feature)
   lists.own(kind)
@@ -43,7 +43,7 @@ function chain(
 ): [TestCluster, TestHost, TestHost, TestHost] {
   const cluster = new TestCluster()
   const hosts: TestHost[] = []
-  for (const [at, node] of nodesInOrder(options.length).entries()) {
+  for (const [at, node] of nodesInIdOrder(options.length).entries()) {
     const host = cluster.running(node, { parts: [createPart], seeded: at > 0, ...options[at] })
     const before = hosts.at(-1)
     if (before) cluster.connect(before, host)
@@ -185,10 +185,10 @@ describe('a list', () => {
   it("ends with its node's record, also on the disk", () => {
     const [cluster, a, b] = chain({}, {})
     set(cluster, a, linesFrom(0, 3), 5_000)
-    assert.deepEqual(storedLines(b, a, 'test'), linesFrom(0, 3))
+    assert.deepEqual(storedListLines(b, a, 'test'), linesFrom(0, 3))
     a.command({ type: 'leave' })
     cluster.pass(5_000)
-    assert.deepEqual([known(b, a), storedLines(b, a, 'test')], [[], []])
+    assert.deepEqual([known(b, a), storedListLines(b, a, 'test')], [[], []])
   })
 
   it('outlasts a crash of every host, although its own stays down', () => {

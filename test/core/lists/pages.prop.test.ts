@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import { definePlainList } from '../../../src/core/lists/list-kind.ts'
+import { defineLineBasedList } from '../../../src/core/lists/list-kind.ts'
 import { PublishedList } from '../../../src/core/lists/own-list.ts'
 import {
   allLines,
@@ -26,7 +26,7 @@ const line = fc
 const lines = fc.uniqueArray(line, { selector: lineKey, maxLength: 150, size: 'max' })
 const listOf = (all: readonly string[]) => replaceLines(emptyList, all, hashText)
 const ownList = () =>
-  new PublishedList(definePlainList({ name: 'test', bytesMax: 100 }), emptyList, {
+  new PublishedList(defineLineBasedList({ name: 'test', bytesMax: 100 }), emptyList, {
     hash: hashText,
     changed: () => undefined,
   })

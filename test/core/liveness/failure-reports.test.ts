@@ -5,9 +5,9 @@ import { describe, it } from 'node:test'
 import { FailureReports, type Liveness } from '../../../src/core/liveness/failure-reports.ts'
 import type { FailureReport, NodeFailureState, NodeId } from '../../../src/core/records/record.ts'
 import { fc } from '../../seed.ts'
-import { nodesInOrder } from '../fixtures.ts'
+import { nodesInIdOrder } from '../fixtures.ts'
 
-const [a, b, c, d, x, y] = nodesInOrder(6).map(({ id }) => id) as [
+const [a, b, c, d, x, y] = nodesInIdOrder(6).map(({ id }) => id) as [
   NodeId,
   NodeId,
   NodeId,

@@ -5,9 +5,9 @@ import { describe, it } from 'node:test'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import { ringNeighbours } from '../../../src/core/records/ring.ts'
 import { fc } from '../../seed.ts'
-import { nodesInOrder } from '../fixtures.ts'
+import { nodesInIdOrder } from '../fixtures.ts'
 
-const ids = nodesInOrder(64).map(({ id }) => id)
+const ids = nodesInIdOrder(64).map(({ id }) => id)
 
 /** Generates a ring, some of whose members are present. */
 const ring = fc

@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { type PeerProbeResult, RingFailureDetector } from '../../../src/core/liveness/watch.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
-import { nodesInOrder } from '../fixtures.ts'
+import { nodesInIdOrder } from '../fixtures.ts'
 
-const [self, a, b, c] = nodesInOrder(4).map(({ id }) => id) as [NodeId, NodeId, NodeId, NodeId]
+const [self, a, b, c] = nodesInIdOrder(4).map(({ id }) => id) as [NodeId, NodeId, NodeId, NodeId]
 
 /** A node among three others, all connected at first, and any number of unconnected ones. */
 class Surroundings {
@@ -45,7 +45,7 @@ class Surroundings {
   )
 
   constructor({ isDeaf = false, strangers = 0 } = {}) {
-    for (const { id } of nodesInOrder(400)
+    for (const { id } of nodesInIdOrder(400)
       .filter((node) => node.id > c)
       .slice(0, strangers)) {
       this.strangers.add(id)

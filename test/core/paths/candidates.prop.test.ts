@@ -2,7 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import { encryptedCandidates, tunnelCandidates } from '../../../src/core/paths/candidates.ts'
+import {
+  encryptedPathCandidates,
+  tunnelPathCandidates,
+} from '../../../src/core/paths/candidates.ts'
 import type { UnderlayInfo } from '../../../src/core/records/record.ts'
 import { fc } from '../../seed.ts'
 import { addressOf, testNode } from '../fixtures.ts'
@@ -24,7 +27,7 @@ const host = (n: number): fc.Arbitrary<UnderlayInfo> =>
   })
 
 function listed(family: 4 | 6, here: UnderlayInfo, there: UnderlayInfo): string {
-  const found = tunnelCandidates(family, { here, there })
+  const found = tunnelPathCandidates(family, { here, there })
   return typeof found === 'string' ? found : found.map(({ id, mtu }) => `${id} ${mtu}`).join()
 }
 
@@ -73,7 +76,7 @@ const hidden = (n: number): fc.Arbitrary<UnderlayInfo> =>
 it('hidden hosts talk directly only within a site, and otherwise choose the same relay', () => {
   const chosen = (here: UnderlayInfo, there: UnderlayInfo): string => {
     const facts = { ifindex: 7, isOnLink: true, placeOf: () => undefined }
-    const found = encryptedCandidates(4, { here, there }, facts)
+    const found = encryptedPathCandidates(4, { here, there }, facts)
     return typeof found === 'string' ? found : found.map(({ id }) => id).join()
   }
   fc.assert(

@@ -12,7 +12,7 @@ import { RecordMap, supersedes } from '../../../src/core/records/record-map.ts'
 import type { EntryWithTtl } from '../../../src/core/sync-message.ts'
 import { syncLimits } from '../../../src/core/sync-message.ts'
 import { fc } from '../../seed.ts'
-import { countExecutedBlocks } from '../../steps.ts'
+import { countExecutedCodeBlocks } from '../../steps.ts'
 import { anyEntry, anyOverlappingSubnet } from '../arbitraries.ts'
 import { claimOf, prefixOf, recordOf, testNode, tombstoneOf } from '../fixtures.ts'
 
@@ -265,11 +265,11 @@ describe('a record set of 4096 nodes', () => {
       entryOf(node.id, 1),
     )
     const set = new RecordMap(tombstoneMs)
-    const fill = countExecutedBlocks(() => {
+    const fill = countExecutedCodeBlocks(() => {
       for (const entry of full) set.merge(carried(entry), 0)
     })
     const changes = Array.from({ length: 50 }, (_, index) => entryOf(testNode(1).id, index + 2))
-    const change = countExecutedBlocks(() => {
+    const change = countExecutedCodeBlocks(() => {
       for (const entry of changes) set.merge(carried(entry), 0)
     })
     assert.equal(set.size, 4096)

@@ -4,7 +4,7 @@ import { parseCall } from '../../../src/features/cni/wire/call.ts'
 import { parseRequest } from '../../../src/features/cni/wire/request.ts'
 import { fuzz, stringifyIgnoringBigints } from '../../fuzz/fuzz.ts'
 import { mutateBytes, mutateValue } from '../../fuzz/mutate.ts'
-import { encodeCallBody } from './wire/calls.ts'
+import { encodeCniCall } from './wire/calls.ts'
 
 const netconf = {
   cniVersion: '1.1.0',
@@ -22,8 +22,8 @@ fuzz({
     const config = stringifyIgnoringBigints(mutateValue(netconf, chance))
     const body =
       chance.next() < 0.5
-        ? encodeCallBody(command, config)
-        : mutateBytes(encodeCallBody(command, netconf), chance)
+        ? encodeCniCall(command, config)
+        : mutateBytes(encodeCniCall(command, netconf), chance)
     const call = parseCall(body)
     if (call) parseRequest(call)
   },

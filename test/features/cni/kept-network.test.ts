@@ -19,7 +19,7 @@ import { join } from 'node:path'
 import { afterEach, before, beforeEach, describe, it } from 'node:test'
 import type { ProblemReport } from '../../../src/core/event.ts'
 import type { AgentView } from '../../../src/core/view.ts'
-import { maintainCniNetwork } from '../../../src/features/cni/kept-network.ts'
+import { maintainCniNetworkFile } from '../../../src/features/cni/kept-network.ts'
 import { cniVersions } from '../../../src/features/cni/wire/netconf.ts'
 import type { ClosableListener } from '../../../src/ports/listener.ts'
 import { healthyView } from '../../cli/fake-agent.ts'
@@ -59,7 +59,7 @@ afterEach(async () => {
 const checked = () => until('it has looked', () => clock.armed.length === 1)
 
 async function begin(): Promise<void> {
-  kept = maintainCniNetwork({
+  kept = maintainCniNetworkFile({
     places: { binDir, confDir, cniSocket: undefined },
     operator: { view: () => view },
     clock,

@@ -22,7 +22,7 @@ import type { ClosableListener } from '../../../src/ports/listener.ts'
 import { healthyView } from '../../cli/fake-agent.ts'
 import { configOf, prefixOf, testNode } from '../../core/fixtures.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
-import { type EnvOverrides, encodeCallBody } from './wire/calls.ts'
+import { type EnvOverrides, encodeCniCall } from './wire/calls.ts'
 
 export const hostBootId = readFileSync('/proc/sys/kernel/random/boot_id', 'latin1').trim()
 
@@ -151,7 +151,7 @@ export class CniListenerFixture {
     given?: EnvOverrides,
   ): Promise<FakePluginClient> {
     const caller = new FakePluginClient(connect(this.socket))
-    await caller.send(timestampedCallBody(command, config, given))
+    await caller.send(encodeTimestampedCniCall(command, config, given))
     return caller
   }
 
@@ -202,12 +202,12 @@ export class CniListenerFixture {
   }
 }
 
-export const timestampedCallBody = (
+export const encodeTimestampedCniCall = (
   command: string,
   config?: object | string,
   given: EnvOverrides = {},
 ): Buffer =>
-  encodeCallBody(command, config, {
+  encodeCniCall(command, config, {
     STARLING_UPTIME_MS: uptimeMs(),
     STARLING_BOOT_ID: hostBootId,
     ...given,

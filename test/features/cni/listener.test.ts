@@ -7,8 +7,8 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, describe, it } from 'node:test'
 import {
   CniListenerFixture,
+  encodeTimestampedCniCall,
   FakePluginClient,
-  timestampedCallBody,
   until,
   uptimeMs,
 } from './listener-fixture.ts'
@@ -224,7 +224,7 @@ describe('a DEL', () => {
     await fixture.ask('ADD')
     const late = new FakePluginClient(connect(fixture.socket))
     await late.send(
-      timestampedCallBody('DEL', netconfWith(), { STARLING_UPTIME_MS: uptimeMs(5_000) }),
+      encodeTimestampedCniCall('DEL', netconfWith(), { STARLING_UPTIME_MS: uptimeMs(5_000) }),
     )
     await late.die()
     await fixture.ask('STATUS')
@@ -240,7 +240,10 @@ describe('a DEL', () => {
 
 describe('a DEL that no agent answered', () => {
   const kept = (ago: number, reported: Record<string, string> = {}) =>
-    timestampedCallBody('DEL', netconfWith(), { STARLING_UPTIME_MS: uptimeMs(ago), ...reported })
+    encodeTimestampedCniCall('DEL', netconfWith(), {
+      STARLING_UPTIME_MS: uptimeMs(ago),
+      ...reported,
+    })
 
   it('is done before the next agent listens', async () => {
     await fixture.ask('ADD')
@@ -319,10 +322,10 @@ describe('a DEL that no agent answered', () => {
   })
 
   it('that is invalid is removed: another command, half a body, or no end', async () => {
-    fixture.queueDelete('1', timestampedCallBody('ADD'))
-    fixture.queueDelete('2', timestampedCallBody('DEL').subarray(0, 40))
+    fixture.queueDelete('1', encodeTimestampedCniCall('ADD'))
+    fixture.queueDelete('2', encodeTimestampedCniCall('DEL').subarray(0, 40))
     fixture.queueDelete('3', Buffer.alloc(2_000_000))
-    fixture.queueDelete('4', timestampedCallBody('DEL', '{'))
+    fixture.queueDelete('4', encodeTimestampedCniCall('DEL', '{'))
     fixture.clock.pass(30_000)
     await until('all are gone', () => fixture.aside.length === 0)
     assert.deepEqual(fixture.commands, [])
@@ -331,7 +334,7 @@ describe('a DEL that no agent answered', () => {
   it('that is longer than any real one is not done', async () => {
     await fixture.ask('ADD')
     const config = `${JSON.stringify(netconfWith())}${' '.repeat(1_400_000)}`
-    fixture.queueDelete('0123', timestampedCallBody('DEL', config))
+    fixture.queueDelete('0123', encodeTimestampedCniCall('DEL', config))
     fixture.clock.pass(30_000)
     await until('its file is gone', () => fixture.aside.length === 0)
     assert.equal(fixture.held().length, 1)
@@ -464,7 +467,7 @@ describe('a caller that is not the plugin', () => {
 
   it('may send its call in any number of pieces', async () => {
     const caller = new FakePluginClient(connect(fixture.socket))
-    const body = timestampedCallBody('STATUS')
+    const body = encodeTimestampedCniCall('STATUS')
     const head = Buffer.alloc(4)
     head.writeUInt32BE(body.length)
     for (const byte of Buffer.concat([head, body])) {

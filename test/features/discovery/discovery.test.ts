@@ -14,7 +14,7 @@ import {
 import type { DiscoveryEvent } from '../../../src/ports/discovery.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
 import { addressOf } from '../../core/fixtures.ts'
-import { discoveryLinkWith, FakeMulticastLan } from './lan.ts'
+import { FakeMulticastLan, fakeMulticastLinkFinder } from './lan.ts'
 
 const uplink = { link: 'eth0', nextHops: [] }
 const key = new Uint8Array(32).fill(1)
@@ -42,7 +42,7 @@ class Node {
       clock,
       rng: () => 0.5,
       open: lan.at(this.#address),
-      findLink: discoveryLinkWith(this.#address),
+      findLink: fakeMulticastLinkFinder(this.#address),
       ...options,
     })
     this.discovery.start((event) => this.events.push(event))
@@ -239,7 +239,9 @@ describe('an uplink', () => {
     const { on, clock } = lan()
     const other = new Node(on, clock, 2)
     let address = '10.0.1.5'
-    const node = new Node(on, clock, 1, { findLink: (link) => discoveryLinkWith(address)(link) })
+    const node = new Node(on, clock, 1, {
+      findLink: (link) => fakeMulticastLinkFinder(address)(link),
+    })
     await clock.advance(1_000)
     const { length } = on.packets
     address = '10.0.1.6'

@@ -40,7 +40,7 @@ export class FakeMulticastLan {
   }
 }
 
-export const discoveryLinkWith =
+export const fakeMulticastLinkFinder =
   (address: string) =>
   (link: string): MulticastLink => ({
     link,

@@ -8,10 +8,10 @@ import { createDockerClient } from '../../../src/features/docker/engine.ts'
 import { DockerEventWatcher } from '../../../src/features/docker/watch.ts'
 import { FeatureEffectDispatcher } from '../../../src/runtime/feature-effects.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
-import { startFakeEngine } from '../../cli/fake-engine.ts'
+import { startFakeDockerEngine } from '../../cli/fake-engine.ts'
 import { requestOf } from '../../core/addresses/allocator-fixture.ts'
 import { prefixOf } from '../../core/fixtures.ts'
-import { FakeOperator } from './fake-operator.ts'
+import { FakeAgentControl } from './fake-operator.ts'
 
 type Answer = readonly [status: number, body: object]
 
@@ -32,8 +32,8 @@ async function workloadFrom(
   Labels: object,
   answers: { container?: Answer[]; image: Answer[] },
 ): Promise<Workload | undefined> {
-  const engine = await startFakeEngine()
-  const operator = new FakeOperator(prefixOf('172.16.8.0/22'))
+  const engine = await startFakeDockerEngine()
+  const operator = new FakeAgentControl(prefixOf('172.16.8.0/22'))
   const attachment = { door: 'docker', network: '', id: 'm', ifname: '' } as const
   await operator.command({ type: 'allocate', request: { ...requestOf('', {}), attachment } })
   const NetworkSettings = { Networks: { starling: { IPAddress: '172.16.8.2' } } }

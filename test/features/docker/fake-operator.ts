@@ -3,8 +3,8 @@
  */
 
 import {
-  type Attachment,
   attachmentKey,
+  type ContainerAttachment,
   type Lease,
   type LeaseRequest,
 } from '../../../src/core/addresses/lease.ts'
@@ -17,7 +17,7 @@ import type { AgentView } from '../../../src/core/view.ts'
 import type { AgentControl } from '../../../src/ports/agent-control.ts'
 import { healthyView } from '../../cli/fake-agent.ts'
 
-export class FakeOperator implements AgentControl {
+export class FakeAgentControl implements AgentControl {
   readonly commands: Command[] = []
   readonly leases = new Map<string, Lease>()
   subnets: readonly Prefix[]
@@ -102,7 +102,7 @@ export class FakeOperator implements AgentControl {
     return undefined
   }
 
-  #release(attachment: Attachment): CommandResult {
+  #release(attachment: ContainerAttachment): CommandResult {
     const held = this.view().ipam.of(attachment)
     for (const lease of held) this.leases.delete(lease.address.text)
     return { ok: true, message: 'released', leases: held }

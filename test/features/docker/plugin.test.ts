@@ -11,11 +11,11 @@ import { after, afterEach, beforeEach, describe, test } from 'node:test'
 import { listenOnSocket } from '../../../src/api/socket.ts'
 import type { ProblemReport } from '../../../src/core/event.ts'
 import { address } from '../../../src/core/ip/address.ts'
-import { listenForDocker } from '../../../src/features/docker/listener.ts'
+import { serveDockerIpamPlugin } from '../../../src/features/docker/listener.ts'
 import type { Clock } from '../../../src/ports/clock.ts'
 import type { ClosableListener } from '../../../src/ports/listener.ts'
 import { prefixOf, realClock } from '../../cli/fake-agent.ts'
-import { FakeOperator } from './fake-operator.ts'
+import { FakeAgentControl } from './fake-operator.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'starling-docker-'))
 after(() => rmSync(directory, { recursive: true }))
@@ -28,7 +28,7 @@ const macOption = (value: string) => ({ 'com.docker.network.endpoint.macaddress'
 
 let socket = ''
 let sockets = 0
-let operator: FakeOperator
+let operator: FakeAgentControl
 let listener: ClosableListener | undefined
 const reports: ProblemReport[] = []
 /** Nobody answers for these addresses. */
@@ -37,14 +37,14 @@ const silent = new Set<string>()
 beforeEach(() => {
   sockets += 1
   socket = join(directory, `${sockets}`, 'plugins', 'starling.sock')
-  operator = new FakeOperator(prefixOf(pool), prefixOf(pool6))
+  operator = new FakeAgentControl(prefixOf(pool), prefixOf(pool6))
   reports.length = 0
   silent.clear()
 })
 afterEach(() => listener?.close())
 
 async function open(clock: Clock = realClock): Promise<void> {
-  listener = await listenForDocker({
+  listener = await serveDockerIpamPlugin({
     listen: (server) => listenOnSocket(server, socket, '--docker-plugin'),
     operator,
     silent: async (questions) =>

@@ -7,11 +7,11 @@ import type { DockerNetwork } from '../../../src/features/docker/engine.ts'
 import { releaseStaleLeases } from '../../../src/features/docker/stale-leases.ts'
 import { prefixOf } from '../../cli/fake-agent.ts'
 import { requestOf } from '../../core/addresses/allocator-fixture.ts'
-import { FakeOperator } from './fake-operator.ts'
+import { FakeAgentControl } from './fake-operator.ts'
 
 test('a lease ends only if Docker lists it neither before nor after it was silent', async () => {
   const subnet = '172.16.8.0/22'
-  const operator = new FakeOperator(prefixOf(subnet))
+  const operator = new FakeAgentControl(prefixOf(subnet))
   const grant = async (id: string, grantor: LeaseSource = 'docker', mac = '02:00:00:00:00:01') => {
     const attachment = { door: grantor, network: subnet, id, ifname: '' }
     await operator.command({ type: 'allocate', request: { ...requestOf('', {}), attachment, mac } })

@@ -5,13 +5,13 @@ import { mkdtemp, readdir, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { ContainerDescriber } from '../../../src/features/docker/descriptions.ts'
+import { ContainerMetadataSync } from '../../../src/features/docker/descriptions.ts'
 import { createDockerClient } from '../../../src/features/docker/engine.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
-import { startFakeEngine } from '../../cli/fake-engine.ts'
+import { startFakeDockerEngine } from '../../cli/fake-engine.ts'
 import { requestOf } from '../../core/addresses/allocator-fixture.ts'
 import { prefixOf } from '../../core/fixtures.ts'
-import { FakeOperator } from './fake-operator.ts'
+import { FakeAgentControl } from './fake-operator.ts'
 
 const sighup = 1
 const sigquit = 3
@@ -19,9 +19,9 @@ const sigkill = 9
 const sigterm = 15
 
 async function running(t: TestContext, config: object = {}, State: object = {}) {
-  const fake = await startFakeEngine()
+  const fake = await startFakeDockerEngine()
   t.after(fake.stop)
-  const operator = new FakeOperator(prefixOf('172.16.8.0/22'))
+  const operator = new FakeAgentControl(prefixOf('172.16.8.0/22'))
   const attachment = { door: 'docker', network: '', id: 'm', ifname: '' } as const
   await operator.command({ type: 'allocate', request: { ...requestOf('', {}), attachment } })
   const container = {
@@ -37,8 +37,8 @@ async function running(t: TestContext, config: object = {}, State: object = {}) 
   const stateDir = await mkdtemp(join(tmpdir(), 'starling-states-'))
   t.after(() => rm(stateDir, { recursive: true }))
   const clock = new FakeClock()
-  const start = async (): Promise<ContainerDescriber> => {
-    const descriptions = new ContainerDescriber({
+  const start = async (): Promise<ContainerMetadataSync> => {
+    const descriptions = new ContainerMetadataSync({
       operator,
       clock,
       stateDir,

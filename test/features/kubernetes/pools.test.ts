@@ -3,7 +3,7 @@ import { describe, it } from 'node:test'
 import { pairPoolsWithSubnetLengths } from '../../../src/config/derived.ts'
 import { type Prefix, parsePrefix } from '../../../src/core/ip/prefix.ts'
 import {
-  chooseUnusedNetwork,
+  chooseUnusedPodNetwork,
   guessPodNetwork,
   sizeSubnetsForPods,
 } from '../../../src/features/kubernetes/pools.ts'
@@ -31,7 +31,7 @@ describe('the pool of a new installation', () => {
 
   it('avoids Nodes and Services', () => {
     const chosen = (address: string, service: string) =>
-      textOf(chooseUnusedNetwork(prefixes('172.16.0.0/12'), [node('', 110, address)], service))
+      textOf(chooseUnusedPodNetwork(prefixes('172.16.0.0/12'), [node('', 110, address)], service))
     assert.equal(chosen('10.0.1.70', '10.96.0.1'), '172.16.0.0/12')
     assert.equal(chosen('172.31.0.5', '10.96.0.1'), '10.48.0.0/12')
     assert.equal(chosen('10.48.0.5', '172.20.0.1'), '10.112.0.0/12')

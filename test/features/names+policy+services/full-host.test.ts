@@ -6,11 +6,11 @@ import { lanPrefixLength } from '../../../simulations/sim/host.ts'
 import { encodeMessage } from '../../../src/wire/codec.ts'
 import { requestOf } from '../../core/addresses/allocator-fixture.ts'
 import { TestCluster, type TestHost } from '../../core/agent/harness.ts'
-import { addressOf, nodesInOrder, poolOf } from '../../core/fixtures.ts'
-import { featureParts, featureTables, serviceBackendFixture } from './parts.ts'
+import { addressOf, nodesInIdOrder, poolOf } from '../../core/fixtures.ts'
+import { featureComponentFactories, featureTables, serviceBackendFixture } from './parts.ts'
 
 const options = {
-  parts: featureParts,
+  parts: featureComponentFactories,
   tables: featureTables,
   pools: [poolOf('172.16.0.0/12', 20), poolOf('fd00:10::/40', 64)],
 }
@@ -50,7 +50,7 @@ function assertKnowsAll(host: TestHost, origin: TestHost): void {
 test('all 4,093 containers are known on every host, and the last costs no more bytes than the 21st', () => {
   const cluster = new TestCluster()
   const join = (at: number): TestHost => {
-    const node = nodesInOrder(3)[at] ?? assert.fail()
+    const node = nodesInIdOrder(3)[at] ?? assert.fail()
     const host = cluster.running(node, { ...options, seeded: at > 0 })
     const places = [node.nextHop, addressOf(`fd00:a::${at + 1}`)]
     host.kernel.readdress(places.map((address) => ({ address, length: lanPrefixLength(address) })))

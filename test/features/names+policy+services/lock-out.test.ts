@@ -7,14 +7,14 @@ import { prefixOf } from '../../../simulations/literal.ts'
 import { leaseRequest } from '../../../simulations/sim/allocations.ts'
 import { SimulatedCluster } from '../../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../../simulations/sim/host.ts'
-import { distributeClusterKey, rotateKey } from '../../../simulations/sim/keys.ts'
+import { distributeClusterKey, rotateClusterKey } from '../../../simulations/sim/keys.ts'
 import { uplinkAddressesOf } from '../../../simulations/sim/make-host.ts'
 import { defaultScenarioPool } from '../../../simulations/sim/scenario.ts'
-import { placeBehindOneRouter } from '../../../simulations/sim/sites.ts'
+import { placeHostsBehindOneRouter } from '../../../simulations/sim/sites.ts'
 import { SimulatedWorld } from '../../../simulations/sim/world.ts'
 import type { Command } from '../../../src/core/event.ts'
 import { seed as firstSeed } from '../../seed.ts'
-import { featureParts, serviceBackendFixture } from './parts.ts'
+import { featureComponentFactories, serviceBackendFixture } from './parts.ts'
 
 interface Layout {
   readonly name: string
@@ -31,7 +31,7 @@ const layouts: readonly Layout[] = [
       for (const lan of [1, 2]) swarm.place(swarm.host(lan), uplinkAddressesOf(lan, lan))
     },
   },
-  { name: 'with encryption', tables: ['killSwitch'], arrange: placeBehindOneRouter },
+  { name: 'with encryption', tables: ['killSwitch'], arrange: placeHostsBehindOneRouter },
 ]
 
 const startContainer = (job: string): Command => ({
@@ -54,7 +54,7 @@ function startCluster({ arrange }: Layout, seed: number): SimulatedCluster {
     timing: {},
     isSigned: false,
     faults: { latencyMs: [1, 5], lossRate: 0, duplicateRate: 0 },
-    parts: featureParts,
+    parts: featureComponentFactories,
   })
   distributeClusterKey(swarm)
   arrange(swarm)
@@ -90,7 +90,7 @@ function assertLockedOut(layout: Layout, recentChange: Command, seed: number): v
   stolen.command(recentChange)
   runUntil(() => host.kernel.firewall !== firewall)
   swarm.disown(stolen)
-  rotateKey(swarm, host, [stolen])
+  rotateClusterKey(swarm, host, [stolen])
   runUntil(() => host.replyToLastCommand?.ok === true)
   assert.deepEqual(placesWith(host, traces), [], `seed ${seed}`)
 }

@@ -3,16 +3,19 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '../../../simulations/sim/random.ts'
-import { diffTableScript } from '../../../src/adapters/firewall/table-script.ts'
-import { flattenChangedParts, flattenTableParts } from '../../../src/core/kernel/tables/parts.ts'
-import type { TableContents, TableObjects } from '../../../src/core/kernel/tables/table.ts'
+import { scriptToApplyTableDiff } from '../../../src/adapters/firewall/table-script.ts'
+import {
+  flattenChangedTableParts,
+  flattenTableParts,
+} from '../../../src/core/kernel/tables/parts.ts'
+import type { NftTableContents, NftTableObjects } from '../../../src/core/kernel/tables/table.ts'
 import { policyTable } from '../../../src/features/policy/core/table.ts'
 import { servicesTable } from '../../../src/features/services/core/table.ts'
 import { requestOf } from '../../core/addresses/allocator-fixture.ts'
 import { TestCluster } from '../../core/agent/harness.ts'
 import { testNode } from '../../core/fixtures.ts'
-import { linksReadEvent } from '../policy/links.ts'
-import { featureParts, featureTables, serviceBackendFixture } from './parts.ts'
+import { bridgeLinkSnapshotEvent } from '../policy/links.ts'
+import { featureComponentFactories, featureTables, serviceBackendFixture } from './parts.ts'
 
 /** Returns the commands of a script, one for each element, in any order. */
 const commandsIn = (script: string): string[] =>
@@ -25,21 +28,24 @@ const commandsIn = (script: string): string[] =>
     })
     .sort()
 
-function assertSameChanges(before: TableObjects, after: TableObjects): void {
+function assertSameChanges(before: NftTableObjects, after: NftTableObjects): void {
   const whole = flattenTableParts(after)
   for (const { name, elements } of whole.sets)
     assert.equal(new Set(elements).size, elements.length, `${name} has no element twice`)
   assert.equal(new Set(whole.chains.map(({ name }) => name)).size, whole.chains.length)
   assert.deepEqual(
-    commandsIn(diffTableScript('t', ...flattenChangedParts(before, after))),
-    commandsIn(diffTableScript('t', flattenTableParts(before), whole)),
+    commandsIn(scriptToApplyTableDiff('t', ...flattenChangedTableParts(before, after))),
+    commandsIn(scriptToApplyTableDiff('t', flattenTableParts(before), whole)),
   )
 }
 
 test('while containers come and go, the changed parts give all changes, and most parts stay', () => {
   const cluster = new TestCluster()
   const random = new Random(1)
-  const host = cluster.running(testNode(1), { parts: featureParts, tables: featureTables })
+  const host = cluster.running(testNode(1), {
+    parts: featureComponentFactories,
+    tables: featureTables,
+  })
   cluster.pass(5_000)
   const running = new Map<string, string>()
   for (let step = 0; step < 200; step += 1) {
@@ -63,13 +69,13 @@ test('while containers come and go, the changed parts give all changes, and most
       isVeth: true,
       siblings: [],
     }))
-    host.push(linksReadEvent({ ports }))
+    host.push(bridgeLinkSnapshotEvent({ ports }))
     cluster.pass(50)
   }
   for (const kept of [policyTable, servicesTable]) {
     const all = host.desired(kept).flatMap((state) => state?.contents ?? [])
     assert.ok(all.length >= 200)
-    all.reduce((before: TableContents, after) => {
+    all.reduce((before: NftTableContents, after) => {
       assertSameChanges(before, after)
       if (before.frames && after.frames) assertSameChanges(before.frames, after.frames)
       const fresh = after.parts?.filter((part) => !before.parts?.includes(part)) ?? []

@@ -4,22 +4,22 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Label } from '../../../src/core/addresses/workload.ts'
 import { createPart as createNames } from '../../../src/features/names/core/names.ts'
-import { dnsTable } from '../../../src/features/names/core/table.ts'
+import { dnsRedirectTable } from '../../../src/features/names/core/table.ts'
 import {
-  allowsConnection,
   c,
-  type DescribedWorkload,
   describeContainer,
   describeNomadJob,
-  memberListEntry,
+  isConnectionAllowed,
   policyHostOptions,
   runContainer,
+  signedRecordWithMembers,
   startHost,
   startHostPair,
   stopContainer,
+  type WorkloadWithDnsNames,
 } from '../policy/core/hosts.ts'
 
-const compose = (project: string, service = 'web', more = {}): DescribedWorkload =>
+const compose = (project: string, service = 'web', more = {}): WorkloadWithDnsNames =>
   describeContainer({
     name: `${project}-${service}-1`,
     aliases: [service],
@@ -28,15 +28,19 @@ const compose = (project: string, service = 'web', more = {}): DescribedWorkload
     ...more,
   })
 
-const allowing = (value: string): DescribedWorkload =>
+const allowing = (value: string): WorkloadWithDnsNames =>
   describeContainer({ name: 'db', labels: [['starling.allow', value]] })
 
 const withDns = {
   parts: [...policyHostOptions.parts, createNames],
-  tables: [...policyHostOptions.tables, dnsTable],
+  tables: [...policyHostOptions.tables, dnsRedirectTable],
 }
 
-const strangers: readonly (readonly [DescribedWorkload, DescribedWorkload, dnsName?: string])[] = [
+const strangers: readonly (readonly [
+  WorkloadWithDnsNames,
+  WorkloadWithDnsNames,
+  dnsName?: string,
+])[] = [
   [describeNomadJob('касса'), describeNomadJob('склад'), 'web'],
   [describeNomadJob('касса', { group: 'веб' }), describeNomadJob('склад', { group: 'веб' })],
   [describeNomadJob('Billing'), describeNomadJob('billing'), 'billing'],
@@ -68,7 +72,7 @@ for (const [one, other, dnsName] of strangers) {
     ]
     cluster.pass(2_000)
     const verdicts = servers.map((server) =>
-      clients.map((client) => allowsConnection(near, server, client)),
+      clients.map((client) => isConnectionAllowed(near, server, client)),
     )
     assert.deepEqual(verdicts, [
       [true, false],
@@ -102,13 +106,13 @@ test('all launches of a job are its project, and labels call them by the job', (
   )
   cluster.pass(2_000)
   for (const client of clients)
-    assert.ok(allowsConnection(near, server, client) && allowsConnection(near, db, client))
+    assert.ok(isConnectionAllowed(near, server, client) && isConnectionAllowed(near, db, client))
 })
 
 const callers: readonly (readonly [
   label: string,
-  admitted: DescribedWorkload,
-  refused: DescribedWorkload,
+  admitted: WorkloadWithDnsNames,
+  refused: WorkloadWithDnsNames,
 ])[] = [
   ['касса', describeNomadJob('касса'), describeNomadJob('склад')],
   ['web.касса', describeNomadJob('касса'), describeNomadJob('касса', { group: 'db' })],
@@ -135,7 +139,7 @@ for (const [label, admitted, refused] of callers) {
     ]
     cluster.pass(2_000)
     assert.deepEqual(
-      clients.map((client) => allowsConnection(near, 'db', client)),
+      clients.map((client) => isConnectionAllowed(near, 'db', client)),
       [false, true],
     )
   })
@@ -152,7 +156,7 @@ test('letter case in a label counts only while somebody is called exactly so', (
   ].map((change) => {
     change()
     cluster.pass(1_000)
-    return allowsConnection(near, 'db', client)
+    return isConnectionAllowed(near, 'db', client)
   })
   assert.deepEqual(verdicts, [true, false, true])
 })
@@ -165,10 +169,10 @@ test('the list of 2a62183 counts for every project that it may mean', () => {
     runContainer([cluster, host], 'db', allowing('Billing')),
   ]
   const stranger = runContainer([cluster, host], 'db.shop')
-  host.receive(memberListEntry(c, '172.20.0.0/22', 'projects 172.20.0.2\n@billing 0'))
+  host.receive(signedRecordWithMembers(c, '172.20.0.0/22', 'projects 172.20.0.2\n@billing 0'))
   cluster.pass(100)
   assert.deepEqual(
-    [...servers, stranger].map((server) => allowsConnection(host, server, '172.20.0.2')),
+    [...servers, stranger].map((server) => isConnectionAllowed(host, server, '172.20.0.2')),
     [true, true, true, false],
   )
 })
@@ -178,10 +182,10 @@ test('a project that 2a62183 cannot name admits its containers without a project
   const db = runContainer([cluster, host], 'db', describeNomadJob('касса'))
   const verdicts = ['projects', 'workloads'].map((format, at) => {
     host.receive(
-      memberListEntry(c, '172.20.0.0/22', `${format} 172.20.0.2\n@blog 1\nweb 0`, at + 1),
+      signedRecordWithMembers(c, '172.20.0.0/22', `${format} 172.20.0.2\n@blog 1\nweb 0`, at + 1),
     )
     cluster.pass(100)
-    return ['172.20.0.2', '172.20.0.3'].map((from) => allowsConnection(host, db, from))
+    return ['172.20.0.2', '172.20.0.3'].map((from) => isConnectionAllowed(host, db, from))
   })
   assert.deepEqual(verdicts, [
     [true, false],
@@ -206,7 +210,7 @@ test("an image's labels grant nothing, and open nothing that they would close", 
   const blog = runContainer([cluster, host], 'web.blog')
   cluster.pass(100)
   assert.deepEqual(
-    [allowsConnection(host, db, ops), allowsConnection(host, alone, blog)],
+    [isConnectionAllowed(host, db, ops), isConnectionAllowed(host, alone, blog)],
     [false, false],
   )
   assert.deepEqual(

@@ -6,14 +6,14 @@
 import { join } from 'node:path'
 import type { Page } from 'playwright-core'
 import { buildPage } from '../../../packaging/page.ts'
-import { healthMessage } from '../../../src/api/cluster-health.ts'
+import { toClusterHealthResponse } from '../../../src/api/cluster-health.ts'
 import { explainPrefix } from '../../../src/api/explain-node.ts'
 import { eventMessage } from '../../../src/api/views.ts'
 import type { NodeHealth } from '../../../src/core/health.ts'
 import type { Liveness } from '../../../src/core/liveness/failure-reports.ts'
 import type { Note } from '../../../src/core/note.ts'
 import type { AgentView, NodeView, RouteView } from '../../../src/core/view.ts'
-import { servePage } from '../../../src/features/page/server.ts'
+import { serveWebUi } from '../../../src/features/page/server.ts'
 import { createSnapshotBuilder } from '../../../src/features/page/snapshot.ts'
 import { clusterView, defaultPool, fakeNodeId } from '../../cli/cluster-view.ts'
 import { addressOf, namesView, realClock } from '../../cli/fake-agent.ts'
@@ -87,7 +87,7 @@ function healthOf({ record, liveness, self }: NodeView, view: AgentView): NodeHe
 }
 
 async function show(view: AgentView, refresh: () => Promise<void>): Promise<void> {
-  const page = await servePage({
+  const page = await serveWebUi({
     endpoint: { host: '127.0.0.1', port, names: [], tls: undefined },
     follow: () => () => createSnapshotBuilder(catalogue.describe)(view, { links, inabilities: [] }),
     event: (noted) => eventMessage(noted, catalogue.describe),
@@ -95,7 +95,7 @@ async function show(view: AgentView, refresh: () => Promise<void>): Promise<void
     watch: () => () => undefined,
     explainPrefix: (prefix) => explainPrefix(view, prefix, links),
     explainAddress: async () => ({}),
-    health: async () => healthMessage(view.nodes.map((node) => healthOf(node, view))),
+    health: async () => toClusterHealthResponse(view.nodes.map((node) => healthOf(node, view))),
     clock: realClock,
     wallMs: Date.now,
     failed: (thrown) => console.error(thrown),

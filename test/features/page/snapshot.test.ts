@@ -3,7 +3,11 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { explainPrefix } from '../../../src/api/explain-node.ts'
-import { cellPrefix, cellsOf, describeCell } from '../../../src/features/page/browser/cells.ts'
+import {
+  describeCell,
+  ipPrefixOfCell,
+  poolMapCellsOf,
+} from '../../../src/features/page/browser/cells.ts'
 import {
   applySnapshotChange,
   type ClientSnapshot,
@@ -37,7 +41,8 @@ const parsed = (json: string | undefined): SnapshotChange =>
 const pageOf = (view: View): ClientSnapshot =>
   applySnapshotChange(emptySnapshot, parsed(formatFullSnapshot(textOf(view))))
 /** The cells of the first pool. */
-const cellsIn = (page: ClientSnapshot) => cellsOf(0, { ...page, pools: page.head?.pools ?? [] })
+const cellsIn = (page: ClientSnapshot) =>
+  poolMapCellsOf(0, { ...page, pools: page.head?.pools ?? [] })
 
 describe('names', () => {
   const view = clusterView({ nodes: 3 })
@@ -180,7 +185,7 @@ describe('the map', () => {
     const placeOfLast = (claims: View['claims']) => {
       const { head, lists } = snapshot({ ...all, claims }, { links: new Map(), inabilities: [] })
       return [
-        head.pools.map((pool) => cellPrefix(pool, 0)).join(),
+        head.pools.map((pool) => ipPrefixOfCell(pool, 0)).join(),
         [...lists.claims.values()].at(-1)?.at,
       ]
     }
@@ -192,12 +197,12 @@ describe('the map', () => {
     const pool = { prefix: prefixOf('fd00::/40'), subnetLength: 64 }
     const near = layOutPoolMap(pool, [prefixOf('fd00:0:0:7::/64')])
     assert.deepEqual([near.cellBits, near.cellLength, near.subnets], [5, 64, '16777216'])
-    assert.equal(cellPrefix(near, 7), 'fd00:0:0:7::/64')
+    assert.equal(ipPrefixOfCell(near, 7), 'fd00:0:0:7::/64')
     const far = layOutPoolMap(pool, ['fd00::/64', 'fd00:0:0:ffff::/64'].map(prefixOf))
     assert.deepEqual([far.cellBits, far.cellLength], [12, 60])
     const last = cellRangeOf([far], prefixOf('fd00:0:0:ffff::/64'))
     assert.deepEqual(last, { pool: 0, at: 4_095, span: 1 })
-    assert.equal(cellPrefix(far, 4_095), 'fd00:0:0:fff0::/60')
+    assert.equal(ipPrefixOfCell(far, 4_095), 'fd00:0:0:fff0::/60')
   })
 
   test('clips what lies partly outside all pools, and leaves out the rest', () => {

@@ -8,7 +8,7 @@ import { EventEmitter } from 'node:events'
 import { beforeEach, describe, test } from 'node:test'
 import type { Note } from '../../../src/core/note.ts'
 import type { DiffableSnapshot } from '../../../src/features/page/changes.ts'
-import { PageEventStream } from '../../../src/features/page/stream.ts'
+import { WebUiEventStream } from '../../../src/features/page/stream.ts'
 import {
   unsentBytesMax,
   type ViewerStream,
@@ -50,7 +50,7 @@ let costMs: number
 let failures: unknown[]
 let note: (note: Note) => void
 let noted: Note[]
-let stream: PageEventStream
+let stream: WebUiEventStream
 
 beforeEach(() => {
   clock = new ManualClock()
@@ -59,7 +59,7 @@ beforeEach(() => {
   costMs = 0
   failures = []
   noted = []
-  stream = new PageEventStream({
+  stream = new WebUiEventStream({
     follow: () => () => {
       asked += 1
       clock.pass(costMs)

@@ -12,7 +12,9 @@ export const fakeBridgeLinks = (changed: Partial<BridgeLinkSnapshot> = {}): Brid
   ...changed,
 })
 
-export const linksReadEvent = (changed: Partial<BridgeLinkSnapshot> = {}): FeatureEvent => ({
+export const bridgeLinkSnapshotEvent = (
+  changed: Partial<BridgeLinkSnapshot> = {},
+): FeatureEvent => ({
   type: 'links-read',
   links: fakeBridgeLinks(changed),
 })

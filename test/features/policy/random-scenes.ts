@@ -7,8 +7,8 @@ import type { NetworkPolicy } from 'kubernetes-types/networking/v1.d.ts'
 import { fc } from '../../seed.ts'
 import type { ConnectionProbe, KubernetesClusterState, TestPod } from './scene.ts'
 
-export const randomPodsMax = 6
-export const podAddressesForSlot = (slot: number): string[] => [
+export const maxGeneratedPods = 6
+export const podAddressesForIndex = (slot: number): string[] => [
   `192.168.1.${slot + 1}`,
   `fd00:1::${slot + 1}`,
 ]
@@ -78,8 +78,8 @@ const scene: fc.Arbitrary<KubernetesClusterState> = fc
   .record({
     namespaces: fc.record({ x: labels, y: labels }),
     pods: fc.array(fc.option(pod, { freq: 8 }), {
-      minLength: randomPodsMax,
-      maxLength: randomPodsMax,
+      minLength: maxGeneratedPods,
+      maxLength: maxGeneratedPods,
     }),
     policies: fc.array(fc.record({ namespace, spec }), { minLength: 1, maxLength: 4 }),
   })
@@ -91,7 +91,7 @@ const scene: fc.Arbitrary<KubernetesClusterState> = fc
             {
               ...each,
               name: `${each.namespace}/p${slot}`,
-              addresses: podAddressesForSlot(slot),
+              addresses: podAddressesForIndex(slot),
               node: slot % 2 ? 1 : 0,
             },
           ]

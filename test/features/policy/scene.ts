@@ -5,8 +5,8 @@ import type { NetworkPolicy } from 'kubernetes-types/networking/v1.d.ts'
 import type { BridgePort } from '../../../src/core/addresses/lease.ts'
 import { isEqual } from '../../../src/core/step/equal.ts'
 import {
-  type AttachedLeases,
   type ContainerIsolation,
+  type LeasesOfContainer,
   type Protocol,
   rulesAllowing,
 } from '../../../src/features/policy/core/isolation.ts'
@@ -152,7 +152,7 @@ function objectOf({ name: key, labels, addresses, ports, node }: TestPod): core.
   }
 }
 
-const leasesOf = ({ name, addresses }: TestPod): AttachedLeases =>
+const leasesOf = ({ name, addresses }: TestPod): LeasesOfContainer =>
   addresses.map((text) => ({
     attachment: { door: 'cni', network: 'starling', id: name, ifname: 'eth0' },
     address: addressOf(text),
@@ -163,4 +163,4 @@ const leasesOf = ({ name, addresses }: TestPod): AttachedLeases =>
     mac: '',
     workload: { podUid: name },
     witness: { bootId: '', path: '', inode: '' },
-  })) as unknown as AttachedLeases
+  })) as unknown as LeasesOfContainer

@@ -13,15 +13,15 @@ import { type AgentApiServer, serveApi } from '../../../src/api/server.ts'
 import { loadService } from '../../../src/api/service.ts'
 import { SocketError } from '../../../src/api/socket.ts'
 import { service } from '../../../src/features/stellar/agent.ts'
-import { describeBaseNote } from '../../../src/messages/catalogue.ts'
+import { describeNonFeatureLogEvent } from '../../../src/messages/catalogue.ts'
 import type { AgentControl } from '../../../src/ports/agent-control.ts'
 import {
   addressOf,
   failingPeerRpc,
-  fakeInspection,
+  fakeHostInspector,
   healthyView,
   realClock,
-  sampleLimitations,
+  sampleMissingPrivileges,
 } from '../../cli/fake-agent.ts'
 
 const network = readProto(
@@ -104,12 +104,12 @@ function serve(
     operator,
     remote: failingPeerRpc,
     readKeyring: () => 'this agent has no key file',
-    inspection: fakeInspection,
-    inabilities: sampleLimitations,
+    inspection: fakeHostInspector,
+    inabilities: sampleMissingPrivileges,
     settings: [],
     features: [],
     offers: {},
-    describe: describeBaseNote,
+    describe: describeNonFeatureLogEvent,
     recent: () => [],
     clock: realClock,
   })

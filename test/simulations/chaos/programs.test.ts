@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict'
 import { afterEach, beforeEach, describe, it } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { addCounters } from '../../../simulations/chaos/counters.ts'
+import { addNftCounters } from '../../../simulations/chaos/counters.ts'
 import { EchoClient } from '../../../simulations/chaos/echoes.ts'
 import type { ChaosLogLine } from '../../../simulations/chaos/evaluation/record.ts'
-import { compileProgram } from '../../../simulations/lab/compiler.ts'
+import { compileCProgram } from '../../../simulations/lab/compiler.ts'
 import { Container } from '../../../simulations/lab/container.ts'
 import { ip, requireRootAndIproute, runInNamespace } from '../../../simulations/lab/iproute.ts'
 import { LineBasedProcess } from '../../../simulations/lab/line-program.ts'
@@ -115,7 +115,7 @@ describe('between two containers', () => {
     const translated = '10.9.0.4'
     await ip(`-n ${there} address add ${refusing}/24 dev eth0`)
     await ip(`-n ${here} address add ${translated}/24 dev eth0`)
-    await addCounters(there, { table: 'ip t', hook: 'input priority 0' }, [
+    await addNftCounters(there, { table: 'ip t', hook: 'input priority 0' }, [
       `ip daddr ${refusing} reject`,
     ])
     const nat = `type nat hook postrouting priority 100; snat to ${translated};`
@@ -150,7 +150,7 @@ describe('between two containers', () => {
     await ip(`-n ${here} address add ${own}/24 dev eth1`)
     await ip(`-n ${here} link set eth1 up`)
     let passed = ''
-    const program = compileProgram(new URL('../../../simulations/chaos/relay.c', import.meta.url))
+    const program = compileCProgram(new URL('../../../simulations/chaos/relay.c', import.meta.url))
     const relay = await LineBasedProcess.startIn(
       here,
       [program, 'eth0', 'near', '60', '80'],

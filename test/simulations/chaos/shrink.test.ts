@@ -7,8 +7,8 @@ import { scenarios } from '../../../simulations/chaos/plan/scenarios.ts'
 import {
   type ChaosSchedule,
   filterSchedule,
+  formatReplayArguments,
   randomSchedule,
-  replayArguments,
   type ScheduledFault,
   scheduleShrinkSteps,
 } from '../../../simulations/chaos/plan/schedule.ts'
@@ -34,7 +34,7 @@ describe('a schedule with fewer faults', () => {
 
   it('is repeated with the options that it prints', () => {
     for (const each of [schedule, filterSchedule(schedule, ({ id }) => id % 3 === 0)]) {
-      const request = parseChaosArguments([...replayArguments(each).split(' '), '--plan'])
+      const request = parseChaosArguments([...formatReplayArguments(each).split(' '), '--plan'])
       assert.deepEqual(request, { type: 'plan', schedule: each })
     }
   })

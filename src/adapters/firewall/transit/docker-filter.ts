@@ -7,9 +7,9 @@ import {
   readIptablesVariants,
 } from '../iptables-variants.ts'
 import {
+  type FirewallCommandRunner,
   ignoreMissingProgram,
   ProgramError,
-  type RunFirewallCommand,
   runProgram,
 } from '../program.ts'
 import { hasDockerChains } from './pass-chain.ts'
@@ -20,10 +20,10 @@ export interface FilterTable extends IptablesTable {
   readonly program: string
 }
 
-export async function applyFilterChanges(
+export async function applyFilterTableChanges(
   { program }: FilterTable,
   lines: readonly string[],
-  write: RunFirewallCommand,
+  write: FirewallCommandRunner,
 ): Promise<void> {
   if (lines.length === 0) return
   const input = ['*filter', ...lines, 'COMMIT', ''].join('\n')

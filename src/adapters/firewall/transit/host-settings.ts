@@ -39,7 +39,7 @@ export function isConfiguredAsRouter(family: Family, root = '/'): boolean {
 }
 
 /** True if starling's own sysctl file enables forwarding. An edited file left over from version 0.2.0 may do so. */
-export const isForwardingInOwnSysctlFile = (family: Family, root = '/'): boolean =>
+export const isForwardingSetByOurSysctlFile = (family: Family, root = '/'): boolean =>
   switchingOn(family).test(withoutComments(join(root, 'etc/sysctl.d', ownSysctls)))
 
 /**
@@ -53,14 +53,14 @@ export function wouldDockerSetDropPolicy(root = '/'): boolean {
 }
 
 /** A cheap test for Docker, which saves listing the firewall rules on hosts without Docker. */
-export const mayDockerBeRunning = (): boolean =>
+export const isDockerPossiblyRunning = (): boolean =>
   ['/proc/sys/net/ipv4/conf/docker0', '/run/docker.sock'].some((path) => existsSync(path))
 
 /**
  * Whether docker.service is enabled. Returns false unless this agent runs as starling.service, because an agent started
  * by hand may not share Docker's network namespace.
  */
-export const doesDockerStartAtBoot = (): boolean =>
+export const isDockerEnabledAtBoot = (): boolean =>
   /\/starling\.service$/m.test(readFileOrEmpty('/proc/self/cgroup')) &&
   existsSync('/etc/systemd/system/multi-user.target.wants/docker.service')
 

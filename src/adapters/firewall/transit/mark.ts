@@ -58,7 +58,7 @@ export const switchForwardingOff = (family: Family): void =>
   writeFileSync(forwardingPaths[family], '0')
 
 /** Detects whether an agent enabled IPv6 forwarding: every version sets `accept_ra` to 2 before doing so. */
-export const hasAgentSwitchedIpv6On = (): boolean =>
+export const hasAgentEnabledIpv6Forwarding = (): boolean =>
   readFileOrEmpty('/proc/sys/net/ipv6/conf/all/accept_ra') === '2'
 
 /** Empty if the file is missing or unreadable. */

@@ -43,7 +43,7 @@ export interface PassThroughChainRules {
 
 export const emptyPassThroughChainRules: PassThroughChainRules = { pass: [], from: [], to: [] }
 
-export function acceptClusterTrafficRules(
+export function rulesAcceptingClusterTraffic(
   traffic: ForwardedClusterTraffic,
   surroundings: PassChainContext,
 ): PassThroughChainRules {
@@ -66,7 +66,7 @@ export function acceptClusterTrafficRules(
     ...rulesFor('-s', unbridged),
     ...(bridge === ''
       ? []
-      : acceptBridgeTrafficRules(bridge, isOwnBridge(bridge) ? undefined : pools)),
+      : rulesAcceptingBridgeTraffic(bridge, isOwnBridge(bridge) ? undefined : pools)),
     ...(relay ? [`-i ${relay} -o ${relay} -j ACCEPT`] : []),
     // Accept ICMP errors from routers, and connections from remote containers to this host's published ports.
     ...pools.flatMap((pool) =>
@@ -80,7 +80,7 @@ export function acceptClusterTrafficRules(
  * Returns rules that accept traffic to and from a bridge. If `pools` is given, they match only container addresses.
  * That is needed for an operator's own bridge, which may also carry LAN traffic.
  */
-export function acceptBridgeTrafficRules(bridge: string, pools?: readonly Prefix[]): string[] {
+export function rulesAcceptingBridgeTraffic(bridge: string, pools?: readonly Prefix[]): string[] {
   if (!pools) return [`-i ${bridge} -j ACCEPT`, `-o ${bridge} -j ACCEPT`]
   return pools.flatMap((pool) => [
     `${match('-s', pool)}-i ${bridge} -j ACCEPT`,

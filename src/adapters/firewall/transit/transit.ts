@@ -9,26 +9,24 @@
 
 import type { Family } from '../../../core/ip/address.ts'
 import type { ForwardPolicyState } from '../../../core/kernel/resources.ts'
-import { type RunFirewallCommand, runProgram } from '../program.ts'
-import { applyFilterChanges, type FilterTable, readFilterTables } from './docker-filter.ts'
+import { type FirewallCommandRunner, runProgram } from '../program.ts'
+import { applyFilterTableChanges, type FilterTable, readFilterTables } from './docker-filter.ts'
 import {
   isBridgeNetfilterLoaded,
   isConfiguredAsRouter,
-  isForwardingInOwnSysctlFile,
+  isDockerPossiblyRunning,
+  isForwardingSetByOurSysctlFile,
   linksWithIpv6,
-  mayDockerBeRunning,
   wouldDockerSetDropPolicy,
 } from './host-settings.ts'
 import {
-  hasAgentSwitchedIpv6On,
+  hasAgentEnabledIpv6Forwarding,
   isForwardingOff,
   readForwardingChangeMarker,
   switchForwardingOff,
   writeForwardingChangeMarker,
 } from './mark.ts'
 import {
-  acceptBridgeTrafficRules,
-  acceptClusterTrafficRules,
   dockerBridgesIn,
   emptyPassThroughChainRules,
   hasDockerChains,
@@ -36,6 +34,8 @@ import {
   isPassThroughChain,
   passThroughChainChanges,
   passThroughChainName,
+  rulesAcceptingBridgeTraffic,
+  rulesAcceptingClusterTraffic,
 } from './pass-chain.ts'
 
 const families = [4, 6] as const
@@ -50,10 +50,10 @@ export interface ForwardPolicyOptions {
    */
   readonly isGuess?: boolean
   /** A dry run passes a function that only records the changes. */
-  readonly write?: RunFirewallCommand | undefined
+  readonly write?: FirewallCommandRunner | undefined
 }
 
-export class ForwardPolicyRules {
+export class ForwardPolicyInstaller {
   readonly #options: ForwardPolicyOptions
   /**
    * Whether our pass-through chain, which accepts cluster traffic, exists. Unknown until the rules have been read,
@@ -74,7 +74,7 @@ export class ForwardPolicyRules {
     const owed = families.filter((family) => isPolicyUndecided(family, transit))
     for (const family of owed) this.#mark(family, 'switched-on')
     const isLimited = isAnyLimited()
-    if (!isLimited && !this.#options.expectsDocker && !mayDockerBeRunning()) return
+    if (!isLimited && !this.#options.expectsDocker && !isDockerPossiblyRunning()) return
     const isNeeded =
       isLimited ||
       this.hasChain ||
@@ -113,7 +113,7 @@ export class ForwardPolicyRules {
       if (wasReset && family === 4 && !hasDockerChains(filter)) continue
       const passes = traffic && (isLimited || (hasDocker && opensAnnounced(transit)))
       const own = passes
-        ? acceptClusterTrafficRules(traffic, { chain, family, pools, dockerBridges })
+        ? rulesAcceptingClusterTraffic(traffic, { chain, family, pools, dockerBridges })
         : emptyPassThroughChainRules
       const pass = [...(isLimited ? bystanderRules(filter, dockerBridges) : []), ...own.pass]
       const changes =
@@ -121,7 +121,11 @@ export class ForwardPolicyRules {
           ? []
           : passThroughChainChanges(filter, chain, { ...own, pass })
       const drops = (isDue && isLimited) || (wasReset && pass.length > 0)
-      await applyFilterChanges(filter, drops ? [...changes, '-P FORWARD DROP'] : changes, write)
+      await applyFilterTableChanges(
+        filter,
+        drops ? [...changes, '-P FORWARD DROP'] : changes,
+        write,
+      )
       if (isDue) this.#mark(family, isLimited ? 'limited' : 'left-alone')
       hasChain ||= pass.length > 0
     }
@@ -145,8 +149,8 @@ export class ForwardPolicyRules {
  * Records that starling enabled forwarding, after an upgrade from 0.2.0. That version enabled forwarding without
  * recording it.
  */
-export function recordForwardingEnabledByOldVersion(): void {
-  for (const family of hasAgentSwitchedIpv6On() ? families : ([4] as const)) {
+export function markForwardingEnabledByOldAgent(): void {
+  for (const family of hasAgentEnabledIpv6Forwarding() ? families : ([4] as const)) {
     const isUnexplained =
       readForwardingChangeMarker(family) === 'none' &&
       !isForwardingOff(family) &&
@@ -156,10 +160,10 @@ export function recordForwardingEnabledByOldVersion(): void {
 }
 
 /** Returns the address families for which forwarding is enabled only because of starling. */
-export const familiesWithForwardingEnabled = (): Family[] =>
+export const ipFamiliesForwardingDueToAgent = (): Family[] =>
   families.filter(
     (family) =>
-      (readForwardingChangeMarker(family) !== 'none' || isForwardingInOwnSysctlFile(family)) &&
+      (readForwardingChangeMarker(family) !== 'none' || isForwardingSetByOurSysctlFile(family)) &&
       !isForwardingOff(family) &&
       !isConfiguredAsRouter(family),
   )
@@ -185,7 +189,7 @@ export async function removeForwardPolicyRules(name: string): Promise<void> {
     const hasOtherAgent = filter.chains
       .keys()
       .some((each) => each !== chain && isPassThroughChain(each))
-    await applyFilterChanges(
+    await applyFilterTableChanges(
       filter,
       passThroughChainChanges(filter, chain, emptyPassThroughChainRules),
       runProgram,
@@ -208,7 +212,8 @@ async function undoIpv6(filter: FilterTable, dockerBridges: readonly string[]): 
   const wouldBeOpen = isConfiguredAsRouter(6) || (isUsed(dockerBridges) && !hasDockerChains(filter))
   const isNeeded = wouldBeOpen || isUsed(acceptedLinks)
   if (!isNeeded) switchForwardingOff(6)
-  if (wouldBeOpen || !isNeeded) await applyFilterChanges(filter, ['-P FORWARD ACCEPT'], runProgram)
+  if (wouldBeOpen || !isNeeded)
+    await applyFilterTableChanges(filter, ['-P FORWARD ACCEPT'], runProgram)
   writeForwardingChangeMarker(6, 'none')
 }
 
@@ -232,7 +237,7 @@ function isPolicyUndecided(
   return (
     switchedOn.includes(family) ||
     (isWanted && isForwardingOff(family)) ||
-    isForwardingInOwnSysctlFile(family)
+    isForwardingSetByOurSysctlFile(family)
   )
 }
 
@@ -267,6 +272,6 @@ function bystanderRules(filter: FilterTable, dockerBridges: readonly string[]): 
     ...(isBridgeNetfilterLoaded() ? ['-m physdev --physdev-is-bridged -j ACCEPT'] : []),
     ...(hasDockerChains(filter)
       ? []
-      : dockerBridges.toSorted().flatMap((link) => acceptBridgeTrafficRules(link))),
+      : dockerBridges.toSorted().flatMap((link) => rulesAcceptingBridgeTraffic(link))),
   ]
 }

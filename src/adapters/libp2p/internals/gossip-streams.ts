@@ -11,7 +11,7 @@ interface GossipSubInternals {
 }
 
 /** Replaces a private method of the router. Streams to the same peer are still opened in order. */
-export function openStreamsConcurrently(gossipsub: GossipSub): void {
+export function patchToOpenStreamsConcurrently(gossipsub: GossipSub): void {
   const router = gossipsub as GossipSubInternals
   if (router.createOutboundStream?.length !== 2)
     throw new Error('gossipsub has changed createOutboundStream(peer, connection)')

@@ -14,7 +14,7 @@ interface NodeInternals {
  * Returns a function that sets the timeout. Throws immediately if libp2p lacks the private fields, rather than later
  * when an overloaded host needs them.
  */
-export function handshakeTimeoutSetter(node: object): (timeoutMs: Millis) => void {
+export function createHandshakeTimeoutSetter(node: object): (timeoutMs: Millis) => void {
   const { upgrader, connectionManager } = (node as NodeInternals).components
   const { dialQueue } = connectionManager
   if (upgrader.inboundUpgradeTimeout === undefined || dialQueue.addressDialTimeout === undefined)

@@ -13,14 +13,14 @@ import { asConnection } from './connection.ts'
 export type Encrypter = (components: Parameters<ReturnType<typeof noise>>[0]) => ConnectionEncrypter
 
 /** The message of the error that ends a connection of this process to itself. */
-export const selfConnectionMessage = 'this process has reached itself'
+export const selfConnectionErrorMessage = 'this process has reached itself'
 
 /**
  * Creates a Noise encrypter that detects when this process has connected to itself. Each handshake carries a nonce, in
  * a WebTransport extension that TCP peers ignore. Receiving one of our own nonces reveals a self-connection. Each nonce
  * is fresh, because a clone made from a snapshot of the running machine would share a fixed one.
  */
-export function noiseWithSelfDetection(copyMet: (address: Address) => void): Encrypter {
+export function noiseWithSelfDialDetection(copyMet: (address: Address) => void): Encrypter {
   // The nonces that we sent recently. There is room for as many as there can be concurrent handshakes.
   const sent = new QuickLRU<string, true>({ maxSize: 1_024 })
   const nonces: Uint8Array[] = []
@@ -29,7 +29,8 @@ export function noiseWithSelfDetection(copyMet: (address: Address) => void): Enc
     sent.set(nonces[0].join(), true)
     const secured = await secure()
     const nonce = secured.remoteExtensions?.webtransportCerthashes[0]?.join() ?? ''
-    if (secured.remotePeer.equals(self) && sent.has(nonce)) throw new Error(selfConnectionMessage)
+    if (secured.remotePeer.equals(self) && sent.has(nonce))
+      throw new Error(selfConnectionErrorMessage)
     return secured
   }
   return (components) => {

@@ -1,8 +1,8 @@
 /** Keeps the WireGuard device in its desired state. Uses kernel WireGuard if available, and wireguard-go otherwise. */
 
-import type { ResourceOutcome, WireguardState } from '../../../core/kernel/resources.ts'
+import type { ResourceReconcileResult, WireguardState } from '../../../core/kernel/resources.ts'
 import {
-  countersOfKeepalivePeers,
+  rxBytesOfKeepalivePeers,
   WireguardPeerPlanner,
 } from '../../../core/paths/encryption/wireguard-peers.ts'
 import { wireguardDeviceNameFor } from '../../../core/text/device-names.ts'
@@ -29,7 +29,7 @@ export class WireguardDevice {
     this.#userspace = new WireguardGoControl(this.#name)
   }
 
-  async configure(wanted: WireguardState | undefined): Promise<ResourceOutcome> {
+  async configure(wanted: WireguardState | undefined): Promise<ResourceReconcileResult> {
     const privateKey = this.#privateKey
     let link = await this.#find()
     if (link && link.kind !== 'wireguard' && link.kind !== 'tun')
@@ -59,7 +59,7 @@ export class WireguardDevice {
     await bringUpTunnelDevice(this.#editor, link, wanted)
     return {
       isUserspace: link.kind === 'tun',
-      counters: countersOfKeepalivePeers(wanted.peers, found.peers),
+      counters: rxBytesOfKeepalivePeers(wanted.peers, found.peers),
     }
   }
 

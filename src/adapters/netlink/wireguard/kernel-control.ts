@@ -8,7 +8,12 @@ import type {
   WireguardPeerChange,
 } from '../../../core/paths/encryption/wireguard-peers.ts'
 import { readAddressValue } from '../interner.ts'
-import { errnoOf, type MessageWriter, type WriteRequest, walkAttributes } from '../message.ts'
+import {
+  errnoOf,
+  type MessageWriter,
+  type NetlinkRequestEncoder,
+  walkAttributes,
+} from '../message.ts'
 import { familyNumber, familyOf, headerBytes, messageFlag, messageType } from '../rtnetlink.ts'
 import { chunksOf, errorName, NetlinkError, RequestSocket } from '../socket.ts'
 import type { WireguardControl, WireguardDeviceSettings, WireguardDeviceState } from './control.ts'
@@ -98,7 +103,7 @@ export class KernelWireguardControl implements WireguardControl {
     writer.attributeText(ofDevice.name, this.#name)
   }
 
-  async #ask(write: WriteRequest): Promise<Attributes[]> {
+  async #ask(write: NetlinkRequestEncoder): Promise<Attributes[]> {
     const parts: Attributes[] = []
     await this.#socket.request(write, (message) => {
       const { type, data, start, end } = message

@@ -2,9 +2,14 @@
 
 import { type Address, addressBits } from '../../ip/address.ts'
 import { type Prefix, prefix } from '../../ip/prefix.ts'
-import { families, nftFamilyKeyword, type TableContents, type TableDefinition } from './table.ts'
+import {
+  families,
+  type NftTableContents,
+  type NftTableDefinition,
+  nftFamilyKeyword,
+} from './table.ts'
 
-export interface ActivityTableState {
+export interface TrafficActivityTableState {
   /**
    * The address ranges to track. Traffic inside `within` is recorded per prefix of `length` bits. Each group has a
    * single address family.
@@ -16,13 +21,13 @@ export interface ActivityTableState {
 }
 
 /** The network addresses of the prefixes that had traffic in the last `activityWindowSeconds`. */
-export type PrefixActivity = Readonly<Record<'sent' | 'heard', readonly Address[]>>
+export type RecentlyActivePrefixes = Readonly<Record<'sent' | 'heard', readonly Address[]>>
 
 export const activityWindowSeconds = 5
 /** The size limit of each set. When a set is full, the kernel adds no prefix until an entry expires. */
 const prefixesMax = 16_384
 
-export const trafficActivityTable: TableDefinition<ActivityTableState> = {
+export const trafficActivityTable: NftTableDefinition<TrafficActivityTableState> = {
   name: 'activity',
   suffix: '-paths',
   part: 'paths',
@@ -34,7 +39,7 @@ const directions = [
   { name: 'heard', hook: 'prerouting', link: 'iifname', port: 'dport', address: 'saddr' },
 ] as const
 
-function contentsOf({ groups, bridge, probePort }: ActivityTableState): TableContents {
+function contentsOf({ groups, bridge, probePort }: TrafficActivityTableState): NftTableContents {
   return {
     sets: directions.flatMap(({ name }) =>
       families.map((v) => ({

@@ -8,32 +8,32 @@ import type { Prefix } from '../../ip/prefix.ts'
 import {
   families,
   isInterfaceNameUsableInRules,
+  type NftTableChain,
+  type NftTableContents,
+  type NftTableDefinition,
   nftFamilyKeyword,
-  type TableChain,
-  type TableContents,
-  type TableDefinition,
 } from './table.ts'
-import { type TunnelSnat, tunnelSnatChains, tunnelSnatSets } from './tunnel-snat.ts'
+import { type TunnelSnatConfig, tunnelSnatChains, tunnelSnatSets } from './tunnel-snat.ts'
 
 /**
  * The tunnel's filter. A packet is decapsulated only if it comes from one of `senders` and its inner source is in that
  * sender's prefix.
  */
-export interface TunnelGuardState extends TunnelSnat {
+export interface TunnelFilterState extends TunnelSnatConfig {
   readonly port: number
   readonly senders: readonly { readonly address: Address; readonly prefix: Prefix }[]
   /** False if the tunnel's outer UDP packets bypass connection tracking. */
   readonly isTracked: boolean
 }
 
-export const tunnelGuardTable: TableDefinition<TunnelGuardState> = {
+export const tunnelFilterTable: NftTableDefinition<TunnelFilterState> = {
   name: 'guard',
   suffix: '-tunnel',
   part: 'tunnel',
   contents: contentsOf,
 }
 
-function contentsOf(wanted: TunnelGuardState): TableContents {
+function contentsOf(wanted: TunnelFilterState): NftTableContents {
   // If nft cannot express the bridge's name, omit the SNAT rules, which are the only rules that need the name. The
   // tunnel works without them.
   const guard = isInterfaceNameUsableInRules(wanted.bridge) ? wanted : { ...wanted, gateways: [] }
@@ -71,7 +71,7 @@ function contentsOf(wanted: TunnelGuardState): TableContents {
 
 const chainOf = ({ text }: Address): string => `from_${text.replaceAll(/[.:]/g, '_')}`
 
-function filterChains({ port, isTracked }: TunnelGuardState): TableChain[] {
+function filterChains({ port, isTracked }: TunnelFilterState): NftTableChain[] {
   const atPort = (rules: readonly string[]) => [
     // Skip unrelated packets first, because every packet of the host traverses these chains. This comparison is the
     // cheapest test available.

@@ -2,19 +2,19 @@
 
 import type { Prefix } from '../../ip/prefix.ts'
 import {
+  buildNftPrefixSets,
   families,
+  type NftTableContents,
+  type NftTableDefinition,
   nftFamilyKeyword,
-  prefixSets,
-  type TableContents,
-  type TableDefinition,
 } from './table.ts'
-import { type TunnelSnat, tunnelSnatChains, tunnelSnatSets } from './tunnel-snat.ts'
+import { type TunnelSnatConfig, tunnelSnatChains, tunnelSnatSets } from './tunnel-snat.ts'
 
 /**
  * The inputs of the rules that block plaintext. Two kinds of traffic must use the WireGuard device: packets from or to
  * a `covered` prefix, and packets from the other `hosts` to this host's containers.
  */
-export interface KillSwitchState extends TunnelSnat {
+export interface KillSwitchState extends TunnelSnatConfig {
   readonly covered: readonly Prefix[]
   /** This host's own networks inside `covered`, which are exempt. */
   readonly spared: readonly Prefix[]
@@ -33,14 +33,14 @@ export interface KillSwitchState extends TunnelSnat {
   readonly untrackedPort: number
 }
 
-export const killSwitchTable: TableDefinition<KillSwitchState> = {
+export const killSwitchTable: NftTableDefinition<KillSwitchState> = {
   name: 'killSwitch',
   suffix: '-encrypt',
   part: 'kill-switch',
   contents: contentsOf,
 }
 
-function contentsOf(killSwitch: KillSwitchState): TableContents {
+function contentsOf(killSwitch: KillSwitchState): NftTableContents {
   const { covered, spared, pools, aliens, own, deliveries, device, bridge, untrackedPort } =
     killSwitch
   // Bypass connection tracking only if both the source and the destination port match. A different remote port suggests
@@ -56,7 +56,10 @@ function contentsOf(killSwitch: KillSwitchState): TableContents {
         `${nftFamilyKeyword[v]} ${field} @covered${v} ${nftFamilyKeyword[v]} ${field} != @spared${v} counter drop`,
     )
   return {
-    sets: [...tunnelSnatSets(killSwitch), ...prefixSets({ covered, spared, pools, aliens, own })],
+    sets: [
+      ...tunnelSnatSets(killSwitch),
+      ...buildNftPrefixSets({ covered, spared, pools, aliens, own }),
+    ],
     chains: [
       {
         name: 'arriving',

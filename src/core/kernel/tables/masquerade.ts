@@ -1,7 +1,7 @@
 /** The nftables table that masquerades containers' packets when they leave the cluster. */
 
 import type { Prefix } from '../../ip/prefix.ts'
-import { prefixSets, type TableContents, type TableDefinition } from './table.ts'
+import { buildNftPrefixSets, type NftTableContents, type NftTableDefinition } from './table.ts'
 
 /** Packets from `sources` leave with the host's address, unless they go to `inside`. */
 export interface MasqueradeState {
@@ -14,16 +14,16 @@ export interface MasqueradeState {
   readonly probePort: number
 }
 
-export const masqueradeTable: TableDefinition<MasqueradeState> = {
+export const masqueradeTable: NftTableDefinition<MasqueradeState> = {
   name: 'masquerade',
   suffix: '',
   part: 'masquerade',
   contents: contentsOf,
 }
 
-function contentsOf(masquerade: MasqueradeState): TableContents {
+function contentsOf(masquerade: MasqueradeState): NftTableContents {
   return {
-    sets: prefixSets({ sources: masquerade.sources, inside: masquerade.inside }),
+    sets: buildNftPrefixSets({ sources: masquerade.sources, inside: masquerade.inside }),
     chains: [
       {
         name: 'postrouting',

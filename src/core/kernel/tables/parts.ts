@@ -6,8 +6,8 @@
 import { difference } from '../../step/difference.ts'
 import { isEqual } from '../../step/equal.ts'
 import { fastFlatMap, memoized } from '../../step/memoized.ts'
-import { mixedHash } from '../../text/fnv1a.ts'
-import type { TableObjects } from './table.ts'
+import { fnv1aWithFinalizer } from '../../text/fnv1a.ts'
+import type { NftTableObjects } from './table.ts'
 
 const blockCount = 32
 
@@ -15,7 +15,7 @@ const blockCount = 32
  * Merges a table's parts into flat lists of sets and chains. The parts' chains come first, because the main chains may
  * jump to them.
  */
-export function flattenTableParts(objects: TableObjects): TableObjects {
+export function flattenTableParts(objects: NftTableObjects): NftTableObjects {
   const { parts = [] } = objects
   if (parts.length === 0) return objects
   const all = fastFlatMap([objects, ...parts], ({ sets }) => sets)
@@ -28,10 +28,10 @@ export function flattenTableParts(objects: TableObjects): TableObjects {
 }
 
 /** Flattens two versions of a table for comparison, omitting the parts that they share. */
-export function flattenChangedParts(
-  before: TableObjects,
-  after: TableObjects,
-): [before: TableObjects, after: TableObjects] {
+export function flattenChangedTableParts(
+  before: NftTableObjects,
+  after: NftTableObjects,
+): [before: NftTableObjects, after: NftTableObjects] {
   const { added, removed } = difference(before.parts ?? [], after.parts ?? [])
   return [
     flattenTableParts({ ...before, parts: removed }),
@@ -48,7 +48,7 @@ export function memoizePerHashBucket<Item extends object, Inputs, Result>(
   keyOf: (item: Item) => string,
   derive: (items: readonly Item[], inputs: Inputs, block: number) => Result,
 ): (items: readonly Item[], inputs: Inputs) => Result[] {
-  const blockOf = memoized((item: Item) => mixedHash(keyOf(item)) % blockCount)
+  const blockOf = memoized((item: Item) => fnv1aWithFinalizer(keyOf(item)) % blockCount)
   /** Cached results, keyed by each block's first item. */
   const known = new WeakMap<Item, { items: readonly Item[]; inputs: Inputs; result: Result }>()
   return (all, inputs) =>

@@ -2,7 +2,7 @@
 
 import type { Prefix } from '../../ip/prefix.ts'
 
-export interface TableDefinition<State = unknown> {
+export interface NftTableDefinition<State = unknown> {
   /** The name under which the reconciler knows the table. */
   readonly name: string
   /** Appended to `starling` to form the table's name in the kernel. */
@@ -18,10 +18,10 @@ export interface TableDefinition<State = unknown> {
    * process before the next update is needed.
    */
   readonly isUrgent?: true
-  contents(state: State): TableContents
+  contents(state: State): NftTableContents
 }
 
-export interface TableContents extends TableObjects {
+export interface NftTableContents extends NftTableObjects {
   /**
    * A pattern for the table's essential rule in `nft list` output. If a write fails and the pattern does not match, the
    * table counts as missing.
@@ -30,25 +30,25 @@ export interface TableContents extends TableObjects {
   /** The name of the bridge that the rules refer to. */
   readonly bridge?: string
   /** The contents of the companion layer-2 table. Both tables are updated in one transaction. */
-  readonly frames?: TableObjects
+  readonly frames?: NftTableObjects
 }
 
-export interface TableObjects {
+export interface NftTableObjects {
   readonly sets: readonly {
     readonly name: string
     /** Such as `type ipv4_addr`. A map's type and elements have the form `key : value`. */
     readonly type: string
     readonly elements: readonly string[]
   }[]
-  readonly chains: readonly TableChain[]
+  readonly chains: readonly NftTableChain[]
   /**
    * Further objects, split up so that only changed parts need comparing. A part may add elements to the sets above, and
    * define its own sets and chains. No two parts share an element, set or chain.
    */
-  readonly parts?: readonly TableObjects[]
+  readonly parts?: readonly NftTableObjects[]
 }
 
-export interface TableChain {
+export interface NftTableChain {
   readonly name: string
   /** The type, hook and priority of a base chain. They cannot change while the chain exists. */
   readonly base?: string
@@ -69,9 +69,9 @@ export const isInterfaceNameUsableInRules = (link: string): boolean =>
  * Builds an IPv4 and an IPv6 nftables set from each named list of prefixes. For example, `sources` gives `sources4` and
  * `sources6`.
  */
-export const prefixSets = (
+export const buildNftPrefixSets = (
   lists: Readonly<Record<string, readonly Prefix[]>>,
-): TableContents['sets'] =>
+): NftTableContents['sets'] =>
   families.flatMap((v) =>
     Object.entries(lists).map(([name, prefixes]) => ({
       name: `${name}${v}`,

@@ -1,14 +1,14 @@
 /** The nftables tables of the agent itself, without those of features. */
 
 import { trafficActivityTable } from './activity.ts'
-import { type TunnelGuardState, tunnelGuardTable } from './guard.ts'
+import { type TunnelFilterState, tunnelFilterTable } from './guard.ts'
 import { type KillSwitchState, killSwitchTable } from './kill-switch.ts'
 import { type MasqueradeState, masqueradeTable } from './masquerade.ts'
-import type { TableDefinition } from './table.ts'
+import type { NftTableDefinition } from './table.ts'
 
-export const baseNftTables: readonly TableDefinition[] = [
+export const baseNftTables: readonly NftTableDefinition[] = [
   masqueradeTable,
-  tunnelGuardTable,
+  tunnelFilterTable,
   killSwitchTable,
   trafficActivityTable,
 ]
@@ -16,6 +16,6 @@ export const baseNftTables: readonly TableDefinition[] = [
 /** The tables that `starling explain` reads, as they were last written. */
 export interface OwnNftTableStates {
   readonly masquerade?: MasqueradeState | undefined
-  readonly guard?: TunnelGuardState | undefined
+  readonly guard?: TunnelFilterState | undefined
   readonly killSwitch?: KillSwitchState | undefined
 }

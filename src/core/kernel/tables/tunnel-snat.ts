@@ -6,15 +6,15 @@
 import type { Address } from '../../ip/address.ts'
 import type { Prefix } from '../../ip/prefix.ts'
 import {
+  buildNftPrefixSets,
   families,
+  type NftTableChain,
+  type NftTableContents,
   nftFamilyKeyword,
-  prefixSets,
-  type TableChain,
-  type TableContents,
 } from './table.ts'
 
 /** The inputs of the SNAT rules for a tunnel or WireGuard device. */
-export interface TunnelSnat {
+export interface TunnelSnatConfig {
   /** The host addresses of the tunnel's peers. Packets from local containers to these addresses are masqueraded. */
   readonly hosts: readonly Address[]
   /** This host's container subnets. */
@@ -32,8 +32,12 @@ export interface TunnelSnat {
   readonly probePort: number
 }
 
-export const tunnelSnatSets = ({ sources, inside, hosts }: TunnelSnat): TableContents['sets'] => [
-  ...prefixSets({ sources, inside }),
+export const tunnelSnatSets = ({
+  sources,
+  inside,
+  hosts,
+}: TunnelSnatConfig): NftTableContents['sets'] => [
+  ...buildNftPrefixSets({ sources, inside }),
   ...families.map((v) => ({
     name: `hosts${v}`,
     type: `type ipv${v}_addr`,
@@ -41,7 +45,7 @@ export const tunnelSnatSets = ({ sources, inside, hosts }: TunnelSnat): TableCon
   })),
 ]
 
-export const tunnelSnatChains = (translation: TunnelSnat): TableChain[] => [
+export const tunnelSnatChains = (translation: TunnelSnatConfig): NftTableChain[] => [
   probeChain(translation),
   natChain(translation),
 ]
@@ -50,7 +54,7 @@ export const tunnelSnatChains = (translation: TunnelSnat): TableChain[] => [
  * Shields path probes from other programs' NAT rules, which would send the replies along the wrong route. Only the
  * first matching NAT rule applies, so this chain runs first and translates each probe to its unchanged address.
  */
-const probeChain = ({ probePort }: TunnelSnat): TableChain => ({
+const probeChain = ({ probePort }: TunnelSnatConfig): NftTableChain => ({
   name: 'probes',
   base: 'type nat hook postrouting priority 90',
   rules: families.map(
@@ -59,7 +63,7 @@ const probeChain = ({ probePort }: TunnelSnat): TableChain => ({
   ),
 })
 
-function natChain({ device, bridge, gateways, probePort }: TunnelSnat): TableChain {
+function natChain({ device, bridge, gateways, probePort }: TunnelSnatConfig): NftTableChain {
   const toHosts = families.map(
     (v) =>
       `oifname != "${device}" ${nftFamilyKeyword[v]} saddr @sources${v} ${nftFamilyKeyword[v]} daddr @hosts${v} masquerade`,

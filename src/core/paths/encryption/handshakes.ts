@@ -1,11 +1,11 @@
 /** Checks encrypted paths that cannot be probed, using WireGuard's counters of received bytes. */
 
-import type { WireguardPeerCounter } from '../../kernel/resources.ts'
+import type { WireguardPeerRxBytes } from '../../kernel/resources.ts'
 import type { Context } from '../../step/context.ts'
 import type { Millis } from '../../step/rng.ts'
 import type { Path } from '../path.ts'
 import type { PathTable } from '../paths.ts'
-import { indicatesTwoWayTraffic } from './wireguard-peers.ts'
+import { isEvidenceOfTwoWayTraffic } from './wireguard-peers.ts'
 
 /** How long a new peer has to answer. WireGuard retries a handshake every 5 s. */
 const firstAnswerMs = 12_000
@@ -53,7 +53,7 @@ export class WireguardHandshakeMonitor {
     return path.current?.kind === 'wireguard' && !this.#paths.isTestable(path)
   }
 
-  counted(counters: readonly WireguardPeerCounter[]): void {
+  counted(counters: readonly WireguardPeerRxBytes[]): void {
     const { now } = this.#context
     const received = new Map(counters.map(({ publicKey, bytes }) => [publicKey, bytes]))
     const before = this.#seen
@@ -78,7 +78,7 @@ export class WireguardHandshakeMonitor {
 function next(was: Seen | undefined, bytes: number, now: Millis): Seen {
   // The counter restarts at 0 when a peer is recreated.
   const arrived = was && bytes >= was.bytes ? bytes - was.bytes : bytes
-  if (indicatesTwoWayTraffic(arrived)) return { bytes, state: 'answers', at: now }
+  if (isEvidenceOfTwoWayTraffic(arrived)) return { bytes, state: 'answers', at: now }
   if (!was) return { bytes, state: 'new', at: now }
   const timeoutMs = was.state === 'answers' ? answerMs : firstAnswerMs
   return now < was.at + timeoutMs ? { ...was, bytes } : { bytes, state: 'silent', at: now }

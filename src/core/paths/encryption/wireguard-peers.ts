@@ -3,7 +3,7 @@
  */
 
 import type { Prefix } from '../../ip/prefix.ts'
-import type { WireguardPeer, WireguardPeerCounter } from '../../kernel/resources.ts'
+import type { WireguardPeer, WireguardPeerRxBytes } from '../../kernel/resources.ts'
 import { isEqual } from '../../step/equal.ts'
 
 export type PeerEndpoint = WireguardPeer['endpoints'][number]
@@ -80,10 +80,10 @@ export class WireguardPeerPlanner {
   }
 }
 
-export function countersOfKeepalivePeers(
+export function rxBytesOfKeepalivePeers(
   desired: readonly WireguardPeer[],
   found: readonly WireguardDevicePeer[],
-): WireguardPeerCounter[] {
+): WireguardPeerRxBytes[] {
   const received = new Map(found.map(({ publicKey, receivedBytes }) => [publicKey, receivedBytes]))
   return desired.flatMap(({ publicKey, keepaliveSeconds }) =>
     keepaliveSeconds > 0 ? { publicKey, bytes: received.get(publicKey) ?? 0 } : [],
@@ -100,7 +100,7 @@ function updates(
   const fresh = endpoints.findIndex((one) => !before.endpoints.some((old) => isEqual(old, one)))
   if (fresh >= 0) history.renewals = fresh
   if (failures > before.failures) {
-    if (!indicatesTwoWayTraffic(actual.receivedBytes - history.receivedBytes))
+    if (!isEvidenceOfTwoWayTraffic(actual.receivedBytes - history.receivedBytes))
       return renewal(actual, history)
     history.receivedBytes = actual.receivedBytes
     history.renewals = 0
@@ -118,7 +118,7 @@ function updates(
  * True if the byte count shows more than just a few handshake initiations. A peer that only sends initiations is not
  * receiving our replies, for example because of a stale NAT mapping.
  */
-export const indicatesTwoWayTraffic = (bytes: number): boolean =>
+export const isEvidenceOfTwoWayTraffic = (bytes: number): boolean =>
   bytes % requestBytes !== 0 || bytes > requestsMax * requestBytes
 
 /**

@@ -48,6 +48,6 @@ export interface FirewallVerdict {
 }
 
 /** Whether the kernel accepts a packet that arrives on an interface. */
-export type InboundRouteResult =
+export type InboundRouteLookupResult =
   | { readonly ok: true }
   | { readonly ok: false; readonly error: string }

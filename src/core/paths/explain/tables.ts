@@ -7,7 +7,7 @@ import type { OwnNftTableStates } from '../../kernel/tables/tables.ts'
 import type { RouteLookup } from './lookup.ts'
 import { type TraceStep, traceStep } from './step.ts'
 
-export interface TableTraceInputs extends OwnNftTableStates {
+export interface NftTraceContext extends OwnNftTableStates {
   /** True for a reply. SNAT rules apply only to the first packet of a connection. */
   readonly isReply: boolean
   /** True if a container of this host sends to an address that no node has. */
@@ -22,9 +22,9 @@ interface Passage {
 }
 
 /** Evaluates the tunnel's filter for a packet that arrives from another host. */
-export function traceTunnelGuard(
+export function traceTunnelFilter(
   { from, back }: Passage,
-  { guard }: TableTraceInputs,
+  { guard }: NftTraceContext,
 ): TraceStep[] {
   if (back.type !== 'tunnel' || !back.nextHop) return []
   if (!guard) return [traceStep('guard', 'unknown', "the agent has not written the tunnel's guard")]
@@ -44,7 +44,7 @@ export function traceTunnelGuard(
 }
 
 /** Evaluates the NAT and plaintext-blocking rules for a packet that leaves this host. */
-export function traceOutboundNat(passage: Passage, tables: TableTraceInputs): TraceStep[] {
+export function traceOutboundNat(passage: Passage, tables: NftTraceContext): TraceStep[] {
   const { from, to, ahead } = passage
   const { guard, killSwitch, masquerade, isReply, leavesCluster } = tables
   if (ahead.type === 'tunnel') return enteringSteps(passage, tables)
@@ -93,7 +93,7 @@ function isKilled(
 
 function enteringSteps(
   { from, ahead }: Passage,
-  { isReply, ...tables }: TableTraceInputs,
+  { isReply, ...tables }: NftTraceContext,
 ): TraceStep[] {
   // A tunnel route without a next hop is a WireGuard route.
   const guard = ahead.nextHop ? tables.guard : tables.killSwitch

@@ -3,7 +3,7 @@
 import type { Address } from '../../ip/address.ts'
 import type { Prefix } from '../../ip/prefix.ts'
 import { sysctlName } from '../../text/sysctl.ts'
-import type { InboundRouteResult } from './lookup.ts'
+import type { InboundRouteLookupResult } from './lookup.ts'
 import {
   type FirewallVerdict,
   isRouteUsable,
@@ -11,9 +11,9 @@ import {
   type RouteLookup,
 } from './lookup.ts'
 import { type TraceStep, traceStep } from './step.ts'
-import { type TableTraceInputs, traceOutboundNat, traceTunnelGuard } from './tables.ts'
+import { type NftTraceContext, traceOutboundNat, traceTunnelFilter } from './tables.ts'
 
-export interface HostPacketFacts {
+export interface PacketTraceContext {
   readonly from: Address
   readonly to: Address
   /** Which of the two addresses this host has. It may have both. */
@@ -26,13 +26,13 @@ export interface HostPacketFacts {
   readonly back: RouteLookup
   readonly ahead: RouteLookup
   /** Whether the kernel accepts the packet from outside. Undefined if the kernel was not queried. */
-  readonly input: InboundRouteResult | undefined
+  readonly input: InboundRouteLookupResult | undefined
   /** Forwarding on the interface where the packet arrives. */
   readonly forwarding: 'on' | 'off' | 'unknown'
   readonly firewall: FirewallVerdict
   /** The ARP or NDP state of the next hop, or of `to` itself if it is on-link. */
   readonly neighbour: NeighbourState
-  readonly tables?: TableTraceInputs
+  readonly tables?: NftTraceContext
   /** True if probes to the host of `to` get no answer. */
   readonly isPathSilent?: boolean
   readonly lease: string
@@ -57,14 +57,14 @@ export type ContainerProbeResult =
  * Returns the steps that a packet takes through this host. Stops early if the packet cannot be routed, because later
  * steps cannot be evaluated.
  */
-export function tracePacketOnHost(facts: HostPacketFacts): TraceStep[] {
+export function tracePacketOnHost(facts: PacketTraceContext): TraceStep[] {
   const { ends, back, ahead, from, to, tables } = facts
   if (!ends.from && !ends.to) {
     const message = `neither ${from.text} nor ${to.text} belongs to this host`
     return [traceStep('subnet', 'wrong', message, 'starling status there: has it converged?')]
   }
   const steps: TraceStep[] = [ends.to ? subnetStep(facts) : sourceStep(facts), routeStep(facts)]
-  if (tables && !ends.from) steps.unshift(...traceTunnelGuard(facts, tables))
+  if (tables && !ends.from) steps.unshift(...traceTunnelFilter(facts, tables))
   if (!isRouteUsable(ahead) || steps.some(({ verdict }) => verdict === 'wrong')) return steps
   // Packets between ports of one bridge are not forwarded, nor are packets that the host sends or receives itself.
   const isForwarded = back.type !== 'own' && ahead.type !== 'own' && back.ifindex !== ahead.ifindex
@@ -89,7 +89,7 @@ export function tracePacketOnHost(facts: HostPacketFacts): TraceStep[] {
   return steps
 }
 
-function sourceStep({ from, back }: HostPacketFacts): TraceStep {
+function sourceStep({ from, back }: PacketTraceContext): TraceStep {
   if (back.type === 'own')
     return traceStep('source', 'ok', `${from.text} is an address of this host`)
   if (back.type === 'link' && isRouteUsable(back)) {
@@ -104,7 +104,7 @@ function sourceStep({ from, back }: HostPacketFacts): TraceStep {
   )
 }
 
-function subnetStep({ to, subnet, ahead, lease }: HostPacketFacts): TraceStep {
+function subnetStep({ to, subnet, ahead, lease }: PacketTraceContext): TraceStep {
   if (ahead.type === 'own')
     return traceStep('subnet', 'ok', `${to.text} is an address of this host`)
   if (subnet !== '') return traceStep('subnet', 'ok', `${to.text} lies in its subnet ${subnet}`)
@@ -114,7 +114,7 @@ function subnetStep({ to, subnet, ahead, lease }: HostPacketFacts): TraceStep {
   return traceStep('subnet', 'ok', `${to.text} lies in a further prefix that it announces`)
 }
 
-function routeStep(facts: HostPacketFacts): TraceStep {
+function routeStep(facts: PacketTraceContext): TraceStep {
   const { ends, to, ahead, routing, isRouted, subnet } = facts
   if (ahead.type === 'none') {
     const why = routing.reason === '' ? `the kernel says ${ahead.error}` : routing.reason
@@ -150,7 +150,7 @@ function routeStep(facts: HostPacketFacts): TraceStep {
   )
 }
 
-function forwardingStep({ from, back, forwarding }: HostPacketFacts): TraceStep {
+function forwardingStep({ from, back, forwarding }: PacketTraceContext): TraceStep {
   const setting = sysctlName(`net/ipv${from.family}/conf/${back.interface}/forwarding`)
   switch (forwarding) {
     case 'on':
@@ -167,7 +167,7 @@ function forwardingStep({ from, back, forwarding }: HostPacketFacts): TraceStep 
   }
 }
 
-function inputStep({ from, back, input }: HostPacketFacts): TraceStep {
+function inputStep({ from, back, input }: PacketTraceContext): TraceStep {
   if (input === undefined) return traceStep('input', 'unknown', 'the kernel was not asked')
   if (input.ok) {
     return traceStep('input', 'ok', `the kernel takes it in from ${back.interface}`)
@@ -188,7 +188,7 @@ function inputStep({ from, back, input }: HostPacketFacts): TraceStep {
   )
 }
 
-function firewallStep({ firewall }: HostPacketFacts): TraceStep {
+function firewallStep({ firewall }: PacketTraceContext): TraceStep {
   switch (firewall.verdict) {
     case 'pass':
       return traceStep('firewall', 'ok', `the firewall lets it pass: ${firewall.by}`)
@@ -206,7 +206,7 @@ function firewallStep({ firewall }: HostPacketFacts): TraceStep {
   }
 }
 
-const leaseStep = ({ to, lease }: HostPacketFacts): TraceStep =>
+const leaseStep = ({ to, lease }: PacketTraceContext): TraceStep =>
   lease === ''
     ? traceStep(
         'lease',
@@ -227,7 +227,7 @@ function replyStep(to: Address, reply: ContainerProbeResult): TraceStep {
   )
 }
 
-function neighbourStep({ to, ahead, neighbour, ends }: HostPacketFacts): TraceStep {
+function neighbourStep({ to, ahead, neighbour, ends }: PacketTraceContext): TraceStep {
   const who = (ahead.nextHop ?? to).text
   if (ahead.type === 'tunnel') {
     return traceStep(

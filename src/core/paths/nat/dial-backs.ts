@@ -7,15 +7,15 @@ import type { Event } from '../../event.ts'
 import { type Address, address, includesAddress, isPrivate } from '../../ip/address.ts'
 import type { OwnRecord } from '../../records/own-record.ts'
 import type { Peers } from '../../records/peers.ts'
-import { dialAddresses, type NodeId, type NodeRecord } from '../../records/record.ts'
+import { agentMultiaddrsOf, type NodeId, type NodeRecord } from '../../records/record.ts'
 import type { RecordMap } from '../../records/record-map.ts'
 import { type Backoff, backoffMs } from '../../step/backoff.ts'
 import type { Context } from '../../step/context.ts'
 import type { Millis } from '../../step/rng.ts'
 import type { Timer } from '../../step/timer.ts'
-import { endpointsOf } from '../candidates.ts'
+import { tunnelEndpointsOf } from '../candidates.ts'
 
-export interface DialBackDeps {
+export interface DialBackProberDeps {
   readonly records: RecordMap
   readonly peers: Peers
   readonly own: OwnRecord
@@ -49,12 +49,12 @@ interface Dials {
 
 export class DialBackProber {
   readonly #context: Context
-  readonly #deps: DialBackDeps
+  readonly #deps: DialBackProberDeps
   readonly #timer: Timer
   readonly #dials = new Map<NodeId, Dials>()
   #mayRepeatAt: Millis = 0
 
-  constructor(context: Context, deps: DialBackDeps) {
+  constructor(context: Context, deps: DialBackProberDeps) {
     this.#context = context
     this.#deps = deps
     this.#timer = context.timer('dial-back', () => this.#repeat())
@@ -126,7 +126,11 @@ export class DialBackProber {
 
   #dial(record: NodeRecord, dials: Dials): void {
     dials.answeredAt = Number.POSITIVE_INFINITY
-    this.#context.emit({ type: 'dial-back', peer: record.origin, addresses: dialAddresses(record) })
+    this.#context.emit({
+      type: 'dial-back',
+      peer: record.origin,
+      addresses: agentMultiaddrsOf(record),
+    })
   }
 
   #isUncertain(record: NodeRecord): boolean {
@@ -137,7 +141,9 @@ export class DialBackProber {
     // still blocks inbound connections.
     const mayCrossFirewall = from.family === 6 && !isPrivate(from) && !isOnNetwork(from)
     return (
-      mayCrossFirewall || !includesAddress(endpointsOf(record), from) || (!!record.nat && !own.nat)
+      mayCrossFirewall ||
+      !includesAddress(tunnelEndpointsOf(record), from) ||
+      (!!record.nat && !own.nat)
     )
   }
 }

@@ -11,9 +11,9 @@ import { isEqual } from '../../step/equal.ts'
 import type { Millis } from '../../step/rng.ts'
 import type { Timer } from '../../step/timer.ts'
 import type { SyncMessage } from '../../sync-message.ts'
-import { endpointsOf } from '../candidates.ts'
+import { tunnelEndpointsOf } from '../candidates.ts'
 import { DialBackProber } from './dial-backs.ts'
-import { type ExternalAddress, type NatDetectionDeps, NatSiteNumberChooser } from './site-number.ts'
+import { type ExternalAddress, type NatDetectorDeps, NatSiteIdChooser } from './site-number.ts'
 
 /**
  * How long this host must appear reachable before it concludes that it is not behind NAT. The wait gives peers that
@@ -27,20 +27,20 @@ const burstMs = 100
 /** How often a host behind NAT rechecks that status. */
 const reviewMs = 20_000
 
-export class NatDetection {
+export class NatDetector {
   readonly dialBacks: DialBackProber
-  readonly site: NatSiteNumberChooser
+  readonly site: NatSiteIdChooser
   readonly #context: Context
-  readonly #deps: NatDetectionDeps
+  readonly #deps: NatDetectorDeps
   readonly #timer: Timer
   /** The dial-back result from each peer: our external address if the dial failed, or undefined if it succeeded. */
   readonly #sightings = new Map<NodeId, Address | undefined>()
   #openSince: Millis | undefined
   #presumesAt = Number.POSITIVE_INFINITY
 
-  constructor(context: Context, deps: NatDetectionDeps) {
+  constructor(context: Context, deps: NatDetectorDeps) {
     this.dialBacks = new DialBackProber(context, deps)
-    this.site = new NatSiteNumberChooser(context, deps)
+    this.site = new NatSiteIdChooser(context, deps)
     this.#context = context
     this.#deps = deps
     this.#timer = context.timer('nat', () => this.#review())
@@ -136,6 +136,6 @@ export class NatDetection {
 
   #isOwn(address: Address): boolean {
     const { own, isOwnAddress } = this.#deps
-    return isOwnAddress(address) || includesAddress(endpointsOf(own.underlay), address)
+    return isOwnAddress(address) || includesAddress(tunnelEndpointsOf(own.underlay), address)
   }
 }

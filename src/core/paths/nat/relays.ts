@@ -15,7 +15,7 @@ import type { RecordMap } from '../../records/record-map.ts'
 import type { Context } from '../../step/context.ts'
 import { isEqual } from '../../step/equal.ts'
 import type { Timer } from '../../step/timer.ts'
-import { familiesOf } from '../candidates.ts'
+import { ipFamiliesOf } from '../candidates.ts'
 import type { Path } from '../path.ts'
 import type { PathTable } from '../paths.ts'
 
@@ -87,7 +87,7 @@ export class RelaySelector {
     // Include a dual-stack relay, which is needed to reach hosts of the other address family.
     const joining = able.find((node) => {
       const record = records.record(node)
-      return record && familiesOf(record).size > 1
+      return record && ipFamiliesOf(record).size > 1
     })
     const others = able.filter((node) => node !== joining)
     const taken = [...(joining ? [joining] : []), ...others].slice(0, recordLimits.relays)

@@ -17,10 +17,10 @@ import { TokenBucket } from '../../step/bucket.ts'
 import type { Context } from '../../step/context.ts'
 import { isEqual } from '../../step/equal.ts'
 import type { Timer } from '../../step/timer.ts'
-import { endpointsOf } from '../candidates.ts'
-import type { DialBackDeps } from './dial-backs.ts'
+import { tunnelEndpointsOf } from '../candidates.ts'
+import type { DialBackProberDeps } from './dial-backs.ts'
 
-export interface NatDetectionDeps extends DialBackDeps {
+export interface NatDetectorDeps extends DialBackProberDeps {
   readonly liveness: LivenessTracker
   isOwnAddress(address: Address): boolean
   /** Called when `own.nat` has changed. */
@@ -38,9 +38,9 @@ const abandonedNumbersMax = 16
  */
 const numbers = { min: 2 ** 30, max: 2 ** 52, count: 2 ** 31, step: 2 ** 16 }
 
-export class NatSiteNumberChooser {
+export class NatSiteIdChooser {
   readonly #context: Context
-  readonly #deps: NatDetectionDeps
+  readonly #deps: NatDetectorDeps
   readonly #timer: Timer
   /** The NAT site numbers that this host has stopped using since `#keepFormer` last ran. */
   #abandonedNumbers: number[] = []
@@ -50,7 +50,7 @@ export class NatSiteNumberChooser {
    */
   readonly #splits = new TokenBucket({ burst: 3, perMinute: 1 })
 
-  constructor(context: Context, deps: NatDetectionDeps) {
+  constructor(context: Context, deps: NatDetectorDeps) {
     this.#context = context
     this.#deps = deps
     this.#timer = context.timer('former sites', () => this.#keepFormer())
@@ -135,7 +135,7 @@ export class NatSiteNumberChooser {
     const { peers, isOnNetwork } = this.#deps
     const ip = peers.ipOf(record.origin)
     if (!ip || !peers.isResponsive(record.origin)) return false
-    const addresses = [...record.nextHops, ...endpointsOf(record)]
+    const addresses = [...record.nextHops, ...tunnelEndpointsOf(record)]
     return includesAddress(addresses, ip) || (ip.family === 6 && isOnNetwork(ip))
   }
 

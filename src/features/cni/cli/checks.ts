@@ -12,10 +12,10 @@ import {
 } from '../../../cli/doctor/check.ts'
 import { formatShortList } from '../../../core/text/listed.ts'
 import { errorCodeOf } from '../../../ports/errors.ts'
-import { type CniInspection, inspectCniInstallation } from '../installation.ts'
+import { type CniInstallationState, inspectCniInstallation } from '../installation.ts'
 
 export interface CniFacts extends DoctorFacts {
-  readonly cni: HostFact<CniInspection>
+  readonly cni: HostFact<CniInstallationState>
   /** The directory in which the agent writes its CNI network file. Empty if it writes none. */
   readonly cniConfDir: string
 }

@@ -1,9 +1,12 @@
 /** Defines `starling cni`. */
 
 import type { Command } from 'commander'
-import { type CommandRunner, withAgentOptions } from '../../../cli/command-runner.ts'
+import {
+  type CommandRegistrationContext,
+  withSocketAndJsonOptions,
+} from '../../../cli/command-runner.ts'
 
-export function addCommands({ program, run }: CommandRunner): void {
+export function addCommands({ program, run }: CommandRegistrationContext): void {
   const cni = program
     .command('cni')
     .description('Connect containers of CNI runtimes to the cluster.')
@@ -16,13 +19,19 @@ export function addCommands({ program, run }: CommandRunner): void {
       )
       .option('--conf-dir <directory>', 'directory of the networks', '/etc/cni/net.d')
   places(
-    withAgentOptions(cni.command('install'), 'Install the plugin, and the networks that use it.'),
+    withSocketAndJsonOptions(
+      cni.command('install'),
+      'Install the plugin, and the networks that use it.',
+    ),
   )
     .option('--network <name...>', 'names of the networks', ['starling'])
     .option('--plugin-only', 'install only the plugin; needs --bin-dir, but no agent')
     .action(run(() => import('./install.ts'), 'install'))
   places(
-    withAgentOptions(cni.command('uninstall'), 'Remove the plugin and the networks that use it.'),
+    withSocketAndJsonOptions(
+      cni.command('uninstall'),
+      'Remove the plugin and the networks that use it.',
+    ),
   ).action(run(() => import('./install.ts'), 'uninstall'))
 }
 

@@ -8,20 +8,20 @@ import {
   printJson,
   printResult,
   reportFailure,
-  withAgent,
+  withAgentClient,
 } from '../../../cli/session.ts'
 import { toPrintable } from '../../../core/text/printable.ts'
-import { dnsAddressesIn } from '../../offers.ts'
+import { dnsServersFromStatus } from '../../offers.ts'
 import {
   type CniDirectories,
   type CniInstallResult,
   install as installAll,
   installPlugin,
-  networksSortedBefore,
+  networkFilesTakingPrecedence,
   uninstall as removeAll,
 } from '../installation.ts'
 import { nonDefaultCniSocket } from '../socket-path.ts'
-import { cniNameRule, isCniName } from '../wire/netconf.ts'
+import { cniNameRuleText, isCniName } from '../wire/netconf.ts'
 
 export type InstallOptions = CommonOptions &
   CniDirectories & { readonly network: readonly string[]; readonly pluginOnly?: true }
@@ -33,7 +33,7 @@ export async function install(options: InstallOptions): Promise<number> {
     return reportFailure(
       options,
       'usage',
-      `${JSON.stringify(wrong)} is not a network name: ${cniNameRule}`,
+      `${JSON.stringify(wrong)} is not a network name: ${cniNameRuleText}`,
     )
   }
   const cniSocket = nonDefaultCniSocket(options.socket)
@@ -44,7 +44,7 @@ export async function install(options: InstallOptions): Promise<number> {
       return reportFailure(options, 'usage', '--plugin-only needs --bin-dir')
     return report(options, { binary: await installPlugin(resolve(binDir), cniSocket) })
   }
-  return withAgent(options, async (agent) => {
+  return withAgentClient(options, async (agent) => {
     const status = await fetchStatus(agent)
     const { bridge, uplink } = status
     if (bridge === '') {
@@ -52,7 +52,7 @@ export async function install(options: InstallOptions): Promise<number> {
       return reportFailure(options, 'no-bridge', `the agent manages no bridge: ${fix}`)
     }
     const { binDir, confDir, network: networks } = options
-    const host = { bridge, uplink, dns: dnsAddressesIn(status) !== undefined }
+    const host = { bridge, uplink, dns: dnsServersFromStatus(status) !== undefined }
     const installed = await installAll({ ...host, binDir, confDir, networks, cniSocket })
     return report(options, installed)
   })
@@ -60,9 +60,9 @@ export async function install(options: InstallOptions): Promise<number> {
 
 /** Removes starling's CNI plugin and network files, and leaves other network files alone. Needs no running agent. */
 export const uninstall = async (options: UninstallOptions): Promise<number> =>
-  printRemoved(options, await removeAll(options))
+  printRemovedFiles(options, await removeAll(options))
 
-export function printRemoved(
+export function printRemovedFiles(
   options: Pick<CommonOptions, 'json'>,
   removed: readonly string[],
 ): number {
@@ -80,7 +80,7 @@ async function report(
 ): Promise<number> {
   const { binary, conflists = [], versions = [], warnings = [] } = installed
   const [first] = [...conflists].sort()
-  const preceding = first === undefined ? [] : await networksSortedBefore(first)
+  const preceding = first === undefined ? [] : await networkFilesTakingPrecedence(first)
   const all = [
     ...warnings,
     ...preceding.map(

@@ -6,15 +6,15 @@ import {
   type InstalledAgent,
   isInstalled,
   type RuntimeLeftovers,
-  type RuntimeSetup,
+  type RuntimeSetupPlan,
 } from '../../../cli/runtime.ts'
 import { errorMessageOf } from '../../../ports/errors.ts'
 import type { CniSettings } from '../feature.ts'
 import {
   inspectCniInstallation,
   installedFiles,
-  networkNameIfUnedited,
-  pluginSockets,
+  readNameOfUneditedNetwork,
+  socketsOfInstalledPlugins,
   uninstall,
 } from '../installation.ts'
 import { nonDefaultCniSocket } from '../socket-path.ts'
@@ -28,7 +28,7 @@ export const runtime: ContainerRuntime<CniSettings> = {
 
 async function find({
   cniConfDir,
-}: InstalledAgent<CniSettings>['config']): Promise<RuntimeSetup | false> {
+}: InstalledAgent<CniSettings>['config']): Promise<RuntimeSetupPlan | false> {
   if (cniConfDir || !['containerd', 'crio', 'nomad', 'podman'].some(isInstalled)) return false
   const found = await inspectCniInstallation({ confDir: '/etc/cni/net.d' }).catch(errorMessageOf)
   if (typeof found === 'string') return { skipped: found }
@@ -52,18 +52,23 @@ async function find({
  */
 async function refresh(
   config: InstalledAgent<CniSettings>['config'],
-): Promise<RuntimeSetup | false> {
+): Promise<RuntimeSetupPlan | false> {
   // With `cniConfDir`, the agent updates the plugin and the network itself.
   if (config.cniConfDir) return false
   const found = await inspectCniInstallation({ confDir: '/etc/cni/net.d' }).catch(errorMessageOf)
   if (typeof found === 'string' || !found.directory) return false
-  if (!agentOwnsInstalledPlugins({ config, isUsual: false }, await pluginSockets(found.directory)))
+  if (
+    !arePluginsOwnedByThisAgent(
+      { config, isUsual: false },
+      await socketsOfInstalledPlugins(found.directory),
+    )
+  )
     return false
   const [network] = found.ours
   const hasDns = 'dns' in config && config.dns === true
   if (network && hasDns && !(await readFile(network, 'utf8')).includes('addsDns')) {
     const names = await Promise.all(
-      found.ours.map((path) => networkNameIfUnedited(path, config.bridge)),
+      found.ours.map((path) => readNameOfUneditedNetwork(path, config.bridge)),
     )
     if (names.every((name) => name !== undefined))
       return { command: ['cni', 'install', ...names.flatMap((name) => ['--network', name])] }
@@ -85,7 +90,7 @@ async function findLeftovers(agent: InstalledAgent<CniSettings>): Promise<Runtim
     async remove(steps) {
       const files = (await installedFiles({ confDir, binDir })).join(' and ')
       if (files === '') return
-      if (agentOwnsInstalledPlugins(agent, await pluginSockets(binDir)))
+      if (arePluginsOwnedByThisAgent(agent, await socketsOfInstalledPlugins(binDir)))
         await steps.perform('CNI', ['remove', files], () => uninstall({ confDir, binDir }))
       else steps.print('CNI', `kept ${files}${uninstallAdvice('cni')}`)
     },
@@ -100,7 +105,7 @@ export const uninstallAdvice = (command: string): string =>
  * installed plugin calls this agent's socket. If no plugin is installed, they belong to the host's main agent
  * (`isUsual`).
  */
-export const agentOwnsInstalledPlugins = (
+export const arePluginsOwnedByThisAgent = (
   { config, isUsual }: Pick<InstalledAgent, 'config' | 'isUsual'>,
   sockets: readonly (string | undefined)[],
 ): boolean =>

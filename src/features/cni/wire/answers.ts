@@ -56,9 +56,11 @@ function oldIpOf(lease: Lease, routes: readonly RouteSpec[]) {
 const textOf = ({ address, subnet }: Lease): string => `${address.text}/${subnet.length}`
 
 /** The addresses in `prevResult`, or undefined if the runtime sent none. */
-export type PreviousAddresses = readonly Address[] | undefined
+export type PrevResultAddresses = readonly Address[] | undefined
 
-export function parsePreviousAddresses({ prevResult }: JsonObject): PreviousAddresses | CniFailure {
+export function parsePrevResultAddresses({
+  prevResult,
+}: JsonObject): PrevResultAddresses | CniFailure {
   if (prevResult === undefined || prevResult === null) return undefined
   const ips = asObject(prevResult)?.ips ?? []
   if (!Array.isArray(ips)) return new CniFailure('config', 'prevResult.ips is not a list')
@@ -80,7 +82,7 @@ export function parsePreviousAddresses({ prevResult }: JsonObject): PreviousAddr
  * Returns a failure if one of the addresses was lost to a container on another host, which can happen after a network
  * partition.
  */
-export function checkForLostAddress(
+export function checkAddressesStillOwned(
   leases: readonly Lease[],
   { kept }: Pick<AgentView, 'kept'>,
 ): CniFailure | undefined {
@@ -99,7 +101,7 @@ export function checkForLostAddress(
  */
 export function checkAgainstPrevResult(
   leases: readonly Lease[],
-  previous: PreviousAddresses,
+  previous: PrevResultAddresses,
 ): CniFailure | undefined {
   if (leases.length === 0) {
     return new CniFailure('leaseDiffers', 'no address is leased to this container and interface')
@@ -160,7 +162,7 @@ export function parseValidAttachments(json: JsonObject): ValidAttachments | CniF
  * Returns the leases that a CNI GC call may release: those on `network` whose containers are not in `valid`. Excludes
  * leases granted after the call was made.
  */
-export function unusedLeases(
+export function leasesToGarbageCollect(
   { network, valid }: { readonly network: string; readonly valid: ValidAttachments },
   leases: readonly Lease[],
   call: UptimeTimestamp,

@@ -29,9 +29,7 @@ export interface CniNetwork {
 /** Returns a network's file name. The prefix makes it sort early, because most runtimes use only the first file. */
 export const conflistFileName = (name: string): string => `10-${name}.conflist`
 
-export function cniVersionsSupportedByAll(
-  known: readonly (readonly string[])[],
-): readonly CniVersion[] {
+export function commonCniVersions(known: readonly (readonly string[])[]): readonly CniVersion[] {
   return cniVersions.filter((version) => known.every((each) => each.includes(version)))
 }
 
@@ -104,7 +102,7 @@ function versionsOf(common: readonly CniVersion[]): object {
  * True if the bandwidth plugin is older than 1.9.1, and so crashes on CHECK. `about` is the plugin's version banner.
  * Debian's build prints no version, and counts as affected.
  */
-export function crashesOnCniCheck(about: string): boolean {
+export function hasBandwidthPluginCheckBug(about: string): boolean {
   const [, major = 0, minor = 0, patch = 0] = (
     /plugin v?(\d+)\.(\d+)\.(\d+)/.exec(about) ?? []
   ).map(Number)

@@ -6,11 +6,11 @@ import {
   nomadJobDnsNames,
 } from '../../../core/addresses/naming.ts'
 import {
-  explicitAliases,
+  hostnameAddedByRuntime,
   nomadWorkload,
   parseComposeName,
-  runtimeAddedHostname,
   starlingLabels,
+  userDefinedAliases,
   type Workload,
   workloadOf,
 } from '../../../core/addresses/workload.ts'
@@ -70,8 +70,8 @@ function containerIn(given: CniArguments, ofPodman: JsonObject, id: string): Wor
     return workloadOf({
       name,
       ...place,
-      aliases: explicitAliases(aliases, { id, name, ...place }),
-      hostname: runtimeAddedHostname(aliases, id),
+      aliases: userDefinedAliases(aliases, { id, name, ...place }),
+      hostname: hostnameAddedByRuntime(aliases, id),
     })
   }
   // podman's CNI backend passes the container's name as K8S_POD_NAME. Real Pods get no name here, because Kubernetes

@@ -3,7 +3,7 @@
  * later.
  */
 
-import type { LeaseRefusal } from '../../../core/addresses/lease.ts'
+import type { LeaseRefusalReason } from '../../../core/addresses/lease.ts'
 
 const codes = {
   version: 1,
@@ -45,7 +45,7 @@ export const rewordNotFoundErrors = ({ kind, message }: CniFailure): CniFailure 
     message.replace(/not found|no such file/gi, (words) => words.replace(' ', '_')),
   )
 
-const permanentErrors: ReadonlySet<string> = new Set<LeaseRefusal>([
+const permanentErrors: ReadonlySet<string> = new Set<LeaseRefusalReason>([
   'address-outside',
   'address-unusable',
   'other-address',

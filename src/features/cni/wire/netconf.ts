@@ -53,7 +53,7 @@ export function parseNetconf(config: string): Netconf | CniFailure {
   if (typeof network !== 'string' || (network !== '' && !isCniName(network))) {
     return new CniFailure(
       'config',
-      `the network's name ${quoteValue(network)} is invalid: ${cniNameRule}`,
+      `the network's name ${quoteValue(network)} is invalid: ${cniNameRuleText}`,
     )
   }
   const ipam = json.ipam === undefined ? {} : asObject(json.ipam)
@@ -67,7 +67,7 @@ export function parseNetconf(config: string): Netconf | CniFailure {
   return { version, network, dns, routes, json }
 }
 
-export const cniNameRule =
+export const cniNameRuleText =
   'a letter or digit, then letters, digits, dots, dashes and underscores, at most 256'
 
 export const isCniName = (text: string): boolean =>

@@ -1,11 +1,11 @@
 /** Parses and validates a CNI call, without consulting the agent's state. */
 
-import type { Attachment, NamespaceIdentity } from '../../../core/addresses/lease.ts'
+import type { ContainerAttachment, NamespaceIdentity } from '../../../core/addresses/lease.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { asObject, type JsonObject, quoteValue } from '../../../wire/files/foreign-json.ts'
 import {
-  type PreviousAddresses,
-  parsePreviousAddresses,
+  type PrevResultAddresses,
+  parsePrevResultAddresses,
   parseValidAttachments,
   type ValidAttachments,
 } from './answers.ts'
@@ -13,11 +13,17 @@ import type { CniCall } from './call.ts'
 import type { UptimeTimestamp } from './call-time.ts'
 import { type ContainerDescription, parseContainerDescription } from './description.ts'
 import { CniFailure, rewordNotFoundErrors } from './failure.ts'
-import { cniNameRule, isCniName, isVersionAtLeast, type Netconf, parseNetconf } from './netconf.ts'
+import {
+  cniNameRuleText,
+  isCniName,
+  isVersionAtLeast,
+  type Netconf,
+  parseNetconf,
+} from './netconf.ts'
 import {
   type AddressRequest,
   type CniArguments,
-  parseArguments,
+  parseCniArguments,
   requestedAddresses,
   stableContainerName,
 } from './requested.ts'
@@ -25,7 +31,7 @@ import {
 export interface AddRequest extends ContainerDescription {
   readonly type: 'add'
   readonly conf: Netconf
-  readonly attachment: Attachment
+  readonly attachment: ContainerAttachment
   readonly name: string
   /** The container's MAC address, or an empty string if the plugin could not read it. */
   readonly mac: string
@@ -37,23 +43,23 @@ export interface AddRequest extends ContainerDescription {
  * An ADD that only adds the agent's DNS settings to the result. starling's plugin runs a second time in the CNI chain
  * for this, because the `bridge` plugin before 1.2 drops the DNS settings from the IPAM result.
  */
-export interface DnsRequest {
+export interface AddDnsSettingsRequest {
   readonly type: 'dns'
-  readonly attachment: Attachment
+  readonly attachment: ContainerAttachment
   readonly result: JsonObject
 }
 
 export interface DelRequest {
   readonly type: 'del'
-  readonly attachment: Attachment
+  readonly attachment: ContainerAttachment
   /** The container's addresses according to the runtime. Empty if its namespace is gone. */
   readonly previous: readonly Address[]
 }
 
 export interface CheckRequest {
   readonly type: 'check'
-  readonly attachment: Attachment
-  readonly previous: PreviousAddresses
+  readonly attachment: ContainerAttachment
+  readonly previous: PrevResultAddresses
 }
 
 export interface GcRequest {
@@ -64,7 +70,7 @@ export interface GcRequest {
 
 export type CniRequest =
   | AddRequest
-  | DnsRequest
+  | AddDnsSettingsRequest
   | DelRequest
   | CheckRequest
   | GcRequest
@@ -129,7 +135,7 @@ function parse(command: string, call: CniCall): CniRequest | CniFailure {
  */
 function addressesOf({ entries }: CniCall, { json }: Netconf): readonly Address[] {
   if (!entries.get('STARLING_NETNS')) return []
-  const previous = parsePreviousAddresses(json)
+  const previous = parsePrevResultAddresses(json)
   return previous instanceof CniFailure ? [] : (previous ?? [])
 }
 
@@ -141,13 +147,16 @@ const variables: ReadonlyMap<string, readonly string[]> = new Map([
   ['STATUS', ['CNI_PATH']],
 ])
 
-function attachmentOf({ entries }: CniCall, { network }: Netconf): Attachment | CniFailure {
+function attachmentOf(
+  { entries }: CniCall,
+  { network }: Netconf,
+): ContainerAttachment | CniFailure {
   const id = entries.get('CNI_CONTAINERID') ?? ''
   const ifname = entries.get('CNI_IFNAME') ?? ''
   if (!isCniName(id)) {
     return new CniFailure(
       'environment',
-      `CNI_CONTAINERID ${quoteValue(id)} is invalid: ${cniNameRule}`,
+      `CNI_CONTAINERID ${quoteValue(id)} is invalid: ${cniNameRuleText}`,
     )
   }
   if (!isInterface(ifname)) {
@@ -164,8 +173,12 @@ const isInterface = (text: string): boolean =>
   text !== '.' &&
   text !== '..'
 
-function add(call: CniCall, conf: Netconf, attachment: Attachment): AddRequest | CniFailure {
-  const given: CniArguments = parseArguments(call.entries.get('CNI_ARGS') ?? '')
+function add(
+  call: CniCall,
+  conf: Netconf,
+  attachment: ContainerAttachment,
+): AddRequest | CniFailure {
+  const given: CniArguments = parseCniArguments(call.entries.get('CNI_ARGS') ?? '')
   const requested = requestedAddresses(conf.json, given)
   if (requested instanceof CniFailure) return requested
   const families = requested.map(({ address }) => address.family)
@@ -189,14 +202,17 @@ function add(call: CniCall, conf: Netconf, attachment: Attachment): AddRequest |
   }
 }
 
-function dns({ json }: Netconf, attachment: Attachment): DnsRequest | CniFailure {
+function dns(
+  { json }: Netconf,
+  attachment: ContainerAttachment,
+): AddDnsSettingsRequest | CniFailure {
   const result = asObject(json.prevResult)
   if (result) return { type: 'dns', attachment, result }
   return new CniFailure('config', 'addsDns needs prevResult: put this plugin after bridge')
 }
 
-function check(conf: Netconf, attachment: Attachment): CheckRequest | CniFailure {
-  const previous = parsePreviousAddresses(conf.json)
+function check(conf: Netconf, attachment: ContainerAttachment): CheckRequest | CniFailure {
+  const previous = parsePrevResultAddresses(conf.json)
   return previous instanceof CniFailure ? previous : { type: 'check', attachment, previous }
 }
 

@@ -99,7 +99,7 @@ function parseRequested(text: string): AddressRequest | undefined {
 export type CniArguments = ReadonlyMap<string, string>
 
 /** Parses `KEY=VALUE` pairs separated by semicolons. Ignores everything else. */
-export function parseArguments(text: string): CniArguments {
+export function parseCniArguments(text: string): CniArguments {
   const found = new Map<string, string>()
   for (const each of text.split(';')) {
     const equals = each.indexOf('=')

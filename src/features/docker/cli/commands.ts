@@ -1,14 +1,17 @@
 /** Defines `starling docker`. */
 
 import { Option } from 'commander'
-import { type CommandRunner, withAgentOptions } from '../../../cli/command-runner.ts'
+import {
+  type CommandRegistrationContext,
+  withSocketAndJsonOptions,
+} from '../../../cli/command-runner.ts'
 
-export function addCommands({ program, run }: CommandRunner): void {
+export function addCommands({ program, run }: CommandRegistrationContext): void {
   const docker = program
     .command('docker')
     .description("Connect Docker's containers to the cluster.")
     .helpGroup('Containers:')
-  withAgentOptions(
+  withSocketAndJsonOptions(
     docker.command('network'),
     "Create the Docker network on this host's bridge and subnet.",
   )

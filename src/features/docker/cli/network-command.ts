@@ -1,10 +1,10 @@
 /** Implements `starling docker network NAME`, which creates the network for Docker's containers. */
 
 import {
-  checkNetwork,
+  assertNetworkMatches,
   type NetworkParameters,
   type NetworkPropertyComparison,
-  printNetwork,
+  printNetworkOutcome,
   withNetworkParameters,
 } from '../../../cli/network-parameters.ts'
 import { type CommonOptions, reportFailure } from '../../../cli/session.ts'
@@ -34,8 +34,9 @@ async function onBridge(place: NetworkParameters, options: DockerOptions): Promi
     const message = `this host has no IPv4 subnet, which Docker ${version} needs: use Docker 28 or later, or give all agents an IPv4 --pool`
     return reportFailure(options, 'no-ipv4', message)
   }
-  const wanted = wantedNetwork({ ...place, version })
-  if (options.print) return printNetwork(options, place, formatCreateCommand(wanted), 'printed')
+  const wanted = desiredDockerNetwork({ ...place, version })
+  if (options.print)
+    return printNetworkOutcome(options, place, formatCreateCommand(wanted), 'printed')
   return make(engine, wanted, place, options)
 }
 
@@ -71,8 +72,8 @@ async function make(
   const networks = await engine.networks()
   const existing = networks.find((each) => each.name === name)
   if (existing) {
-    checkNetwork('docker', place, compareNetworks(existing, wanted))
-    return printNetwork(options, place, formatCreateCommand(wanted), 'existed')
+    assertNetworkMatches('docker', place, compareNetworks(existing, wanted))
+    return printNetworkOutcome(options, place, formatCreateCommand(wanted), 'existed')
   }
   const user = networks.find((each) => sharesPlace(each, wanted))?.name
   if (user !== undefined) {
@@ -89,7 +90,7 @@ async function make(
       `Docker refuses network ${name}: ${refusal(thrown.message)}`,
     )
   }
-  return printNetwork(options, place, formatCreateCommand(wanted), 'created')
+  return printNetworkOutcome(options, place, formatCreateCommand(wanted), 'created')
 }
 
 /** Adds advice to the Docker error messages that we recognize. */
@@ -113,7 +114,7 @@ const mtuOption = 'com.docker.network.driver.mtu'
 const dockerMtu = 1_500
 
 /** Returns the Docker network that this host needs. `version` is dockerd's version. */
-export function wantedNetwork(
+export function desiredDockerNetwork(
   facts: NetworkParameters & { readonly version: string },
 ): DockerNetwork {
   const { name, bridge, subnets, version, mtu = dockerMtu } = facts

@@ -9,11 +9,11 @@ import {
   type InstalledAgent,
   isInstalled,
   type RuntimeLeftovers,
-  type RuntimeSetup,
+  type RuntimeSetupPlan,
 } from '../../../cli/runtime.ts'
 import { formatShortList } from '../../../core/text/listed.ts'
 import type { ProblemMessage, StatusResponse } from '../../../wire/proto/starling.ts'
-import { dnsAddressesIn } from '../../offers.ts'
+import { dnsServersFromStatus } from '../../offers.ts'
 import {
   daemonJsonPath,
   findDaemonWideDnsSettings,
@@ -35,7 +35,7 @@ export const runtime: ContainerRuntime<DockerSettings> = {
 
 type Config = InstalledAgent<DockerSettings>['config']
 
-async function find({ dockerPlugin }: Config): Promise<RuntimeSetup | false> {
+async function find({ dockerPlugin }: Config): Promise<RuntimeSetupPlan | false> {
   const host = process.env.DOCKER_HOST || 'unix:///var/run/docker.sock'
   const refusal = { skipped: `${rootlessDockerMessage.cause}; ${rootlessDockerMessage.fix}` }
   // Search for a rootless Docker's socket, because sudo drops the DOCKER_HOST that points to it.
@@ -59,7 +59,7 @@ async function find({ dockerPlugin }: Config): Promise<RuntimeSetup | false> {
 
 /** Tells the operator to pass `--dns`, because an IPAM driver cannot configure a resolver in Docker. */
 function advice(status: StatusResponse): string[] {
-  const [address] = dnsAddressesIn(status) ?? []
+  const [address] = dnsServersFromStatus(status) ?? []
   if (!address) return []
   return [
     `Docker's containers find each other by name with --dns ${address}.`,

@@ -1,10 +1,13 @@
 /** Defines the `starling names` command, and adds DNS information to `starling status` and `starling explain`. */
 
-import { type CommandRunner, withAgentOptions } from '../../../cli/command-runner.ts'
+import {
+  type CommandRegistrationContext,
+  withSocketAndJsonOptions,
+} from '../../../cli/command-runner.ts'
 import type { FeatureCommands } from '../../../cli/feature.ts'
 
-export function addCommands({ program, run }: CommandRunner): void {
-  withAgentOptions(program.command('names'), "List the names of the cluster's containers.")
+export function addCommands({ program, run }: CommandRegistrationContext): void {
+  withSocketAndJsonOptions(program.command('names'), "List the names of the cluster's containers.")
     .helpGroup('See:')
     .action(run(() => import('./list.ts'), 'listNames'))
 }

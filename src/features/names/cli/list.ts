@@ -1,9 +1,9 @@
 /** Implements `starling names`, and looks up containers by their DNS names. */
 
-import type { NameSearchRequest, NameSearchResult } from '../../../cli/feature.ts'
+import type { NameLookupRequest, NameLookupResult } from '../../../cli/feature.ts'
 import { formatTable, type TableColumn } from '../../../cli/layout.ts'
 import { formatTableOrPlaceholder } from '../../../cli/lists.ts'
-import { actionTimeoutMs, type CommonOptions, callAndPrint } from '../../../cli/session.ts'
+import { type CommonOptions, callAndPrint, mutatingCallTimeoutMs } from '../../../cli/session.ts'
 import { formatShortList } from '../../../core/text/listed.ts'
 import type { NameMessage } from '../proto/starling.ts'
 
@@ -23,8 +23,8 @@ export async function findContainer({
   status: { dns },
   name: written,
   miss,
-}: NameSearchRequest): Promise<NameSearchResult | undefined> {
-  const unknown = (message: string): NameSearchResult => ({ code: 'unknown-node', message })
+}: NameLookupRequest): Promise<NameLookupResult | undefined> {
+  const unknown = (message: string): NameLookupResult => ({ code: 'unknown-node', message })
   if (written.includes('/')) return undefined
   if (!dns)
     return (
@@ -35,7 +35,7 @@ export async function findContainer({
     )
   const full = written.toLowerCase().replace(/\.$/, '')
   const name = full.endsWith(`.${dns.domain}`) ? full.slice(0, -dns.domain.length - 1) : full
-  const { names } = await agent.call('Names', {}, actionTimeoutMs)
+  const { names } = await agent.call('Names', {}, mutatingCallTimeoutMs)
   const [first, ...others] = names.filter((each) => each.name === name)
   if (first && others.length === 0) return { addresses: first.addresses }
   if (first) {

@@ -21,10 +21,10 @@ const runtimeBridge = /^(docker0|docker_gwbridge|br-[0-9a-f]{12}|podman\d+|nerdc
 /** True for the host's own addresses, and for addresses on a container runtime's bridge. */
 export const isLocalClient = (host: InterfacesView, client: Address): boolean =>
   host.has(client) ||
-  clientNetworksOf(host, [client]).some(({ bridge }) => runtimeBridge.test(bridge))
+  networksContainingClients(host, [client]).some(({ bridge }) => runtimeBridge.test(bridge))
 
 /** Returns the host's networks that contain one of the clients. */
-export function clientNetworksOf(
+export function networksContainingClients(
   host: InterfacesView,
   clients: readonly Address[],
 ): ClientNetwork[] {

@@ -5,13 +5,13 @@
  */
 
 import type { Lease } from '../../../core/addresses/lease.ts'
-import { isDnsName, nameLengthMax } from '../../../core/addresses/naming.ts'
+import { isDnsName, maxDnsNameLength } from '../../../core/addresses/naming.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { parseAddressFast } from '../../../core/ip/fast-parser.ts'
-import { definePlainList } from '../../../core/lists/list-kind.ts'
+import { defineLineBasedList } from '../../../core/lists/list-kind.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 
-export const nameListDefinition = definePlainList({ name: 'names', bytesMax: 12_288 })
+export const dnsNameListDefinition = defineLineBasedList({ name: 'names', bytesMax: 12_288 })
 
 export interface NamedContainer {
   readonly addresses: readonly Address[]
@@ -34,11 +34,11 @@ export const formatNameLines = memoized((leases: readonly Lease[]): string[] => 
  * Returns the keys under which a page (one chunk of a node's name list) is indexed: each name and its suffixes, such as
  * `.shop` for `db.shop`. The names are not validated.
  */
-export function indexKeysOf(page: string): string[] {
+export function nameIndexKeysIn(page: string): string[] {
   const words: string[] = []
   for (const line of page.split('\n')) {
     for (const name of line.split(' ', wordsMax + 1).slice(1)) {
-      if (name.length <= nameLengthMax) words.push(name, ...suffixesOf(name))
+      if (name.length <= maxDnsNameLength) words.push(name, ...suffixesOf(name))
     }
   }
   return words
@@ -97,7 +97,7 @@ export function addressesInLine(line: string): Address[] {
   return addresses
 }
 
-export function lineHasName(line: string, name: string): boolean {
+export function isNameInLine(line: string, name: string): boolean {
   let at = endOf(line, ' ', 0) + 1
   for (let count = 0; at < line.length && count < wordsMax; count += 1) {
     const until = endOf(line, ' ', at)

@@ -2,7 +2,7 @@
 
 import { type ContainerLeases, containersOldestFirst } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
-import type { Base, FeaturePart } from '../../../core/feature-part.ts'
+import type { Base, FeatureComponent } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { type Pool, subnetAt, subnetIndex } from '../../../core/ip/pool.ts'
 import { containsAddress } from '../../../core/ip/prefix.ts'
@@ -13,16 +13,16 @@ import { isHostGone } from '../../../core/liveness/failure-reports.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { fastFlatMap } from '../../../core/step/memoized.ts'
-import type { NameQuery, NamesView, NameView } from '../../offers.ts'
+import type { ContainerNamesView, ContainerNameView, NameQuery } from '../../offers.ts'
 import { isLocalClient } from './local-networks.ts'
 import {
   addressesInLine,
+  dnsNameListDefinition,
   formatNameLines,
   indexKeyForSubdomains,
-  indexKeysOf,
-  lineHasName,
+  isNameInLine,
   linesContainingWord,
-  nameListDefinition,
+  nameIndexKeysIn,
   parseNameLine,
 } from './name-list.ts'
 import { DnsRedirector } from './redirect.ts'
@@ -35,15 +35,16 @@ const containersMax = 128
  */
 const goldenRatio = (1 + Math.sqrt(5)) / 2
 
-export const createPart = (context: Context, base: Base): FeaturePart => new Names(context, base)
+export const createPart = (context: Context, base: Base): FeatureComponent =>
+  new Names(context, base)
 
-class Names implements FeaturePart, NamesView {
+class Names implements FeatureComponent, ContainerNamesView {
   readonly view = { names: this }
   readonly #context: Context
   readonly #base: Base
   readonly #redirect: DnsRedirector
   readonly #list: PublishedList
-  readonly #index = new ListPageSearchIndex(indexKeysOf)
+  readonly #index = new ListPageSearchIndex(nameIndexKeysIn)
   /** Caches the node that holds each subnet, by the subnet's index in the pool. */
   readonly #holders = { 4: new Map<bigint, NodeId>(), 6: new Map<bigint, NodeId>() }
   #revision = 0
@@ -53,8 +54,8 @@ class Names implements FeaturePart, NamesView {
     this.#context = context
     this.#base = base
     this.#redirect = new DnsRedirector(context, base.kernel)
-    this.#list = base.lists.own(nameListDefinition)
-    base.lists.follow(nameListDefinition, ({ node, after }) => {
+    this.#list = base.lists.own(dnsNameListDefinition)
+    base.lists.follow(dnsNameListDefinition, ({ node, after }) => {
       this.#index.update(node, after)
       this.#revision += 1
     })
@@ -134,7 +135,7 @@ class Names implements FeaturePart, NamesView {
     return pool && this.#base.cluster.ownerOf(address, this.#holderOf(pool, address), this.#isGone)
   }
 
-  *all(): Generator<NameView> {
+  *all(): Generator<ContainerNameView> {
     for (const node of [...this.#index.nodes]) {
       if (this.#isGone(node)) continue
       for (const container of allLines(this.#index.listOf(node)).map(parseNameLine)) {
@@ -158,7 +159,7 @@ class Names implements FeaturePart, NamesView {
       const page = this.#index.at(places[(at + first) % places.length] ?? 0)
       if (!page || (isKnown && this.#isGone(page.node))) continue
       for (const line of linesContainingWord(page.text, name)) {
-        const isNamed = lineHasName(line, name)
+        const isNamed = isNameInLine(line, name)
         isKnown ||= isNamed
         if (this.#isGone(page.node)) break
         if (isNamed) found.push(...this.#routedTo(page.node, addressesInLine(line)))

@@ -5,15 +5,15 @@
 
 import type { FeatureEvent } from '../../../core/event.ts'
 import type { FeatureKernelAccess } from '../../../core/host/feature-kernel.ts'
-import { tableResource } from '../../../core/host/firewall.ts'
+import { nftTableResource } from '../../../core/host/firewall.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { gatewayOf } from '../../../core/ip/pool.ts'
 import type { InboundTraffic } from '../../../core/kernel/resources.ts'
 import type { HostAddress } from '../../../core/kernel/route.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { memoized } from '../../../core/step/memoized.ts'
-import { type ClientNetwork, clientNetworksOf } from './local-networks.ts'
-import { dnsTable } from './table.ts'
+import { type ClientNetwork, networksContainingClients } from './local-networks.ts'
+import { dnsRedirectTable } from './table.ts'
 
 declare module '../../../core/event.ts' {
   interface FeatureEvents {
@@ -50,7 +50,7 @@ export class DnsRedirector {
     const { bridge } = context.config
     this.#bridge = bridge
     this.#kernel = kernel
-    const resource = tableResource(context, dnsTable, () => {
+    const resource = nftTableResource(context, dnsRedirectTable, () => {
       if (kernel.isPurged) return undefined
       const gateways = kernel.subnets.map(gatewayOf)
       return gateways.length > 0 ? { gateways, bridge, fallbacks: this.#fallbacks } : 'undecided'
@@ -75,7 +75,7 @@ export class DnsRedirector {
     if (event.type === 'resolvers-changed') this.#fallbacks = event.fallbacks
     if (event.type === 'dns-clients-changed')
       this.#clientNetworks = memoized(() =>
-        clientNetworksOf(this.#kernel.interfaces, event.addresses),
+        networksContainingClients(this.#kernel.interfaces, event.addresses),
       )
     this.#kernel.wake()
   }

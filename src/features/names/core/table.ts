@@ -9,10 +9,10 @@ import { clusterNameserver } from '../../../core/addresses/naming.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import {
   families,
+  type NftTableChain,
+  type NftTableContents,
+  type NftTableDefinition,
   nftFamilyKeyword,
-  type TableChain,
-  type TableContents,
-  type TableDefinition,
 } from '../../../core/kernel/tables/table.ts'
 
 /** The port on which the agent listens, which leaves port 53 free for other programs. */
@@ -40,7 +40,7 @@ const fromContainer = 'meta iifkind "bridge"'
  * (`gateways`) and to the cluster-wide resolver address. Those queries go to the agent, or to a fallback resolver while
  * the agent is down.
  */
-export interface DnsRedirect {
+export interface DnsRedirectConfig {
   /** The gateway addresses. The first of each family also receives the queries to the cluster-wide resolver address. */
   readonly gateways: readonly Address[]
   readonly bridge: string
@@ -48,14 +48,14 @@ export interface DnsRedirect {
   readonly fallbacks: readonly Address[]
 }
 
-export const dnsTable: TableDefinition<DnsRedirect> = {
+export const dnsRedirectTable: NftTableDefinition<DnsRedirectConfig> = {
   name: 'dnsRedirect',
   suffix: '-dns',
   part: 'dns',
   contents: contentsOf,
 }
 
-function contentsOf(redirect: DnsRedirect): TableContents {
+function contentsOf(redirect: DnsRedirectConfig): NftTableContents {
   const { gateways } = redirect
   const served = families.filter((v) => gateways.some(({ family }) => family === v))
   const addressSets = (name: string, addresses: readonly Address[]) =>
@@ -84,7 +84,7 @@ function contentsOf(redirect: DnsRedirect): TableContents {
  * A dead man's switch. If the agent stops sending its once-a-second heartbeat, these chains put queries in the
  * conntrack zone whose traffic goes to the fallback resolver.
  */
-const switchChains: readonly TableChain[] = [
+const switchChains: readonly NftTableChain[] = [
   {
     name: 'switch',
     rules: families.map(
@@ -103,7 +103,7 @@ const switchChains: readonly TableChain[] = [
  * Builds the NAT chains. They must run before Docker's, because only the first DNAT of a flow applies, and Docker may
  * publish a container's port 53 on all addresses.
  */
-function natChains({ gateways, fallbacks, bridge }: DnsRedirect): TableChain[] {
+function natChains({ gateways, fallbacks, bridge }: DnsRedirectConfig): NftTableChain[] {
   const destinations = families.flatMap((v) => {
     const [gateway, fallback] = [gateways, fallbacks].map((all) =>
       all.find(({ family }) => family === v),
@@ -116,7 +116,7 @@ function natChains({ gateways, fallbacks, bridge }: DnsRedirect): TableChain[] {
       `${to} @gateways${v} ${dnat} ${to}`,
     ].filter((rule) => rule !== undefined)
   })
-  const entry = (name: string, place: string, match: string): TableChain => ({
+  const entry = (name: string, place: string, match: string): NftTableChain => ({
     name,
     base: `type nat hook ${place}`,
     rules: [`${query} ${match} jump destination`],
@@ -143,7 +143,7 @@ function natChains({ gateways, fallbacks, bridge }: DnsRedirect): TableChain[] {
  * Rewrites destination port 53 to the agent's port, and the source port of replies back to 53. Unlike NAT, this is
  * invisible to conntrack and to the operator's firewall rules, which see only port 53.
  */
-const portChains: readonly TableChain[] = [
+const portChains: readonly NftTableChain[] = [
   {
     name: 'to-agent',
     base: 'type filter hook input priority 300',
@@ -177,7 +177,7 @@ const portChains: readonly TableChain[] = [
 ]
 
 /** Every outgoing packet traverses this chain, so each rule starts with the cheapest possible test. */
-const outputChain: TableChain = {
+const outputChain: NftTableChain = {
   name: 'output',
   base: 'type filter hook output priority -301',
   rules: [

@@ -30,7 +30,7 @@ export interface PoolCell {
   readonly former: string
 }
 
-export function cellsOf(
+export function poolMapCellsOf(
   pool: number,
   {
     pools,
@@ -47,7 +47,7 @@ export function cellsOf(
   const excluded = placed(lists.excluded, pool)
   return Array.from({ length: 2 ** message.cellBits }, (_, at) => {
     const here = (claims.get(at) ?? []).toSorted(winnerFirst)
-    const gone = former.size === 0 ? '' : (former.get(cellPrefix(message, at)) ?? '')
+    const gone = former.size === 0 ? '' : (former.get(ipPrefixOfCell(message, at)) ?? '')
     const [exclusion] = excluded.get(at) ?? []
     const states = here.map((claim) => stateOf(claim, lists))
     if (isContested(here)) states.push('contested')
@@ -58,7 +58,7 @@ export function cellsOf(
   })
 }
 
-export function cellPrefix({ family, first, cellLength }: PoolMapLayout, at: number): string {
+export function ipPrefixOfCell({ family, first, cellLength }: PoolMapLayout, at: number): string {
   const size = BigInt(addressBits(family) - cellLength)
   return prefix(family, BigInt(first) + (BigInt(at) << size), cellLength).text
 }
@@ -67,7 +67,7 @@ export function cellPrefix({ family, first, cellLength }: PoolMapLayout, at: num
 export function describeCell(message: PoolMapLayout, at: number, cell: PoolCell): string {
   const { claims, excluded, former, state } = cell
   const [claim] = claims
-  const parts = [cellPrefix(message, at), cellStateLabels[state]]
+  const parts = [ipPrefixOfCell(message, at), cellStateLabels[state]]
   if (claim) parts.push(claim.name, claims.length > 1 ? `and ${claims.length - 1} more` : '')
   else if (excluded) parts.push(`by ${excluded.by.join(', ')}`)
   else if (former !== '') parts.push(`of ${former}`)

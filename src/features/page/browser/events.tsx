@@ -1,7 +1,7 @@
 /** The list of events, latest first. */
 
 import { useSignal } from '@preact/signals'
-import { events, missedEventCount, type ShownEvent } from './follow.ts'
+import { events, missedEventCount, type NumberedLogEvent } from './follow.ts'
 import { formatCount, formatLocalTime } from './format.ts'
 
 export function EventsSection() {
@@ -63,7 +63,7 @@ export function EventsSection() {
 function Event({
   event: { time, level, code, message, mend: fix },
 }: {
-  readonly event: ShownEvent
+  readonly event: NumberedLogEvent
 }) {
   return (
     <p class={`event ${level}`}>

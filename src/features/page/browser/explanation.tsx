@@ -14,7 +14,7 @@ import { nodes, routes } from './follow.ts'
 import {
   describeAddress,
   formatCount,
-  formatKernelColumn,
+  formatKernelRouteCell,
   formatLeaseHolder,
   formatLocalTime,
 } from './format.ts'
@@ -222,7 +222,7 @@ function RouteFact({ route }: { readonly route: api.RouteMessage }) {
       {`, ${formatRouteState(route.state)}`}
       {route.kernel && route.state !== 'installed' && (
         <>
-          ; kernel: <span class="mono">{formatKernelColumn(route)}</span>
+          ; kernel: <span class="mono">{formatKernelRouteCell(route)}</span>
         </>
       )}
       {route.reason !== '' && `: ${route.reason}`}

@@ -1,7 +1,7 @@
 /** Receives the agent's event stream, and maintains the page's copy of the agent's state and the connection status. */
 
 import { computed, signal } from '@preact/signals'
-import type { SnapshotEvent } from '../messages.ts'
+import type { WebUiLogEvent } from '../messages.ts'
 import type { PoolMapLayout } from '../pool-map.ts'
 import {
   applySnapshotChange,
@@ -33,11 +33,11 @@ export type StreamState =
   | { readonly state: 'refused'; readonly problem: string }
 export const streamState = signal<StreamState>({ state: 'connecting' })
 
-export interface ShownEvent extends SnapshotEvent {
+export interface NumberedLogEvent extends WebUiLogEvent {
   readonly number: number
 }
 /** The agent's log events, oldest first. */
-export const events = signal<readonly ShownEvent[]>([])
+export const events = signal<readonly NumberedLogEvent[]>([])
 /** How many events were dropped because too many occurred at once. */
 export const missedEventCount = signal(0)
 

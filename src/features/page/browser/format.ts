@@ -17,11 +17,12 @@ export function formatLocalTime(time: string | number): string {
 const two = (part: number): string => String(part).padStart(2, '0')
 
 export const formatCount = (count: number, one: string, many = `${one}s`): string =>
-  `${groupDigits(count)} ${count === 1 ? one : many}`
+  `${formatWithThousandsSeparators(count)} ${count === 1 ? one : many}`
 
-export const groupDigits = (count: number | string): string => BigInt(count).toLocaleString('en')
+export const formatWithThousandsSeparators = (count: number | string): string =>
+  BigInt(count).toLocaleString('en')
 
-export const formatKernelColumn = ({ kernel }: api.RouteMessage): string =>
+export const formatKernelRouteCell = ({ kernel }: api.RouteMessage): string =>
   kernel ? formatKernelRoute(kernel) : '–'
 
 /** Returns the name of the container, or how its runtime identifies it. */

@@ -1,10 +1,13 @@
 /** The health of all hosts, as `starling status --cluster` shows it. */
 
 import { signal } from '@preact/signals'
-import { clusterVerdictOf, hostStateDisplayOf } from '../../../messages/status/cluster.ts'
+import {
+  summarizeClusterHealth,
+  toneAndLabelForHostState,
+} from '../../../messages/status/cluster.ts'
 import type { ClusterHealthResponse, HostHealthMessage } from '../../../wire/proto/starling.ts'
 import { ExplainLink } from './lists.tsx'
-import { type PageColumn, Table } from './table.tsx'
+import { Table, type WebUiTableColumn } from './table.tsx'
 
 /** The refresh interval. Each refresh queries every host, so it is skipped while the page is hidden. */
 const refreshMs = 10_000
@@ -31,7 +34,7 @@ export function HealthSection() {
     <section aria-labelledby="health">
       <div class="head">
         <h2 id="health">Health</h2>
-        <p>{isKnown ? clusterVerdictOf(value).text : pending}</p>
+        <p>{isKnown ? summarizeClusterHealth(value).text : pending}</p>
       </div>
       {isKnown && (
         <Table
@@ -47,7 +50,7 @@ export function HealthSection() {
   )
 }
 
-const columns: readonly PageColumn<HostHealthMessage>[] = [
+const columns: readonly WebUiTableColumn<HostHealthMessage>[] = [
   {
     title: 'Host',
     class: 'name',
@@ -56,7 +59,7 @@ const columns: readonly PageColumn<HostHealthMessage>[] = [
   {
     title: 'State',
     cell: ({ state }) => {
-      const { tone, word } = hostStateDisplayOf(state)
+      const { tone, word } = toneAndLabelForHostState(state)
       return <span class={`state ${tone === 'good' ? 'quiet' : tone}`}>{word}</span>
     },
   },

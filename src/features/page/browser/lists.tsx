@@ -3,7 +3,11 @@
 import { computed, type Signal, useSignal } from '@preact/signals'
 import { describePath } from '../../../core/text/path.ts'
 import { formatDuration, formatLiveness } from '../../../messages/status/facts.ts'
-import { formatLastReply, formatPathState, formatRtt } from '../../../messages/status/path.ts'
+import {
+  formatPathState,
+  formatRtt,
+  formatTimeSinceLastReply,
+} from '../../../messages/status/path.ts'
 import { formatPeerState, unresponsiveNodeCounts } from '../../../messages/status/peer.ts'
 import { formatRouteState, formatWantedRoute } from '../../../messages/status/route.ts'
 import type {
@@ -26,13 +30,13 @@ import {
 } from './follow.ts'
 import {
   formatCount,
-  formatKernelColumn,
+  formatKernelRouteCell,
   formatLeaseHolder,
   formatLocalTime,
-  groupDigits,
+  formatWithThousandsSeparators,
 } from './format.ts'
 import { tintIndexForNode } from './paint.ts'
-import { type PageColumn, Table } from './table.tsx'
+import { Table, type WebUiTableColumn } from './table.tsx'
 
 /** A link that opens the explanation of an address, prefix or node. */
 export function ExplainLink({
@@ -87,8 +91,8 @@ export function NodesSection() {
         <p>
           {[
             formatCount(total, 'node'),
-            `${groupDigits(peersConnected)} connected`,
-            ...down.map(([count, words]) => `${groupDigits(count)} ${words}`),
+            `${formatWithThousandsSeparators(peersConnected)} connected`,
+            ...down.map(([count, words]) => `${formatWithThousandsSeparators(count)} ${words}`),
           ].join(', ')}
         </p>
         <FilterInput label="Filter nodes" text={filter} />
@@ -124,7 +128,7 @@ export function FilterInput({
   )
 }
 
-const nodeColumns: readonly PageColumn<PeerMessage>[] = [
+const nodeColumns: readonly WebUiTableColumn<PeerMessage>[] = [
   {
     title: 'Node',
     class: 'name',
@@ -199,8 +203,10 @@ export function RoutesSection() {
       <div class="head">
         <h2 id="routes">Routes</h2>
         <p>
-          {`${formatCount(snapshotHeader.value?.routes.wanted ?? 0, 'route')} wanted (RIB), ${groupDigits(snapshotHeader.value?.routes.installed ?? 0)} in the kernel (FIB), `}
-          {differing === 0 ? 'none differs' : `${groupDigits(differing)} to look at`}
+          {`${formatCount(snapshotHeader.value?.routes.wanted ?? 0, 'route')} wanted (RIB), ${formatWithThousandsSeparators(snapshotHeader.value?.routes.installed ?? 0)} in the kernel (FIB), `}
+          {differing === 0
+            ? 'none differs'
+            : `${formatWithThousandsSeparators(differing)} to look at`}
         </p>
       </div>
       <Table
@@ -215,18 +221,18 @@ export function RoutesSection() {
   )
 }
 
-const ownerColumn: PageColumn<Record<'name' | 'node', string>> = {
+const ownerColumn: WebUiTableColumn<Record<'name' | 'node', string>> = {
   title: 'Node',
   class: 'name',
   cell: ({ name, node }) =>
     node === '' ? '–' : <ExplainLink of={node}>{name || node}</ExplainLink>,
 }
 
-const routeColumns: readonly PageColumn<RouteMessage>[] = [
+const routeColumns: readonly WebUiTableColumn<RouteMessage>[] = [
   { title: 'Prefix', class: 'mono', cell: ({ prefix }) => <ExplainLink of={prefix} /> },
   ownerColumn,
   { title: 'Wanted (RIB)', class: 'mono', cell: (route) => formatWantedRoute(route) || '–' },
-  { title: 'Kernel (FIB)', class: 'mono', cell: formatKernelColumn },
+  { title: 'Kernel (FIB)', class: 'mono', cell: formatKernelRouteCell },
   { title: 'Path', class: 'path', cell: ({ path }) => (path ? <Path path={path} /> : '–') },
   {
     title: 'State',
@@ -242,7 +248,11 @@ const routeColumns: readonly PageColumn<RouteMessage>[] = [
 ]
 
 function Path({ path }: { readonly path: PathMessage }) {
-  const facts = [`MTU ${path.mtu}`, formatRtt(path), formatLastReply(path, agentWallClock.value)]
+  const facts = [
+    `MTU ${path.mtu}`,
+    formatRtt(path),
+    formatTimeSinceLastReply(path, agentWallClock.value),
+  ]
   return (
     <span class={`state ${path.state === 'silent' ? 'bad' : 'quiet'}`}>
       {formatPathState(path)}
@@ -288,7 +298,7 @@ export function NamesSection({ domain }: { readonly domain: string }) {
   )
 }
 
-const nameColumns: readonly PageColumn<NamedContainerRow>[] = [
+const nameColumns: readonly WebUiTableColumn<NamedContainerRow>[] = [
   { title: 'Names', cell: (row) => row.names.join(', ') },
   {
     title: 'Address',
@@ -311,9 +321,9 @@ export function LeasesSection() {
         {snapshotHeader.value?.subnets.map(({ prefix, used, resting, withheld, free, size }) => (
           <p key={prefix}>
             <span class="mono">{prefix}</span>
-            {`: ${groupDigits(used)} used, ${groupDigits(resting)} resting, `}
-            {withheld > 0 && `${groupDigits(withheld)} left to other hosts, `}
-            {`${groupDigits(free)} free of ${groupDigits(size)}`}
+            {`: ${formatWithThousandsSeparators(used)} used, ${formatWithThousandsSeparators(resting)} resting, `}
+            {withheld > 0 && `${formatWithThousandsSeparators(withheld)} left to other hosts, `}
+            {`${formatWithThousandsSeparators(free)} free of ${formatWithThousandsSeparators(size)}`}
           </p>
         ))}
       </div>
@@ -329,7 +339,7 @@ export function LeasesSection() {
   )
 }
 
-const leaseColumns: readonly PageColumn<LeaseMessage>[] = [
+const leaseColumns: readonly WebUiTableColumn<LeaseMessage>[] = [
   { title: 'Address', class: 'mono', cell: ({ address }) => <ExplainLink of={address} /> },
   { title: 'Holder', cell: formatLeaseHolder },
   { title: 'Interface', class: 'wide', cell: (lease) => lease.interface },
@@ -372,7 +382,7 @@ export function ClaimsTable() {
   )
 }
 
-const claimColumns: readonly PageColumn<ClaimWithCellRange>[] = [
+const claimColumns: readonly WebUiTableColumn<ClaimWithCellRange>[] = [
   { title: 'Subnet', class: 'mono', cell: ({ prefix }) => <ExplainLink of={prefix} /> },
   ownerColumn,
   {

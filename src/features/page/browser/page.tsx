@@ -6,14 +6,14 @@
 import { effect } from '@preact/signals'
 import { render } from 'preact'
 import { formatDuration } from '../../../messages/status/facts.ts'
-import { type NestedProblem, nestedProblems } from '../../../messages/status/problems.ts'
+import { type NestedProblem, nestProblemsUnderCauses } from '../../../messages/status/problems.ts'
 import { type StatusSummary, summarizeStatus } from '../../../messages/status/verdict.ts'
 import type { SnapshotHeader } from '../messages.ts'
 import { EventsSection } from './events.tsx'
 import { watchUrlFragment } from './explained.ts'
 import { Explanation, Search } from './explanation.tsx'
 import { agentWallClock, snapshotHeader, streamState, subscribeToAgent } from './follow.ts'
-import { formatCount, formatLocalTime, groupDigits } from './format.ts'
+import { formatCount, formatLocalTime, formatWithThousandsSeparators } from './format.ts'
 import { HealthSection, pollClusterHealth } from './health.tsx'
 import { ClaimsTable, LeasesSection, NamesSection, NodesSection, RoutesSection } from './lists.tsx'
 import { PoolMap } from './pool-map.tsx'
@@ -85,7 +85,7 @@ function All({ head: known }: { readonly head: SnapshotHeader }) {
                 {known.pools
                   .map(
                     ({ prefix, subnets, subnetLength }) =>
-                      `${prefix} in ${groupDigits(subnets)} subnets of /${subnetLength}`,
+                      `${prefix} in ${formatWithThousandsSeparators(subnets)} subnets of /${subnetLength}`,
                   )
                   .join('; ')}
               </p>
@@ -112,7 +112,7 @@ function All({ head: known }: { readonly head: SnapshotHeader }) {
 
 function State({ head: known }: { readonly head: SnapshotHeader }) {
   const { tone, word, text } = summarizeStatus(known)
-  const problems = nestedProblems(known.problems, problemsMax)
+  const problems = nestProblemsUnderCauses(known.problems, problemsMax)
   const more = known.problemsTotal - problems.length
   return (
     <section aria-label="State" class={`verdict ${tone}`}>
@@ -131,7 +131,7 @@ function State({ head: known }: { readonly head: SnapshotHeader }) {
         <Problems problems={problems} />
       </div>
       {more > 0 && (
-        <p class="hint">{`and ${groupDigits(more)} more: starling status --json shows all`}</p>
+        <p class="hint">{`and ${formatWithThousandsSeparators(more)} more: starling status --json shows all`}</p>
       )}
     </section>
   )

@@ -5,22 +5,22 @@ import { useEffect, useRef } from 'preact/hooks'
 import type { PoolMapLayout } from '../pool-map.ts'
 import {
   type CellState,
-  cellPrefix,
   cellStateLabels,
   cellStates,
-  cellsOf,
   describeCell,
+  ipPrefixOfCell,
   type PoolCell,
+  poolMapCellsOf,
 } from './cells.ts'
 import { showExplanation } from './explained.ts'
 import { claims, excludedPrefixes, formerSubnetHolders, nodes, pools } from './follow.ts'
-import { groupDigits } from './format.ts'
+import { formatWithThousandsSeparators } from './format.ts'
 import { gridSizeFor, indexAt, type Point, pointAt } from './hilbert.ts'
 import { paintCell, paletteOf, tintIndexForNode } from './paint.ts'
 
 export function PoolMap({ index, pool }: { readonly index: number; readonly pool: PoolMapLayout }) {
   const cells = useComputed(() =>
-    cellsOf(index, {
+    poolMapCellsOf(index, {
       pools: pools.value,
       lists: { nodes: nodes.value, claims: claims.value, excluded: excludedPrefixes.value },
       former: formerSubnetHolders.value,
@@ -46,7 +46,7 @@ export function PoolMap({ index, pool }: { readonly index: number; readonly pool
   const onKeyDown = (event: KeyboardEvent): void => {
     if (event.ctrlKey || event.altKey || event.metaKey) return
     const at = cursor.value ?? firstTaken(cells)
-    if (event.key === 'Enter' || event.key === ' ') showExplanation(cellPrefix(pool, at))
+    if (event.key === 'Enter' || event.key === ' ') showExplanation(ipPrefixOfCell(pool, at))
     else {
       const next = moved(event.key, { at, cells, bits: pool.cellBits })
       if (next === undefined) return
@@ -68,7 +68,7 @@ export function PoolMap({ index, pool }: { readonly index: number; readonly pool
     return isInside ? indexAt({ x, y }, pool.cellBits) : undefined
   }
 
-  const label = `Map of ${pool.prefix}, ${groupDigits(2 ** pool.cellBits)} cells`
+  const label = `Map of ${pool.prefix}, ${formatWithThousandsSeparators(2 ** pool.cellBits)} cells`
   return (
     <div class="pool">
       <div
@@ -85,7 +85,7 @@ export function PoolMap({ index, pool }: { readonly index: number; readonly pool
         }}
         onClick={(event) => {
           const at = pointed(event)
-          if (at !== undefined) showExplanation(cellPrefix(pool, at))
+          if (at !== undefined) showExplanation(ipPrefixOfCell(pool, at))
         }}
       >
         <canvas ref={canvas} />
@@ -133,7 +133,7 @@ function Legend({ cells }: { readonly cells: readonly PoolCell[] }) {
           <li key={state}>
             <Sample state={state} />
             {cellStateLabels[state]}{' '}
-            {isClaimed(state) && <b>{groupDigits(counts.get(state) ?? 0)}</b>}
+            {isClaimed(state) && <b>{formatWithThousandsSeparators(counts.get(state) ?? 0)}</b>}
           </li>
         ))}
     </ul>
@@ -224,7 +224,7 @@ function onScheme(callback: () => void): () => void {
 
 function scopeText(pool: PoolMapLayout): string {
   const { cellLength, cellBits } = pool
-  const shown = cellPrefix({ ...pool, cellLength: cellLength - cellBits }, 0)
+  const shown = ipPrefixOfCell({ ...pool, cellLength: cellLength - cellBits }, 0)
   return `${shown === pool.prefix ? '' : `used part ${shown}, `}one cell per /${cellLength}`
 }
 

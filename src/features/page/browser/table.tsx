@@ -2,9 +2,9 @@
 
 import { useSignal } from '@preact/signals'
 import type { ComponentChildren } from 'preact'
-import { groupDigits } from './format.ts'
+import { formatWithThousandsSeparators } from './format.ts'
 
-export interface PageColumn<R> {
+export interface WebUiTableColumn<R> {
   readonly title: string
   readonly cell: (row: R) => ComponentChildren
   /** CSS classes: `mono` for addresses and similar values, `wide` to hide the column on narrow screens. */
@@ -24,7 +24,7 @@ export function Table<R>({
   readonly rows: readonly R[]
   /** The total number of rows, if the agent sent only some of them. */
   readonly total?: number
-  readonly columns: readonly PageColumn<R>[]
+  readonly columns: readonly WebUiTableColumn<R>[]
   readonly keyOf: (row: R) => string
   readonly none: string
   /** How many leading rows are important. The rest are hidden until the viewer expands the table. */
@@ -75,13 +75,13 @@ export function Table<R>({
             all.value = !all.value
           }}
         >
-          {all.value ? 'Show fewer' : `Show all ${groupDigits(rows.length)}`}
+          {all.value ? 'Show fewer' : `Show all ${formatWithThousandsSeparators(rows.length)}`}
         </button>
       )}
       {total > rows.length && (
         <p class="hint">
-          {groupDigits(total - rows.length)} more are not sent to this page: the command line has
-          them.
+          {formatWithThousandsSeparators(total - rows.length)} more are not sent to this page: the
+          command line has them.
         </p>
       )}
     </>

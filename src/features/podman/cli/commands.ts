@@ -1,18 +1,21 @@
 /** Defines `starling podman`. */
 
 import type { Command } from 'commander'
-import { type CommandRunner, withAgentOptions } from '../../../cli/command-runner.ts'
+import {
+  type CommandRegistrationContext,
+  withSocketAndJsonOptions,
+} from '../../../cli/command-runner.ts'
 
 export const podmanPluginDir = '/usr/local/libexec/netavark'
 
-export function addCommands({ program, run }: CommandRunner): void {
+export function addCommands({ program, run }: CommandRegistrationContext): void {
   const load = () => import('./podman.ts')
   const podman = program
     .command('podman')
     .description("Connect podman's containers to the cluster.")
     .helpGroup('Containers:')
   const add = (name: string, about: string): Command =>
-    withAgentOptions(podman.command(name), about).option(
+    withSocketAndJsonOptions(podman.command(name), about).option(
       '--plugin-dir <directory>',
       "directory of netavark's plugins",
       podmanPluginDir,

@@ -2,23 +2,23 @@
 
 import { resolve } from 'node:path'
 import {
-  checkNetwork,
+  assertNetworkMatches,
   type NetworkParameters,
   type NetworkPropertyComparison,
-  printNetwork,
+  printNetworkOutcome,
   withNetworkParameters,
 } from '../../../cli/network-parameters.ts'
 import { type CommonOptions, printResult, reportFailure } from '../../../cli/session.ts'
 import { toPrintable } from '../../../core/text/printable.ts'
-import { printRemoved } from '../../cni/cli/install.ts'
+import { printRemovedFiles } from '../../cni/cli/install.ts'
 import { findStandardPlugins, installPlugin, removePlugin } from '../../cni/installation.ts'
 import { nonDefaultCniSocket } from '../../cni/socket-path.ts'
 import {
   createNetwork,
   formatPodmanCommand,
   listNetworks,
+  listStarlingNetworks,
   networkBackend,
-  ownNetworks,
   PodmanError,
   type PodmanNetwork,
   podmanDriver,
@@ -37,7 +37,8 @@ export interface NetworkOptions extends PluginOptions {
 export const createPodmanNetwork = (name: string, options: NetworkOptions): Promise<number> =>
   withNetworkParameters(name, options, async (place) => {
     const wanted = wantedNetwork(place, options)
-    if (options.print) return printNetwork(options, place, formatPodmanCommand(wanted), 'printed')
+    if (options.print)
+      return printNetworkOutcome(options, place, formatPodmanCommand(wanted), 'printed')
     return make(wanted, place, options)
   })
 
@@ -52,9 +53,9 @@ export async function install(options: PluginOptions): Promise<number> {
 
 export async function uninstall(options: PluginOptions): Promise<number> {
   // Keep the plugin while networks use it. Without it, podman could not release their containers' addresses and ports.
-  const names = (await ownNetworks()).join(' ')
+  const names = (await listStarlingNetworks()).join(' ')
   if (names === '')
-    return printRemoved(options, await removePlugin(resolve(options.pluginDir), podmanDriver))
+    return printRemovedFiles(options, await removePlugin(resolve(options.pluginDir), podmanDriver))
   const message = `podman still needs the plugin: first run podman network rm ${names}`
   return reportFailure(options, 'podman-refused', message)
 }
@@ -91,12 +92,12 @@ async function make(
       'this podman uses CNI, not netavark: run starling cni install',
     )
   const existing = (await listNetworks()).find((each) => each.name === name)
-  if (existing) checkNetwork('podman', place, compared(existing, wanted))
+  if (existing) assertNetworkMatches('podman', place, compared(existing, wanted))
   const { further } = await findStandardPlugins((existing ?? wanted).options.get('cni_path'))
   if (!further.includes('portmap'))
     console.error('starling: there is no CNI plugin portmap: containers get no published ports')
   await installDriver(options)
-  if (existing) return printNetwork(options, place, formatPodmanCommand(wanted), 'existed')
+  if (existing) return printNetworkOutcome(options, place, formatPodmanCommand(wanted), 'existed')
   try {
     await createNetwork(wanted)
   } catch (thrown) {
@@ -104,7 +105,7 @@ async function make(
     const message = `podman does not find the plugin in ${options.pluginDir}: use podman 5 or later, with that directory in netavark_plugin_dirs of containers.conf`
     return reportFailure(options, thrown.code, message)
   }
-  return printNetwork(options, place, formatPodmanCommand(wanted), 'created')
+  return printNetworkOutcome(options, place, formatPodmanCommand(wanted), 'created')
 }
 
 const compared = (is: PodmanNetwork, wanted: PodmanNetwork): NetworkPropertyComparison[] => [

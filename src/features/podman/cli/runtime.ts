@@ -8,11 +8,15 @@ import {
   type InstalledAgent,
   isInstalled,
   type RuntimeLeftovers,
-  type RuntimeSetup,
+  type RuntimeSetupPlan,
 } from '../../../cli/runtime.ts'
-import { agentOwnsInstalledPlugins, uninstallAdvice } from '../../cni/cli/runtime.ts'
-import { compareWithBundledPlugin, pluginSockets, removePlugin } from '../../cni/installation.ts'
-import { containersOn, ownNetworks, podmanDriver, removeNetwork } from '../networks.ts'
+import { arePluginsOwnedByThisAgent, uninstallAdvice } from '../../cni/cli/runtime.ts'
+import {
+  compareWithBundledPlugin,
+  removePlugin,
+  socketsOfInstalledPlugins,
+} from '../../cni/installation.ts'
+import { containersOn, listStarlingNetworks, podmanDriver, removeNetwork } from '../networks.ts'
 import { podmanPluginDir } from './commands.ts'
 
 export const runtime: ContainerRuntime = {
@@ -22,10 +26,10 @@ export const runtime: ContainerRuntime = {
   findLeftovers,
 }
 
-async function refresh(config: InstalledAgent['config']): Promise<RuntimeSetup | false> {
-  const isOwn = agentOwnsInstalledPlugins(
+async function refresh(config: InstalledAgent['config']): Promise<RuntimeSetupPlan | false> {
+  const isOwn = arePluginsOwnedByThisAgent(
     { config, isUsual: false },
-    await pluginSockets(podmanPluginDir, podmanDriver),
+    await socketsOfInstalledPlugins(podmanPluginDir, podmanDriver),
   )
   const isOld =
     isOwn && (await compareWithBundledPlugin(join(podmanPluginDir, podmanDriver))) === 'other'
@@ -33,8 +37,11 @@ async function refresh(config: InstalledAgent['config']): Promise<RuntimeSetup |
 }
 
 async function findLeftovers(agent: InstalledAgent): Promise<RuntimeLeftovers> {
-  const isOwn = agentOwnsInstalledPlugins(agent, await pluginSockets(podmanPluginDir, podmanDriver))
-  const networks = isOwn ? await ownNetworks() : []
+  const isOwn = arePluginsOwnedByThisAgent(
+    agent,
+    await socketsOfInstalledPlugins(podmanPluginDir, podmanDriver),
+  )
+  const networks = isOwn ? await listStarlingNetworks() : []
   return {
     users: (await Promise.all(networks.map(containersOn))).flat(),
     async remove(steps) {

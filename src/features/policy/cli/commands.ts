@@ -3,11 +3,14 @@
  * explain`.
  */
 
-import { type CommandRunner, withAgentOptions } from '../../../cli/command-runner.ts'
+import {
+  type CommandRegistrationContext,
+  withSocketAndJsonOptions,
+} from '../../../cli/command-runner.ts'
 import type { FeatureCommands } from '../../../cli/feature.ts'
 
-export function addCommands({ program, run }: CommandRunner): void {
-  withAgentOptions(program.command('policy'), "List who may reach this host's containers.")
+export function addCommands({ program, run }: CommandRegistrationContext): void {
+  withSocketAndJsonOptions(program.command('policy'), "List who may reach this host's containers.")
     .helpGroup('See:')
     .action(run(() => import('./list.ts'), 'showPolicy'))
 }

@@ -1,8 +1,8 @@
 /** Implements `starling policy`, and looks up containers by name for `starling explain`. */
 
-import type { NameSearchRequest, NameSearchResult } from '../../../cli/feature.ts'
+import type { NameLookupRequest, NameLookupResult } from '../../../cli/feature.ts'
 import { colourize, wrapText } from '../../../cli/layout.ts'
-import { actionTimeoutMs, type CommonOptions, callAndPrint } from '../../../cli/session.ts'
+import { type CommonOptions, callAndPrint, mutatingCallTimeoutMs } from '../../../cli/session.ts'
 import { formatCountedNoun, formatShortList } from '../../../core/text/listed.ts'
 import { toPrintable } from '../../../core/text/printable.ts'
 import type { ContainerPolicyMessage, DirectionPolicyMessage } from '../proto/starling.ts'
@@ -52,9 +52,9 @@ export async function findContainer({
   agent,
   status: { isolate },
   name,
-}: NameSearchRequest): Promise<NameSearchResult | undefined> {
+}: NameLookupRequest): Promise<NameLookupResult | undefined> {
   if (!isolate) return undefined
-  const { found } = await agent.call('FindContainers', { name }, actionTimeoutMs)
+  const { found } = await agent.call('FindContainers', { name }, mutatingCallTimeoutMs)
   const [first, second] = found
   if (!first) {
     const message = `no node or container is named ${name}: starling policy lists this host's containers`
@@ -62,7 +62,7 @@ export async function findContainer({
       ? undefined
       : { code: 'unknown-node', message }
   }
-  const ambiguous = (message: string): NameSearchResult => ({ code: 'ambiguous-name', message })
+  const ambiguous = (message: string): NameLookupResult => ({ code: 'ambiguous-name', message })
   if (second)
     return ambiguous(
       `${name} may be ${formatShortList(found.map((each) => each.name))}: give the full name`,

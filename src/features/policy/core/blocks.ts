@@ -69,7 +69,7 @@ export function mergeIntervals<T extends bigint | number>(
   return result
 }
 
-export function formatBlock({ prefix, except }: IpBlock): string {
+export function formatIpBlock({ prefix, except }: IpBlock): string {
   const holes = except.map(({ text }) => text).join(' ')
   return `${prefix.text}${holes && ` except ${holes}`}`
 }

@@ -9,13 +9,13 @@ import type { Family } from '../../../core/ip/address.ts'
 import { contains, outermostPrefixes } from '../../../core/ip/prefix.ts'
 import { memoizePerHashBucket } from '../../../core/kernel/tables/parts.ts'
 import {
+  buildNftPrefixSets,
   families,
   isInterfaceNameUsableInRules,
+  type NftTableChain,
+  type NftTableContents,
+  type NftTableObjects,
   nftFamilyKeyword,
-  prefixSets,
-  type TableChain,
-  type TableContents,
-  type TableObjects,
 } from '../../../core/kernel/tables/table.ts'
 import {
   clientAddressExpr,
@@ -24,22 +24,22 @@ import {
   hostSetName,
   serverAddressExpr,
 } from './admitting-rules.ts'
-import { bridgePortRulesOf, buildBridgeRules, leasedAddressSets } from './frame-rules.ts'
+import { buildAntiSpoofingRules, buildBridgeRules, leasedAddressSets } from './frame-rules.ts'
 import type { NodeGateway } from './gateways.ts'
 import type { AddressGroup } from './groups.ts'
 import {
   addressStringsOfFamily,
+  type ContainerWithPolicy,
   mapSecondaryAddressesToPrimary,
   ndpAndMldMatch,
   neighbourDiscoveryMatch,
-  type PolicyContainer,
   type PolicyRuleInputs,
-  sourceVerifiedPacketMark,
+  verifiedSourceFwmark,
 } from './layout.ts'
 import { SharedNftObjects } from './shared-objects.ts'
 
 export const directions = ['ingress', 'egress'] as const
-export type DirectionName = (typeof directions)[number]
+export type PolicyDirection = (typeof directions)[number]
 
 const ends = {
   ingress: { own: serverAddressExpr, peer: clientAddressExpr, header: 'daddr' },
@@ -47,10 +47,10 @@ const ends = {
 } as const
 
 /** The name of the set of isolated addresses. Each element counts the packets dropped for its address. */
-export const isolatedSetName = (direction: DirectionName, v: Family): string =>
+export const isolatedAddressSetName = (direction: PolicyDirection, v: Family): string =>
   `${direction}_isolated${v}`
 
-export function buildPolicyTable(given: PolicyRuleInputs): TableContents {
+export function buildPolicyTable(given: PolicyRuleInputs): NftTableContents {
   // Only a few containers need rules in the shared chains: those that are on other networks too, route extra prefixes,
   // or are temporarily blocked.
   const unusual = given.containers.filter(
@@ -64,7 +64,7 @@ export function buildPolicyTable(given: PolicyRuleInputs): TableContents {
     gateways: otherAddresses.length > 0 ? [...given.gateways, ...otherAddresses] : given.gateways,
   }
   const served = servedIn(layout)
-  const isIsolated = (direction: DirectionName) =>
+  const isIsolated = (direction: PolicyDirection) =>
     direction === 'ingress' || given.containers.some(({ egress }) => egress.rules)
   const filters = directions.filter(isIsolated).flatMap((direction) => filter(layout, direction))
   const translation = secondaryAddressSnat(layout)
@@ -107,15 +107,15 @@ const servedIn = ({ pools }: PolicyRuleInputs): Family[] =>
  * elements, so hashing by port keeps them in one bucket.
  */
 const blocksOfContainers = memoizePerHashBucket(
-  ({ port, addresses }: PolicyContainer) => port?.name ?? addresses[0]?.text ?? '',
+  ({ port, addresses }: ContainerWithPolicy) => port?.name ?? addresses[0]?.text ?? '',
   containerParts,
 )
 
 function containerParts(
-  containers: readonly PolicyContainer[],
+  containers: readonly ContainerWithPolicy[],
   common: PolicyRuleInputs,
   block?: number,
-): Record<'packets' | 'frames', TableObjects> {
+): Record<'packets' | 'frames', NftTableObjects> {
   const layout = { ...common, containers }
   const suffix = block === undefined ? '' : `${block}`
   const shared = new SharedNftObjects(suffix)
@@ -125,18 +125,18 @@ function containerParts(
       sets: [...leasedAddressSets(layout), ...[shared, ...all].flatMap(({ sets }) => sets)],
       chains: [shared, ...all].flatMap(({ chains }) => chains),
     },
-    frames: bridgePortRulesOf(layout, suffix),
+    frames: buildAntiSpoofingRules(layout, suffix),
   }
 }
 
 /** Caches the nftables sets of each address group, keyed by the group's `version`. */
-const groupParts = new WeakMap<object, TableObjects>()
+const groupParts = new WeakMap<object, NftTableObjects>()
 
 function groupPart(
   group: AddressGroup,
   served: readonly Family[],
   otherAddresses: readonly NodeGateway[],
-): TableObjects {
+): NftTableObjects {
   const known = otherAddresses.length === 0 && groupParts.get(group.version)
   if (known) return known
   const members = otherAddresses.flatMap(({ gateway, node }) =>
@@ -155,7 +155,7 @@ function groupPart(
   return part
 }
 
-function sourceCheck(layout: PolicyRuleInputs): TableChain[] {
+function sourceCheck(layout: PolicyRuleInputs): NftTableChain[] {
   const { bridge, uplink, pools } = layout
   const otherAddresses = mapSecondaryAddressesToPrimary(layout).map(({ gateway }) => gateway)
   const notUplink =
@@ -164,7 +164,7 @@ function sourceCheck(layout: PolicyRuleInputs): TableChain[] {
     {
       name: 'from_bridge',
       rules: [
-        `meta mark & ${sourceVerifiedPacketMark} != 0 meta mark set meta mark & ${~sourceVerifiedPacketMark >>> 0} accept`,
+        `meta mark & ${verifiedSourceFwmark} != 0 meta mark set meta mark & ${~verifiedSourceFwmark >>> 0} accept`,
         `${ndpAndMldMatch} accept`,
         // Accept the host's own multicast, which loops back as if it came from the bridge.
         'meta pkttype != host fib saddr type local accept',
@@ -195,9 +195,9 @@ function sourceCheck(layout: PolicyRuleInputs): TableChain[] {
 
 function isolationOf(
   layout: PolicyRuleInputs,
-  direction: DirectionName,
+  direction: PolicyDirection,
   shared: SharedNftObjects,
-): TableObjects {
+): NftTableObjects {
   const { peer } = ends[direction]
   const served = servedIn(layout)
   const isolated = layout.containers.filter((container) => container[direction].rules)
@@ -213,7 +213,7 @@ function isolationOf(
       elements: isolatedIn(v).map(({ text }) => `${text} : jump ${chainOf(text)}`),
     },
     {
-      name: isolatedSetName(direction, v),
+      name: isolatedAddressSetName(direction, v),
       type: `type ipv${v}_addr; counter`,
       elements: isolatedIn(v).map(({ text }) => text),
     },
@@ -237,7 +237,7 @@ function isolationOf(
     )
     // Always admit the container itself, because it may connect to itself through a Service.
     return own.map(
-      ({ text }, at): TableChain => ({
+      ({ text }, at): NftTableChain => ({
         name: chainOf(text),
         rules: [
           ...(admitting[at] ?? []),
@@ -249,7 +249,7 @@ function isolationOf(
   return { sets, chains }
 }
 
-function filter(layout: PolicyRuleInputs, direction: DirectionName): TableChain[] {
+function filter(layout: PolicyRuleInputs, direction: PolicyDirection): NftTableChain[] {
   const { own, header } = ends[direction]
   const served = servedIn(layout)
   const untracked = {
@@ -257,7 +257,7 @@ function filter(layout: PolicyRuleInputs, direction: DirectionName): TableChain[
     rules: [
       `${neighbourDiscoveryMatch} accept`,
       ...served.map(
-        (v) => `${nftFamilyKeyword[v]} ${header} @${isolatedSetName(direction, v)} drop`,
+        (v) => `${nftFamilyKeyword[v]} ${header} @${isolatedAddressSetName(direction, v)} drop`,
       ),
     ],
   }
@@ -266,7 +266,7 @@ function filter(layout: PolicyRuleInputs, direction: DirectionName): TableChain[
     ...served.map((v) => `${own(v)} vmap @${direction}${v}`),
     ...(direction === 'ingress' ? unleasedDrops(layout) : []),
     'ct state related accept',
-    ...served.map((v) => `${own(v)} @${isolatedSetName(direction, v)} drop`),
+    ...served.map((v) => `${own(v)} @${isolatedAddressSetName(direction, v)} drop`),
     `ct state invalid,untracked goto ${untracked.name}`,
   ]
   const base = 'type filter hook forward priority filter'
@@ -312,7 +312,7 @@ function reusedAddressDrops({ mode, bridge, pools, containers }: PolicyRuleInput
  * network get their starling address as the source. Otherwise the packets would be masqueraded, and rejected by the
  * receiver's policy.
  */
-function secondaryAddressSnat({ containers, remote }: PolicyRuleInputs): TableObjects {
+function secondaryAddressSnat({ containers, remote }: PolicyRuleInputs): NftTableObjects {
   const sets = families.map((v) => {
     const pairs = containers.flatMap(({ otherNetworks, addresses }) => {
       const own = addresses.find(({ family }) => family === v)
@@ -333,5 +333,8 @@ function secondaryAddressSnat({ containers, remote }: PolicyRuleInputs): TableOb
         `${nftFamilyKeyword[v]} daddr @remote${v} snat ${nftFamilyKeyword[v]} to ${nftFamilyKeyword[v]} saddr map @sides${v}`,
     ),
   }
-  return { sets: [...sets, ...prefixSets({ remote })], chains: remote.length > 0 ? [chain] : [] }
+  return {
+    sets: [...sets, ...buildNftPrefixSets({ remote })],
+    chains: remote.length > 0 ? [chain] : [],
+  }
 }

@@ -4,7 +4,7 @@ import type { Context } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import type { LocalContainer } from './layout.ts'
-import type { ContainerBridgePortMatcher } from './placement.ts'
+import type { ContainerToBridgePortMatcher } from './placement.ts'
 import type { ObservedBridgePort } from './ports.ts'
 
 /**
@@ -20,13 +20,13 @@ const missingLeaseGraceMs = 15_000
 
 export class ContainerProblemReporter {
   readonly #context: Context
-  readonly #placement: ContainerBridgePortMatcher
+  readonly #placement: ContainerToBridgePortMatcher
   readonly #recheck: Timer
   /** When each bridge port or address was first seen without a lease. */
   #unleasedSince = new Map<string, Millis>()
 
   /** `recheck` is a timer that causes `report` to be called again. */
-  constructor(context: Context, placement: ContainerBridgePortMatcher, recheck: Timer) {
+  constructor(context: Context, placement: ContainerToBridgePortMatcher, recheck: Timer) {
     this.#context = context
     this.#placement = placement
     this.#recheck = recheck

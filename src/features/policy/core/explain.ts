@@ -3,12 +3,12 @@
 import { type Address, includesAddress } from '../../../core/ip/address.ts'
 import { type TraceStep, traceStep } from '../../../core/paths/explain/step.ts'
 import { formatShortList } from '../../../core/text/listed.ts'
-import type { DirectionName } from './connection-rules.ts'
-import { formatPorts, type PolicyConnection, rulesAllowing } from './isolation.ts'
+import type { PolicyDirection } from './connection-rules.ts'
+import { type ConnectionToEvaluate, formatPorts, rulesAllowing } from './isolation.ts'
 import type { PolicyView } from './policy.ts'
 
-interface Question extends PolicyConnection {
-  readonly direction: DirectionName
+interface Question extends ConnectionToEvaluate {
+  readonly direction: PolicyDirection
   readonly own: Address
   /** The peer is an address of this host. */
   readonly isHost: boolean

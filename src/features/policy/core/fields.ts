@@ -6,4 +6,4 @@
 import type { LegacyListField } from '../../../core/records/record.ts'
 
 /** The name and size limit of the member list. A node publishes this list if it isolates projects. */
-export const legacyMemberListField: LegacyListField = { name: 'members', bytesMax: 20_480 }
+export const legacyProjectMembersField: LegacyListField = { name: 'members', bytesMax: 20_480 }

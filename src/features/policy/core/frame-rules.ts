@@ -8,20 +8,20 @@
 import type { Family } from '../../../core/ip/address.ts'
 import { contains, hostPrefix, outermostPrefixes, type Prefix } from '../../../core/ip/prefix.ts'
 import {
+  buildNftPrefixSets,
   families,
+  type NftTableChain,
+  type NftTableObjects,
   nftFamilyKeyword,
-  prefixSets,
-  type TableChain,
-  type TableObjects,
 } from '../../../core/kernel/tables/table.ts'
 import {
   addressStringsOfFamily,
   ndpAndMldMatch,
   type PolicyRuleInputs,
-  sourceVerifiedPacketMark,
+  verifiedSourceFwmark,
 } from './layout.ts'
 
-const pass = `meta mark set meta mark | ${sourceVerifiedPacketMark} accept`
+const pass = `meta mark set meta mark | ${verifiedSourceFwmark} accept`
 
 /**
  * Matches a new container by its MAC and IP address instead of its bridge port. Docker starts a container as soon as
@@ -31,13 +31,13 @@ const isExpected = (end: 'saddr' | 'daddr'): string[] =>
   families.map((v) => `ether ${end} . ${nftFamilyKeyword[v]} ${end} @expected${v}`)
 
 /**
- * Builds the bridge-family nftables rules that are common to all containers. `bridgePortRulesOf` builds the
+ * Builds the bridge-family nftables rules that are common to all containers. `buildAntiSpoofingRules` builds the
  * per-container rules.
  */
-export function buildBridgeRules(layout: PolicyRuleInputs): TableObjects {
+export function buildBridgeRules(layout: PolicyRuleInputs): NftTableObjects {
   const { trusted, remote, reserved, subnets } = layout
   const others = trusted.map((name) => `"${name}"`)
-  const { sets } = bridgePortRulesOf({ ...layout, containers: [] }, '')
+  const { sets } = buildAntiSpoofingRules({ ...layout, containers: [] }, '')
   return {
     sets: [
       ...sets.map((each) => (each.name === 'known' ? { ...each, elements: others } : each)),
@@ -45,7 +45,7 @@ export function buildBridgeRules(layout: PolicyRuleInputs): TableObjects {
       ...families.flatMap((v) => sideSets(layout, v)),
       // When a container sends to these destinations from another network, policy treats the packet as coming from its
       // starling address.
-      ...prefixSets({
+      ...buildNftPrefixSets({
         remote:
           reserved.length > 0 ? outermostPrefixes([...remote, ...reserved, ...subnets]) : remote,
       }),
@@ -58,7 +58,7 @@ export function buildBridgeRules(layout: PolicyRuleInputs): TableObjects {
  * Builds the anti-spoofing sets and chain for a subset of the containers. `suffix` makes the subset's chain name
  * unique.
  */
-export function bridgePortRulesOf(layout: PolicyRuleInputs, suffix: string): TableObjects {
+export function buildAntiSpoofingRules(layout: PolicyRuleInputs, suffix: string): NftTableObjects {
   const advertised = [
     ...layout.containers.flatMap(({ port, addresses }) =>
       port ? addresses.map((address) => ({ port: port.name, prefix: hostPrefix(address) })) : [],
@@ -81,7 +81,7 @@ export function bridgePortRulesOf(layout: PolicyRuleInputs, suffix: string): Tab
   }
 }
 
-export const leasedAddressSets = ({ containers }: PolicyRuleInputs): TableObjects['sets'] =>
+export const leasedAddressSets = ({ containers }: PolicyRuleInputs): NftTableObjects['sets'] =>
   families.map((v) => ({
     name: `leased${v}`,
     type: `type ipv${v}_addr`,
@@ -94,7 +94,7 @@ const set = (name: string, type: string, elements: readonly string[]) => ({
   elements: [...new Set(elements)],
 })
 
-function sideSets({ containers }: PolicyRuleInputs, v: Family): TableObjects['sets'] {
+function sideSets({ containers }: PolicyRuleInputs, v: Family): NftTableObjects['sets'] {
   const otherAddresses = containers.flatMap(({ port, otherNetworks }) =>
     port
       ? addressStringsOfFamily(v, otherNetworks.addresses).map((address) => ({
@@ -116,7 +116,7 @@ function sideSets({ containers }: PolicyRuleInputs, v: Family): TableObjects['se
   ]
 }
 
-function portSets({ containers, trusted }: PolicyRuleInputs): TableObjects['sets'] {
+function portSets({ containers, trusted }: PolicyRuleInputs): NftTableObjects['sets'] {
   const pinned = containers.flatMap(({ port, addresses, ingress, egress }) =>
     port ? { addresses, ingress, egress, port: `"${port.name}"`, mac: port.mac } : [],
   )
@@ -166,7 +166,7 @@ function portSets({ containers, trusted }: PolicyRuleInputs): TableObjects['sets
   ]
 }
 
-function sending(layout: PolicyRuleInputs): TableChain[] {
+function sending(layout: PolicyRuleInputs): NftTableChain[] {
   const routes = routesOf(layout)
   return [
     {
@@ -212,7 +212,7 @@ function sending(layout: PolicyRuleInputs): TableChain[] {
   ]
 }
 
-function delivering(layout: PolicyRuleInputs): TableChain[] {
+function delivering(layout: PolicyRuleInputs): NftTableChain[] {
   const toOwner = families.map((v) => `oifname . ${nftFamilyKeyword[v]} daddr @targets${v} accept`)
   const toExpected = isExpected('daddr')
   const dropIsolated = ['oifname @ingress_isolated drop', 'iifname @egress_isolated drop']
@@ -259,7 +259,7 @@ function delivering(layout: PolicyRuleInputs): TableChain[] {
       rules: [
         // The IP-level rules (connection-rules.ts) clear this mark, so a frame that still has it has bypassed them.
         // That happens to VLAN-tagged frames, and to all frames without br_netfilter.
-        `meta mark & ${sourceVerifiedPacketMark} != 0 jump unjudged`,
+        `meta mark & ${verifiedSourceFwmark} != 0 jump unjudged`,
         'iifname != @known oifname @known jump new_source',
         ...toOwner,
         'oifname @pinned goto other_target',

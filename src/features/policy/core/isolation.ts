@@ -12,11 +12,11 @@ import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import { formatCountedNoun } from '../../../core/text/listed.ts'
-import { formatBlock, type IpBlock, isAllowedByIpBlocks } from './blocks.ts'
+import { formatIpBlock, type IpBlock, isAllowedByIpBlocks } from './blocks.ts'
 import type { AddressGroup } from './groups.ts'
 
 /** The leases of one container. */
-export type AttachedLeases = ContainerLeases
+export type LeasesOfContainer = ContainerLeases
 
 export interface ContainerIsolation {
   readonly name: string
@@ -25,8 +25,8 @@ export interface ContainerIsolation {
    * supplied the container's metadata.
    */
   readonly identity: string | undefined
-  readonly ingress: DirectionPolicy
-  readonly egress: DirectionPolicy
+  readonly ingress: IngressOrEgressPolicy
+  readonly egress: IngressOrEgressPolicy
   /** Prefixes routed through the container. It may send and receive with these addresses as well as its own. */
   readonly routes?: readonly Prefix[]
   /** The first error in the container's labels. */
@@ -35,7 +35,7 @@ export interface ContainerIsolation {
   readonly ignored?: readonly string[]
 }
 
-export interface DirectionPolicy {
+export interface IngressOrEgressPolicy {
   /** The allow rules, or undefined if the container is not isolated in this direction. */
   readonly rules: readonly AllowRule[] | undefined
   readonly reason: string
@@ -66,7 +66,7 @@ export type PolicyPort =
    */
   | { readonly kind: 'named'; readonly protocol: Protocol; readonly group: AddressGroup }
 
-export interface PolicyConnection {
+export interface ConnectionToEvaluate {
   /** The other end of the connection, as seen from the container. */
   readonly peer: Address
   /** If `peer` is another host's address on its container bridge, that host's main address. */
@@ -76,7 +76,7 @@ export interface PolicyConnection {
   readonly port?: { readonly protocol: Protocol; readonly number: number }
 }
 
-export const unrestrictedPolicy = (reason: string): DirectionPolicy => ({
+export const unrestrictedPolicy = (reason: string): IngressOrEgressPolicy => ({
   rules: undefined,
   reason,
 })
@@ -87,7 +87,7 @@ export const formatAddressPortSetElement = (server: string, port: number | strin
 /** Returns the rules that let a connection between two addresses pass. */
 export const rulesAllowing = (
   rules: readonly AllowRule[],
-  connection: PolicyConnection,
+  connection: ConnectionToEvaluate,
 ): AllowRule[] =>
   rules.filter(
     ({ peers, ports }) =>
@@ -96,9 +96,9 @@ export const rulesAllowing = (
   )
 
 /** Returns the ports on which a connection would be allowed. Named ports are omitted. */
-export function admittedPorts(
-  { rules }: DirectionPolicy,
-  connection: PolicyConnection,
+export function allowedPorts(
+  { rules }: IngressOrEgressPolicy,
+  connection: ConnectionToEvaluate,
 ): PortRange[] | 'all' {
   const ports = rules
     ? rulesAllowing(rules, connection).map((rule) => rule.ports)
@@ -107,14 +107,14 @@ export function admittedPorts(
   return ports.flat().filter((port) => port !== 'all' && port.kind === 'range')
 }
 
-function isPeer(allowed: PolicyPeer, { peer, node }: PolicyConnection): boolean {
+function isPeer(allowed: PolicyPeer, { peer, node }: ConnectionToEvaluate): boolean {
   if (allowed.kind === 'group') return allowed.group.has(peer.text)
   return allowed.kind === 'blocks'
     ? isAllowedByIpBlocks(allowed.blocks, peer, node)
     : allowed.kind === 'anyone'
 }
 
-function isPort(allowed: PolicyPort, { server, port }: PolicyConnection): boolean {
+function isPort(allowed: PolicyPort, { server, port }: ConnectionToEvaluate): boolean {
   if (port && port.protocol !== allowed.protocol) return false
   if (allowed.kind === 'range')
     return !port || (allowed.first <= port.number && port.number <= allowed.last)
@@ -126,7 +126,7 @@ function isPort(allowed: PolicyPort, { server, port }: PolicyConnection): boolea
 
 export function describePeer(peer: PolicyPeer): string[] {
   if (peer.kind === 'group') return [peer.group.title]
-  if (peer.kind === 'blocks') return shown(peer.blocks, formatBlock, 'network')
+  if (peer.kind === 'blocks') return shown(peer.blocks, formatIpBlock, 'network')
   return [peer.kind === 'anyone' ? 'anyone' : 'clients of published ports']
 }
 

@@ -3,24 +3,24 @@
 import {
   isPort,
   type PortRange,
-  parsePort,
+  parsePortRange,
+  splitHostAndPort,
   splitLabelValue,
-  splitPort,
 } from '../../../core/addresses/label-text.ts'
 import { clusterDomain } from '../../../core/addresses/naming.ts'
 import type { Label } from '../../../core/addresses/workload.ts'
 import { parseAddress } from '../../../core/ip/address.ts'
 import { hostPrefix, type Prefix, parseInterfaceAddress } from '../../../core/ip/prefix.ts'
-import { labelKeys } from '../../offers.ts'
-import { isValidLabelName } from './member-tokens.ts'
+import { labelKeysByFeature } from '../../offers.ts'
+import { isValidNameInAllowLabel } from './member-tokens.ts'
 
 export interface PolicyLabels {
   /** The callers that `starling.allow` admits. Undefined if the container has no such label. */
-  readonly allowed: readonly AllowedCaller[] | undefined
+  readonly allowed: readonly AllowedClient[] | undefined
   readonly routes: readonly Prefix[]
 }
 
-export interface AllowedCaller {
+export interface AllowedClient {
   /** A container or project name, `*` for anyone, or an IP prefix. */
   readonly caller: string | Prefix
   readonly ports: readonly PortRange[] | 'all'
@@ -35,10 +35,10 @@ export interface LabelError {
 const entriesMax = 256
 
 export function parseLabels(labels: readonly Label[]): PolicyLabels | LabelError {
-  let allowed: AllowedCaller[] | undefined
+  let allowed: AllowedClient[] | undefined
   const routes: Prefix[] = []
   for (const [key, value] of labels) {
-    if (labelKeys.services.includes(key)) continue
+    if (labelKeysByFeature.services.includes(key)) continue
     if (key === 'starling.allow') allowed ??= []
     else if (key !== 'starling.routes')
       return { mistake: `${key.slice(0, 80)} is unknown: write starling.allow or starling.routes` }
@@ -55,19 +55,19 @@ export function parseLabels(labels: readonly Label[]): PolicyLabels | LabelError
 }
 
 /** Parses an entry and adds it to `allowed`. Returns an error message if it is invalid. */
-function addAllowed(allowed: AllowedCaller[], entry: string): string | undefined {
+function addAllowed(allowed: AllowedClient[], entry: string): string | undefined {
   const last = allowed.at(-1)
   // A bare port belongs to the previous caller: `web:80,443` allows `web` on both ports.
   if (isPort(entry)) {
-    const port = parsePort(entry)
+    const port = parsePortRange(entry)
     if (!last || last.ports === 'all') return `a port needs a caller, as in web.shop:${entry}`
     if (typeof port === 'string') return port
     allowed.splice(-1, 1, { ...last, ports: [...last.ports, port] })
     return undefined
   }
-  const [callerText, portText] = splitPort(entry)
+  const [callerText, portText] = splitHostAndPort(entry)
   const caller = parseCaller(callerText)
-  const port = portText === undefined ? undefined : parsePort(portText)
+  const port = portText === undefined ? undefined : parsePortRange(portText)
   if (typeof caller === 'object' && 'mistake' in caller) return caller.mistake
   if (typeof port === 'string') return port
   allowed.push({ caller, ports: port ? [port] : 'all' })
@@ -83,13 +83,13 @@ function addRoute(routes: Prefix[], entry: string): string | undefined {
 
 function parseCaller(text: string): string | Prefix | LabelError {
   if (/[:/]|^[\d.]+$/.test(text)) return parseBlock(text)
-  const name = withoutDomain(text)
-  return name === '*' || isValidLabelName(name)
+  const name = withoutClusterDomain(text)
+  return name === '*' || isValidNameInAllowLabel(name)
     ? name
     : { mistake: 'write a container, SERVICE.PROJECT, a project, a prefix or *, and then any port' }
 }
 
-export function withoutDomain(text: string): string {
+export function withoutClusterDomain(text: string): string {
   const name = text.replace(/\.$/, '')
   return name.toLowerCase().endsWith(`.${clusterDomain}`)
     ? name.slice(0, -clusterDomain.length - 1)

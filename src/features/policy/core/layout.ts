@@ -5,7 +5,7 @@ import { type Address, type Family, parseAddress } from '../../../core/ip/addres
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { NodeGateway } from './gateways.ts'
 import type { AddressGroup } from './groups.ts'
-import type { AttachedLeases, ContainerIsolation } from './isolation.ts'
+import type { ContainerIsolation, LeasesOfContainer } from './isolation.ts'
 
 export interface PolicyRuleInputs {
   readonly mode: 'projects' | 'policies'
@@ -14,7 +14,7 @@ export interface PolicyRuleInputs {
   readonly pools: readonly Prefix[]
   /** The subnets that this host claims. */
   readonly subnets: readonly Prefix[]
-  readonly containers: readonly PolicyContainer[]
+  readonly containers: readonly ContainerWithPolicy[]
   readonly groups: readonly AddressGroup[]
   /**
    * Other hosts' bridge addresses, each with the host's main address. Empty unless a container admits peers by IP
@@ -31,7 +31,7 @@ export interface PolicyRuleInputs {
   readonly hostAddresses: readonly Address[]
 }
 
-export interface PolicyContainer extends ContainerIsolation {
+export interface ContainerWithPolicy extends ContainerIsolation {
   readonly addresses: readonly Address[]
   /** The container's bridge port. Without a port or an `expectedMac`, all its traffic is dropped. */
   readonly port: BridgePort | undefined
@@ -68,15 +68,15 @@ export const mapSecondaryAddressesToPrimary = ({
     }),
   )
 
-export interface LocalContainer extends PolicyContainer {
-  readonly leases: AttachedLeases
+export interface LocalContainer extends ContainerWithPolicy {
+  readonly leases: LeasesOfContainer
 }
 
 /** Combines a container's leases, policy and bridge port into one object. `siblings` are its ports on other bridges. */
-export function localContainer(
-  leases: AttachedLeases,
+export function buildLocalContainer(
+  leases: LeasesOfContainer,
   isolation: ContainerIsolation,
-  found: Pick<PolicyContainer, 'port' | 'isHeld'> & { readonly siblings: readonly string[] },
+  found: Pick<ContainerWithPolicy, 'port' | 'isHeld'> & { readonly siblings: readonly string[] },
 ): LocalContainer {
   const { port, siblings, isHeld } = found
   const [{ mac, workload }] = leases
@@ -99,7 +99,7 @@ export function localContainer(
 }
 
 /** The packet mark bit with which the bridge table tells the `inet` table that it has verified the source. */
-export const sourceVerifiedPacketMark = 0x1000
+export const verifiedSourceFwmark = 0x1000
 
 export const neighbourDiscoveryMatch = 'icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert }'
 

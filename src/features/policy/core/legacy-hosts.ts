@@ -8,19 +8,20 @@ import { hostPrefix } from '../../../core/ip/prefix.ts'
 import type { NodeId, NodeRecord } from '../../../core/records/record.ts'
 import { legacyListTextOf } from '../../../core/records/record.ts'
 import type { IpBlock } from './blocks.ts'
-import { legacyMemberListField } from './fields.ts'
+import { legacyProjectMembersField } from './fields.ts'
 import type { AllowRule } from './isolation.ts'
-import { hasExactNames, parseLegacyMembers } from './member-text.ts'
+import { hasExactProjectNames, parseLegacyProjectMembers } from './member-text.ts'
 
-export class LegacyHosts {
+export class LegacyAgentHosts {
   readonly #records = new Map<NodeId, NodeRecord>()
   /** The cached rules. Undefined if no container has needed them since the last change. */
   #rules: readonly AllowRule[] | undefined
 
   /** Notes whether a node runs the legacy build. Returns true if this invalidates rules that a container uses. */
   update(node: NodeId, record: NodeRecord | undefined): boolean {
-    const members = legacyListTextOf(record, legacyMemberListField)
-    if (record && members !== undefined && !hasExactNames(members)) this.#records.set(node, record)
+    const members = legacyListTextOf(record, legacyProjectMembersField)
+    if (record && members !== undefined && !hasExactProjectNames(members))
+      this.#records.set(node, record)
     else if (!this.#records.delete(node)) return false
     const wasUsed = this.#rules !== undefined
     this.#rules = undefined
@@ -39,8 +40,8 @@ export class LegacyHosts {
 }
 
 function blocksOf(record: NodeRecord): IpBlock[] {
-  const members = legacyListTextOf(record, legacyMemberListField) ?? ''
-  const inProjects = parseLegacyMembers(members, (word) => word.startsWith('@')).flatMap(
+  const members = legacyListTextOf(record, legacyProjectMembersField) ?? ''
+  const inProjects = parseLegacyProjectMembers(members, (word) => word.startsWith('@')).flatMap(
     ([, all]) => all,
   )
   return record.claims.map(({ prefix }) => ({

@@ -11,10 +11,14 @@
 import type { Lease } from '../../../core/addresses/lease.ts'
 import { isDnsName } from '../../../core/addresses/naming.ts'
 import { memoized } from '../../../core/step/memoized.ts'
-import { nameTokens, projectToken, tokenToLabelName } from './member-tokens.ts'
+import {
+  decodeNameForAllowLabel,
+  encodeContainerNames,
+  encodeProjectName,
+} from './member-tokens.ts'
 
 /** Marks a line from an older agent, which publishes names only in their DNS spelling. */
-export const dnsNamesOnlyMarker = '~'
+export const legacyMemberLineMarker = '~'
 
 export interface ProjectMember {
   /** The addresses, which are parsed only when needed. */
@@ -31,28 +35,28 @@ export interface ProjectMember {
 }
 
 /** Formats the lines for one container, given its leases. */
-export const formatMemberLines = memoized((leases: readonly Lease[]): string[] => {
+export const formatProjectMemberLines = memoized((leases: readonly Lease[]): string[] => {
   const named = leases.filter(({ naming, workload }) => naming ?? workload?.name)
-  return [...Map.groupBy(named, (lease) => memberTokensOf(lease).join(' '))].map(
+  return [...Map.groupBy(named, (lease) => encodedProjectAndNamesOf(lease).join(' '))].map(
     ([words, all]) => `${all.map(({ address }) => address.text).join()} ${words}`,
   )
 })
 
-export function parseMemberLine(line: string): ProjectMember {
+export function parseProjectMemberLine(line: string): ProjectMember {
   const [addresses = '', ...all] = line.split(' ')
-  const plain = all.filter((word) => !word.startsWith('=') && word !== dnsNamesOnlyMarker)
+  const plain = all.filter((word) => !word.startsWith('=') && word !== legacyMemberLineMarker)
   const exact = all.flatMap((word) => (word.startsWith('=') ? word.slice(1) : []))
   const isReplaced = (word: string) =>
-    exact.some((each) => isProjectToken(each) === isProjectToken(word))
+    exact.some((each) => isEncodedProjectName(each) === isEncodedProjectName(word))
   return {
     addresses: addresses.split(','),
-    isExact: all[0] !== dnsNamesOnlyMarker,
+    isExact: all[0] !== legacyMemberLineMarker,
     words: exact.length === 0 ? plain : [...exact, ...plain.filter((word) => !isReplaced(word))],
     plain,
   }
 }
 
-export const isProjectToken = (word: string): boolean => word.startsWith('@')
+export const isEncodedProjectName = (word: string): boolean => word.startsWith('@')
 
 /**
  * Returns the index key of a project. Projects that are known only by their DNS spelling get separate keys, because
@@ -61,23 +65,23 @@ export const isProjectToken = (word: string): boolean => word.startsWith('@')
 export const projectIndexKey = (
   word: string,
   { isExact }: Pick<ProjectMember, 'isExact'>,
-): string => (isExact ? word : `${dnsNamesOnlyMarker}${word}`)
+): string => (isExact ? word : `${legacyMemberLineMarker}${word}`)
 
 /**
  * Returns the case-insensitive index key of a container or project name, for looking up the names in `starling.allow`
  * labels.
  */
-export const nameIndexKey = (word: string): string => tokenToLabelName(word).toLowerCase()
+export const nameIndexKey = (word: string): string => decodeNameForAllowLabel(word).toLowerCase()
 
 /** Returns the index keys of all projects and names on a page (one chunk of a node's member list). */
 export function memberIndexKeysIn(page: string): string[] {
   const keys: string[] = []
   for (const line of page.split('\n')) {
     const [, ...words] = line.split(' ')
-    const isExact = words[0] !== dnsNamesOnlyMarker
+    const isExact = words[0] !== legacyMemberLineMarker
     for (const each of words) {
       const word = each.startsWith('=') ? each.slice(1) : each
-      if (isProjectToken(word)) keys.push(projectIndexKey(word, { isExact }))
+      if (isEncodedProjectName(word)) keys.push(projectIndexKey(word, { isExact }))
       keys.push(nameIndexKey(word))
     }
   }
@@ -85,17 +89,17 @@ export function memberIndexKeysIn(page: string): string[] {
 }
 
 /** Returns the container's project in its DNS spelling, such as `@shop`. Older agents know only this form. */
-export const dnsProjectToken = ({ naming }: Lease): string | undefined =>
+export const encodeProjectDnsName = ({ naming }: Lease): string | undefined =>
   naming?.project ? `@${naming.project}` : undefined
 
-export const memberTokensOf = memoized((lease: Lease): readonly string[] => [
+export const encodedProjectAndNamesOf = memoized((lease: Lease): readonly string[] => [
   ...projectWords(lease),
   ...namesOf(lease),
 ])
 
 function projectWords(lease: Lease): string[] {
-  const exact = projectToken(lease.workload ?? {})
-  const plain = dnsProjectToken(lease)
+  const exact = encodeProjectName(lease.workload ?? {})
+  const plain = encodeProjectDnsName(lease)
   return [...(exact && exact !== plain ? [`=${exact}`] : []), ...(plain ? [plain] : [])]
 }
 
@@ -105,7 +109,7 @@ function projectWords(lease: Lease): string[] {
  */
 function namesOf({ workload, naming }: Lease): readonly string[] {
   const plain = naming?.names ?? []
-  const exact = workload?.name ? nameTokens(workload) : plain
+  const exact = workload?.name ? encodeContainerNames(workload) : plain
   if (exact.every(isDnsName) && plain.every((name) => exact.includes(name))) return exact
   // Names in the runtime's exact spelling get a leading `=`. If there are none, emit a bare `=`, so that other nodes
   // still ignore the DNS spellings that follow.

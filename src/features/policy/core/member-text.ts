@@ -13,10 +13,10 @@
 
 import { type Address, address, compareAddresses, parseAddress } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
-import type { ListDefinition } from '../../../core/lists/list-kind.ts'
+import type { ReplicatedListDefinition } from '../../../core/lists/list-kind.ts'
 import { truncateLinesToLimit } from '../../../core/lists/pages.ts'
-import { legacyMemberListField } from './fields.ts'
-import { dnsNamesOnlyMarker } from './member-list.ts'
+import { legacyProjectMembersField } from './fields.ts'
+import { legacyMemberLineMarker } from './member-list.ts'
 
 /**
  * The maximum number of base addresses on the first line: one per family, plus four for subnets that the node used to
@@ -28,24 +28,25 @@ const wordLengthMax = 2_048
 
 type TextLine = readonly [word: string, addresses: readonly Address[]]
 
-export const memberListDefinition = (
+export const projectMemberListDefinition = (
   subnetOf: (address: Address) => Prefix | undefined,
-): ListDefinition => ({
-  ...legacyMemberListField,
+): ReplicatedListDefinition => ({
+  ...legacyProjectMembersField,
   toText(lines) {
     const all = textLines(lines, subnetOf)
-    const fitting = truncateLinesToLimit(all, legacyMemberListField.bytesMax)
+    const fitting = truncateLinesToLimit(all, legacyProjectMembersField.bytesMax)
     return { text: fitting.join('\n'), leftOut: all.length - fitting.length }
   },
   fromText(text) {
     const wordsByAddress = new Map<string, string[]>()
-    for (const [word, addresses] of parseLegacyMembers(
+    for (const [word, addresses] of parseLegacyProjectMembers(
       text,
       ({ length }) => length <= wordLengthMax,
     )) {
       for (const each of addresses) {
         const words =
-          wordsByAddress.get(each.text) ?? (hasExactNames(text) ? [] : [dnsNamesOnlyMarker])
+          wordsByAddress.get(each.text) ??
+          (hasExactProjectNames(text) ? [] : [legacyMemberLineMarker])
         wordsByAddress.set(each.text, words)
         words.push(word)
       }
@@ -55,10 +56,13 @@ export const memberListDefinition = (
 })
 
 /** False if the list identifies projects only by their DNS names, which may be ambiguous. */
-export const hasExactNames = (text: string): boolean => !text.startsWith('projects')
+export const hasExactProjectNames = (text: string): boolean => !text.startsWith('projects')
 
 /** Parses the lines whose word passes `isWanted`. Skips malformed addresses. */
-export function parseLegacyMembers(text: string, isWanted: (word: string) => boolean): TextLine[] {
+export function parseLegacyProjectMembers(
+  text: string,
+  isWanted: (word: string) => boolean,
+): TextLine[] {
   const [first = '', ...rest] = text.split('\n')
   const bases = first
     .split(' ', basesMax + 1)

@@ -3,7 +3,7 @@
  * publishes.
  */
 
-import { dnsNamesMax, nameLengthMax } from '../../../core/addresses/naming.ts'
+import { maxDnsNameLength, maxDnsNamesPerContainer } from '../../../core/addresses/naming.ts'
 import type { Workload } from '../../../core/addresses/workload.ts'
 import { fnv1a } from '../../../core/text/fnv1a.ts'
 import { toPrintable } from '../../../core/text/printable.ts'
@@ -15,35 +15,35 @@ const foreignRun = new RegExp(`(?:-*${disallowedCharacter.source})+-*`, 'u')
 /**
  * Encodes a project as a unique word, such as `@shop`, `@shop/prod` or `@my%20;job`. Undefined if there is no project.
  */
-export function projectToken({ project, namespace }: Workload): string | undefined {
+export function encodeProjectName({ project, namespace }: Workload): string | undefined {
   if (project === undefined) return undefined
   const word = [project, ...(namespace ? [namespace] : [])].map(escaped).join('/')
-  if (word.length <= nameLengthMax) return `@${word}`
-  return `@${[...word].slice(0, nameLengthMax).join('')}~${fnv1a(word).toString(16)}`
+  if (word.length <= maxDnsNameLength) return `@${word}`
+  return `@${[...word].slice(0, maxDnsNameLength).join('')}~${fnv1a(word).toString(16)}`
 }
 
 /**
  * Returns the names by which a `starling.allow` label can refer to the container. The project's name is not included.
  */
-export function nameTokens(workload: Workload): string[] {
+export function encodeContainerNames(workload: Workload): string[] {
   const { name = '', aliases = [], project = '', namespace = '', service } = workload
   // Detect a Nomad job: its name is the project, plus a slash and a suffix for each launch. Compose names never contain
   // a slash.
   const isJob = project !== '' && (name === project || name.startsWith(`${project}/`))
-  const inside = [...(service ? [service] : []), ...aliases.slice(0, dnsNamesMax)]
+  const inside = [...(service ? [service] : []), ...aliases.slice(0, maxDnsNamesPerContainer)]
   const within = (place: string) => inside.map((each) => (place ? `${each}.${place}` : each))
   // Replace slashes with hyphens, as the DNS name does, so that the name need not be listed in two spellings.
   const own = isJob ? project + name.slice(project.length).replaceAll('/', '-') : name
   const texts = [...(isJob ? within(own) : []), own, ...within(project)]
   const full = texts.map((text) => [text, namespace].filter(Boolean).join('.'))
-  return [...new Set(full)].filter((text) => text && text.length <= nameLengthMax).map(escaped)
+  return [...new Set(full)].filter((text) => text && text.length <= maxDnsNameLength).map(escaped)
 }
 
 /**
  * Decodes a word from the member list into the name that a `starling.allow` label would use. Different words may give
  * the same name.
  */
-export const tokenToLabelName = (word: string): string =>
+export const decodeNameForAllowLabel = (word: string): string =>
   isPlain(word) ? word.replace(/^@/, '') : replaceDisallowed(partsOf(word).join('.'))
 
 /**
@@ -53,15 +53,15 @@ export const tokenToLabelName = (word: string): string =>
 const isPlain = (word: string): boolean => !/^@|%/.test(word) || /^@[\w-]{1,200}$/.test(word)
 
 /** True if `name`, from a `starling.allow` label, matches a member list word exactly, including case. */
-export const tokenMatchesName = (word: string, name: string): boolean =>
+export const isExactNameMatch = (word: string, name: string): boolean =>
   word.replace(/^@/, '').replace('/', '.') === name
 
 /** Formats a project word for display. */
 export const formatProject = (word: string): string =>
   toPrintable(partsOf(word).join(' in the namespace '))
 
-export const isValidLabelName = (name: string): boolean =>
-  name.length <= nameLengthMax &&
+export const isValidNameInAllowLabel = (name: string): boolean =>
+  name.length <= maxDnsNameLength &&
   name.search(disallowedCharacter) < 0 &&
   !name.split('.').includes('')
 
@@ -83,7 +83,7 @@ const partsOf = (word: string): string[] =>
  */
 const replaceDisallowed = (text: string): string =>
   text
-    .slice(0, 3 * nameLengthMax)
+    .slice(0, 3 * maxDnsNameLength)
     .split('.')
     .map((part) => part.split(foreignRun).filter(Boolean).join('-'))
     .filter(Boolean)

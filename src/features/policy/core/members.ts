@@ -19,13 +19,13 @@ import type { NodeId } from '../../../core/records/record.ts'
 import { nodeOwningAddress } from './address-owner.ts'
 import { type AddressGroup, AddressGroups } from './groups.ts'
 import {
-  isProjectToken,
+  isEncodedProjectName,
   memberIndexKeysIn,
   nameIndexKey,
-  parseMemberLine,
+  parseProjectMemberLine,
   projectIndexKey,
 } from './member-list.ts'
-import { formatProject, tokenMatchesName, tokenToLabelName } from './member-tokens.ts'
+import { decodeNameForAllowLabel, formatProject, isExactNameMatch } from './member-tokens.ts'
 
 /** Tracks whether any container is named exactly as a `starling.allow` label spells it, including case. */
 interface Spelling {
@@ -122,10 +122,13 @@ export class ProjectAddressGroups {
     const found = new Map<string, string[]>()
     const lower = name.toLowerCase()
     const fits = (word: string) =>
-      !isProjectToken(word) && `${nameIndexKey(word)}.`.startsWith(`${lower}.`)
+      !isEncodedProjectName(word) && `${nameIndexKey(word)}.`.startsWith(`${lower}.`)
     for (const node of this.index.nodes) {
-      for (const member of this.index.listOf(node).pages.flatMap(linesOf).map(parseMemberLine)) {
-        for (const spelling of member.words.filter(fits).map(tokenToLabelName)) {
+      for (const member of this.index
+        .listOf(node)
+        .pages.flatMap(linesOf)
+        .map(parseProjectMemberLine)) {
+        for (const spelling of member.words.filter(fits).map(decodeNameForAllowLabel)) {
           const texts = this.#routedTo(node, member.addresses)
           if (texts.length > 0) found.set(spelling, [...(found.get(spelling) ?? []), ...texts])
         }
@@ -195,9 +198,9 @@ export class ProjectAddressGroups {
     const added = new Map<AddressGroup, Set<string>>()
     const page = this.index.at(place)
     if (!page || this.#wanted.size === 0) return added
-    for (const member of linesOf(page.text).map(parseMemberLine)) {
+    for (const member of linesOf(page.text).map(parseProjectMemberLine)) {
       for (const word of member.words) {
-        const projects = isProjectToken(word)
+        const projects = isEncodedProjectName(word)
           ? this.#wanted.get(projectIndexKey(word, member))
           : undefined
         const names = this.#wanted.get(nameIndexKey(word))
@@ -205,7 +208,7 @@ export class ProjectAddressGroups {
         if (texts.length === 0) continue
         for (const group of [...(projects?.keys() ?? []), ...(names?.keys() ?? [])]) {
           const spelling = member.isExact ? this.#spellings.get(group) : undefined
-          if (tokenMatchesName(word, group.text)) spelling?.places.add(place)
+          if (isExactNameMatch(word, group.text)) spelling?.places.add(place)
           else if (spelling?.isBinding) continue
           const all = added.get(group) ?? new Set()
           for (const text of texts) all.add(text)

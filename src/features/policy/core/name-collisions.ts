@@ -5,7 +5,7 @@
 
 import { type LineDiff, linesOf } from '../../../core/lists/pages.ts'
 import type { ListPageSearchIndex, PageId } from '../../../core/lists/word-index.ts'
-import { isProjectToken, parseMemberLine } from './member-list.ts'
+import { isEncodedProjectName, parseProjectMemberLine } from './member-list.ts'
 import { formatProject } from './member-tokens.ts'
 
 export interface NameCollision {
@@ -64,8 +64,8 @@ export class NameCollisionDetector {
 
   #rivalsOn(place: PageId): Holding[] {
     return linesOf(this.#index.at(place)?.text ?? '').flatMap((line) => {
-      const { isExact, words, plain } = parseMemberLine(line)
-      const project = isExact ? words.find(isProjectToken) : undefined
+      const { isExact, words, plain } = parseProjectMemberLine(line)
+      const project = isExact ? words.find(isEncodedProjectName) : undefined
       const isRival = (word: string) => {
         const own = this.#own.get(word)
         return own !== undefined && (own.size > 1 || !own.has(project ?? ''))
@@ -80,8 +80,8 @@ export class NameCollisionDetector {
  * digit has no DNS name of its own, so its services' names count instead.
  */
 function holdingsOn(line: string): Holding[] {
-  const { words, plain } = parseMemberLine(line)
-  const project = words.find(isProjectToken)
-  const word = plain.find(isProjectToken)
+  const { words, plain } = parseProjectMemberLine(line)
+  const project = words.find(isEncodedProjectName)
+  const word = plain.find(isEncodedProjectName)
   return project ? (word ? [word] : plain).map((each) => [each, project]) : []
 }

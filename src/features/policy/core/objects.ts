@@ -83,7 +83,7 @@ export const matchesSelector = (selector: Selector, labels: PackedKeyValues): bo
   })
 
 /** Describes a Pod selection in words. Different selections get different texts, so the text also serves as a key. */
-export function describeSelection({ namespaces, pods }: PodSelection): string {
+export function describePodSelection({ namespaces, pods }: PodSelection): string {
   const place =
     typeof namespaces === 'string'
       ? namespaces

@@ -6,21 +6,21 @@
  */
 
 import {
-  commonPrefixAndSuffix,
+  commonHeadAndTailLengths,
   type Difference,
   difference,
 } from '../../../core/step/difference.ts'
 import { isEqual } from '../../../core/step/equal.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import type { Timer } from '../../../core/step/timer.ts'
-import type { AllowRule, AttachedLeases, ContainerIsolation } from './isolation.ts'
-import { type LocalContainer, localContainer } from './layout.ts'
+import type { AllowRule, ContainerIsolation, LeasesOfContainer } from './isolation.ts'
+import { buildLocalContainer, type LocalContainer } from './layout.ts'
 import type { ObservedBridgePort } from './ports.ts'
 import type { AddressReuseGuard } from './reuse.ts'
 
 type Holds = Pick<AddressReuseGuard, 'update' | 'waitsUntil'>
 
-export class ContainerBridgePortMatcher {
+export class ContainerToBridgePortMatcher {
   /** All local containers. The array keeps its identity until a container changes. */
   containers: readonly LocalContainer[] = []
   /**
@@ -39,7 +39,7 @@ export class ContainerBridgePortMatcher {
   readonly #leasesOnPort = new Map<string, number>()
   /** The containers whose rules contain IP blocks. */
   readonly #withBlocks = new Set<LocalContainer>()
-  #attached: readonly AttachedLeases[] = []
+  #attached: readonly LeasesOfContainer[] = []
   #isolations: readonly ContainerIsolation[] = []
   #ports: readonly ObservedBridgePort[] = []
   /** True if the port of some container has changed since the last update. */
@@ -73,7 +73,7 @@ export class ContainerBridgePortMatcher {
   }
 
   /** True if any of these containers may not have been matched with a bridge port yet. */
-  mayLackPorts(attached: readonly AttachedLeases[]): boolean {
+  mayLackPorts(attached: readonly LeasesOfContainer[]): boolean {
     if (this.#isOutdated) return true
     const { added } = difference(this.#attached, attached)
     const unsettled = [...this.unsettled].map(({ leases }) => leases)
@@ -84,10 +84,10 @@ export class ContainerBridgePortMatcher {
    * Matches all local containers with their bridge ports. `attached` has each container's leases, and `isolations` its
    * policy, in the same order.
    */
-  update(attached: readonly AttachedLeases[], isolations: readonly ContainerIsolation[]): void {
+  update(attached: readonly LeasesOfContainer[], isolations: readonly ContainerIsolation[]): void {
     const before = this.containers
-    const ofLeases = commonPrefixAndSuffix(this.#attached, attached)
-    const ofIsolations = commonPrefixAndSuffix(this.#isolations, isolations)
+    const ofLeases = commonHeadAndTailLengths(this.#attached, attached)
+    const ofIsolations = commonHeadAndTailLengths(this.#isolations, isolations)
     const head = Math.min(ofLeases.head, ofIsolations.head)
     const tail = Math.min(ofLeases.tail, ofIsolations.tail)
     const unsettled = new Set<LocalContainer>()
@@ -95,7 +95,7 @@ export class ContainerBridgePortMatcher {
       const fromEnd = at - isolations.length
       const known = at < head ? before[at] : -fromEnd <= tail ? before.at(fromEnd) : undefined
       if (known && !this.#isOutdated && !this.unsettled.has(known)) return known
-      const container = this.#place(attached[at] as AttachedLeases, isolation)
+      const container = this.#place(attached[at] as LeasesOfContainer, isolation)
       if (!this.#isSettled(container)) unsettled.add(container)
       return container
     })
@@ -112,7 +112,7 @@ export class ContainerBridgePortMatcher {
     this.#isOutdated = false
   }
 
-  #place(leases: AttachedLeases, isolation: ContainerIsolation): LocalContainer {
+  #place(leases: LeasesOfContainer, isolation: ContainerIsolation): LocalContainer {
     const waitsUntil = this.#reuse.waitsUntil(leases, isolation)
     if (waitsUntil !== undefined) this.#recheck.dueBy(waitsUntil)
     const isHeld = waitsUntil !== undefined
@@ -122,12 +122,12 @@ export class ContainerBridgePortMatcher {
     const known = this.#placed.get(isolation)
     const isSame = known?.leases === leases && known.port === port && known.isHeld === isHeld
     if (isSame && isEqual(known.otherNetworks.ports, siblings)) return known
-    const container = localContainer(leases, isolation, { port, siblings, isHeld })
+    const container = buildLocalContainer(leases, isolation, { port, siblings, isHeld })
     this.#placed.set(isolation, container)
     return container
   }
 
-  #havePorts(leases: AttachedLeases): boolean {
+  #havePorts(leases: LeasesOfContainer): boolean {
     return leases.every(({ port }) => port !== undefined && this.#portsByName.has(port.name))
   }
 

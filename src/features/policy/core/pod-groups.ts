@@ -5,7 +5,7 @@
 import { type AddressGroup, AddressGroups } from './groups.ts'
 import { formatAddressPortSetElement } from './isolation.ts'
 import {
-  describeSelection,
+  describePodSelection,
   matchesSelector,
   type PackedKeyValues,
   type Pod,
@@ -18,7 +18,7 @@ import { PodIndex } from './pod-index.ts'
 
 type Meaning = PodSelection | PortName
 
-export class PodGroups {
+export class PodAddressGroups {
   readonly groups = new AddressGroups()
   readonly index = new PodIndex((...change) => this.#move(...change))
   readonly #meanings = new WeakMap<AddressGroup, Meaning>()
@@ -153,7 +153,7 @@ const selects = (meaning: Meaning | undefined, { labels }: SharedPodAttributes):
   meaning?.kind !== 'pods' || matchesSelector(meaning.pods, labels)
 
 const textOf = (meaning: Meaning): string =>
-  meaning.kind === 'name' ? portKey(meaning) : describeSelection(meaning)
+  meaning.kind === 'name' ? portKey(meaning) : describePodSelection(meaning)
 
 export const portKey = ({ name, protocol }: Pick<PortName, 'name' | 'protocol'>): string =>
   `${name}/${protocol}`

@@ -10,7 +10,7 @@
 
 import type { Base } from '../../../core/feature-part.ts'
 import { parseAddress } from '../../../core/ip/address.ts'
-import { definePlainList } from '../../../core/lists/list-kind.ts'
+import { defineLineBasedList } from '../../../core/lists/list-kind.ts'
 import type { PublishedList } from '../../../core/lists/own-list.ts'
 import type { ListChangeUrgency } from '../../../core/lists/pacing.ts'
 import { allLines, type PagedList } from '../../../core/lists/pages.ts'
@@ -22,7 +22,7 @@ import type { Timer } from '../../../core/step/timer.ts'
 import { nodeOwningAddress } from './address-owner.ts'
 import type { PodIndex, PodReference } from './pod-index.ts'
 
-export const podListDefinition = definePlainList({ name: 'pods', bytesMax: 16_384 })
+export const podListDefinition = defineLineBasedList({ name: 'pods', bytesMax: 16_384 })
 
 /**
  * How long an address stays in the published Pod list after the API server has caught up. Other nodes may see the API

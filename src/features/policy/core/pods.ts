@@ -2,7 +2,7 @@
 
 import { isPlaceholderLease, type Lease } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
-import type { FeaturePartFactory } from '../../../core/feature-part.ts'
+import type { FeatureComponentFactory } from '../../../core/feature-part.ts'
 import type { Problem } from '../../../core/note.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Millis } from '../../../core/step/rng.ts'
@@ -10,9 +10,9 @@ import { formatShortList } from '../../../core/text/listed.ts'
 import type { AddressGroups } from './groups.ts'
 import {
   type AllowRule,
-  type AttachedLeases,
   type ContainerIsolation,
-  type DirectionPolicy,
+  type IngressOrEgressPolicy,
+  type LeasesOfContainer,
   type PolicyPeer,
   type PolicyPort,
   unrestrictedPolicy,
@@ -26,7 +26,7 @@ import {
   type SharedPodAttributes,
   valuesForKey,
 } from './objects.ts'
-import { PodGroups, portKey } from './pod-groups.ts'
+import { PodAddressGroups, portKey } from './pod-groups.ts'
 import { type PodIndex, podAddressesOf } from './pod-index.ts'
 import { PodAddressPublisher } from './pod-list.ts'
 import { PolicyEnforcer, type PolicySource } from './policy.ts'
@@ -50,7 +50,7 @@ export type KubernetesObjectChange = { readonly key: string } & (
 
 const recountChanges = 100
 
-export const createPart: FeaturePartFactory = (context, base) =>
+export const createPart: FeatureComponentFactory = (context, base) =>
   new PolicyEnforcer(
     context,
     base,
@@ -62,7 +62,7 @@ export class PodPolicySource implements PolicySource {
   isKnown = false
   /** The Kubernetes resource kinds whose initial LIST request is overdue. */
   #late: readonly string[] = []
-  readonly #groups = new PodGroups()
+  readonly #groups = new PodAddressGroups()
   readonly #list: PodAddressPublisher | undefined
   /** The Pods on this node, by key. */
   readonly #pods = new Map<string, Pod>()
@@ -120,7 +120,7 @@ export class PodPolicySource implements PolicySource {
     this.#list?.touched()
   }
 
-  classify(containers: readonly AttachedLeases[]): ContainerIsolation[] {
+  classify(containers: readonly LeasesOfContainer[]): ContainerIsolation[] {
     const pods = containers.map(([lease]) => this.#podOf(lease))
     const leased = containers.flatMap((leases, at) =>
       leases.map(({ address }) => [address.text, pods[at]] as const),
@@ -220,7 +220,7 @@ export class PodPolicySource implements PolicySource {
     profile: SharedPodAttributes,
     selecting: Selecting,
   ): ContainerIsolation {
-    const directionOf = (direction: 'ingress' | 'egress'): DirectionPolicy => {
+    const directionOf = (direction: 'ingress' | 'egress'): IngressOrEgressPolicy => {
       const covering = selecting.filter(([, policy]) => policy[direction])
       if (covering.length === 0)
         return unrestrictedPolicy(`no NetworkPolicy selects it for ${direction}`)

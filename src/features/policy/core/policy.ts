@@ -1,15 +1,15 @@
 /**
  * Keeps the kernel's policy rules in sync with this host's containers.
  *
- * A `PolicySource` decides what each container admits, `ContainerBridgePortMatcher` adds its bridge port, and the
+ * A `PolicySource` decides what each container admits, `ContainerToBridgePortMatcher` adds its bridge port, and the
  * nftables table is generated from the result. After a restart, the old rules remain in force until the source has
  * loaded and the bridge ports have been read.
  */
 
 import type { Lease } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
-import type { Base, FeaturePart } from '../../../core/feature-part.ts'
-import { tableResource } from '../../../core/host/firewall.ts'
+import type { Base, FeatureComponent } from '../../../core/feature-part.ts'
+import { nftTableResource } from '../../../core/host/firewall.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import {
   contains,
@@ -17,7 +17,7 @@ import {
   outermostPrefixes,
   type Prefix,
 } from '../../../core/ip/prefix.ts'
-import type { ResourceOutcome } from '../../../core/kernel/resources.ts'
+import type { ResourceReconcileResult } from '../../../core/kernel/resources.ts'
 import type { Problem } from '../../../core/note.ts'
 import { hasUnderlayChanged, recordOfEntry } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
@@ -27,16 +27,16 @@ import { memoized } from '../../../core/step/memoized.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import { buildPolicyTable } from './connection-rules.ts'
 import { ContainerProblemReporter } from './container-problems.ts'
-import { legacyMemberListField } from './fields.ts'
+import { legacyProjectMembersField } from './fields.ts'
 import { gatewaysOf, type NodeGateway } from './gateways.ts'
 import type { AddressGroups } from './groups.ts'
-import { type AttachedLeases, admittedPorts, type ContainerIsolation } from './isolation.ts'
+import { allowedPorts, type ContainerIsolation, type LeasesOfContainer } from './isolation.ts'
 import type { LocalContainer } from './layout.ts'
 import type { EnforcementObstacle } from './obstacles.ts'
-import { ContainerBridgePortMatcher } from './placement.ts'
-import { type BridgeLinkSnapshot, matchNewBridgePorts } from './ports.ts'
+import { ContainerToBridgePortMatcher } from './placement.ts'
+import { type BridgeLinkSnapshot, matchLeasesToNewBridgePorts } from './ports.ts'
 import { AddressReuseGuard } from './reuse.ts'
-import { type PolicyState, policyTable } from './table.ts'
+import { type PolicyTableState, policyTable } from './table.ts'
 
 declare module '../../../core/event.ts' {
   interface FeatureEvents {
@@ -67,7 +67,7 @@ declare module '../../../core/view.ts' {
 }
 
 /** Where the rules come from: projects and labels, or Kubernetes. */
-export interface PolicySource extends Pick<FeaturePart, 'touched'> {
+export interface PolicySource extends Pick<FeatureComponent, 'touched'> {
   readonly mode: 'projects' | 'policies'
   readonly groups: AddressGroups
   /** True once the source has enough data to generate rules. Until then, the previous run's rules remain. */
@@ -79,7 +79,7 @@ export interface PolicySource extends Pick<FeaturePart, 'touched'> {
   /** Handles a changed node record. Returns true if the containers must be classified again. */
   changed(change: RecordChange): boolean
   /** Takes the full list of local containers, and returns the isolation of each. */
-  classify(containers: readonly AttachedLeases[]): ContainerIsolation[]
+  classify(containers: readonly LeasesOfContainer[]): ContainerIsolation[]
   /** Derives a container's identity from its lease alone, which may come from an earlier run. */
   identityOf(lease: Lease): ContainerIsolation['identity']
   /** Brings the addresses in `groups` up to date. */
@@ -117,16 +117,16 @@ const hasSideAddresses = memoized((containers: readonly LocalContainer[]) =>
   containers.some(({ otherNetworks }) => otherNetworks.addresses.length > 0),
 )
 
-export class PolicyEnforcer implements FeaturePart, PolicyView {
-  readonly view: FeaturePart['view']
+export class PolicyEnforcer implements FeatureComponent, PolicyView {
+  readonly view: FeatureComponent['view']
   readonly source: PolicySource
   written: readonly LocalContainer[] | undefined
   readonly #context: Context
   readonly #base: Base
-  readonly #placement: ContainerBridgePortMatcher
+  readonly #placement: ContainerToBridgePortMatcher
   readonly #problems: ContainerProblemReporter
   readonly #reuse: AddressReuseGuard
-  readonly #containersOf = new WeakMap<PolicyState, readonly LocalContainer[]>()
+  readonly #containersOf = new WeakMap<PolicyTableState, readonly LocalContainer[]>()
   #links: BridgeLinkSnapshot | undefined
   #gateways = { all: [] as readonly NodeGateway[], isStale: true }
   #coveredOtherAddresses = new Set<string>()
@@ -136,8 +136,8 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
   #failure: PolicyView['obstacle']
   #conntrackLack: string | undefined
   /** The leases from which `containers` was computed. Undefined forces a new classification. */
-  #classified: readonly AttachedLeases[] | undefined
-  #state: { readonly value: PolicyState; readonly inputs: readonly unknown[] } | undefined
+  #classified: readonly LeasesOfContainer[] | undefined
+  #state: { readonly value: PolicyTableState; readonly inputs: readonly unknown[] } | undefined
 
   constructor(context: Context, base: Base, source: PolicySource) {
     const unready = () =>
@@ -152,7 +152,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
         const server = this.containerAt(connection.server.text)
         source.fill()
         if (server && this.isStaged) return 'all'
-        return server ? admittedPorts(server.ingress, connection) : []
+        return server ? allowedPorts(server.ingress, connection) : []
       },
     }
     this.#context = context
@@ -160,13 +160,13 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
     this.source = source
     const recheck = context.timer('policy', () => this.#reclassify())
     this.#reuse = new AddressReuseGuard(context, base, (lease) => source.identityOf(lease))
-    this.#placement = new ContainerBridgePortMatcher(this.#reuse, recheck)
+    this.#placement = new ContainerToBridgePortMatcher(this.#reuse, recheck)
     this.#problems = new ContainerProblemReporter(context, this.#placement, recheck)
-    const resource = tableResource(context, policyTable, () => this.#desired())
+    const resource = nftTableResource(context, policyTable, () => this.#desired())
     base.kernel.keepTable({
       ...resource,
       spacingMs,
-      applied: (state: PolicyState | undefined, outcome) => {
+      applied: (state: PolicyTableState | undefined, outcome) => {
         this.#applied(state, outcome)
         resource.applied?.(state, outcome)
       },
@@ -176,7 +176,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
       setting: 'isolate',
       value: source.mode,
       isReadyHere: () => this.#isReadyToEnforce,
-      canFollow: (record) => base.lists.has(record, legacyMemberListField),
+      canFollow: (record) => base.lists.has(record, legacyProjectMembersField),
       takeEffect: () => this.#reclassify(),
     })
   }
@@ -249,7 +249,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
     const { ipam } = this.#base
     const placement = this.#placement
     if (this.#links && placement.mayLackPorts(ipam.containers))
-      for (const [{ attachment, address }, port] of matchNewBridgePorts(
+      for (const [{ attachment, address }, port] of matchLeasesToNewBridgePorts(
         ipam.view().leases(),
         this.#links,
       ))
@@ -276,7 +276,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
     this.#placement.portsRead(links.ports)
   }
 
-  #desired(): PolicyState | undefined | 'undecided' {
+  #desired(): PolicyTableState | undefined | 'undecided' {
     const links = this.#links
     const source = this.source
     this.#reuse.noticeSync()
@@ -345,7 +345,10 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
     )
   }
 
-  #applied(state: PolicyState | undefined, { error, isProgramMissing }: ResourceOutcome): void {
+  #applied(
+    state: PolicyTableState | undefined,
+    { error, isProgramMissing }: ResourceReconcileResult,
+  ): void {
     const before = this.written
     if (!state || error === undefined) this.#failure = undefined
     else

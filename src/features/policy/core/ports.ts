@@ -24,7 +24,7 @@ export interface ObservedBridgePort {
   readonly siblings: readonly string[]
 }
 
-export function matchNewBridgePorts(
+export function matchLeasesToNewBridgePorts(
   leases: readonly Lease[],
   { ports, answers }: BridgeLinkSnapshot,
 ): (readonly [Lease, BridgePort])[] {

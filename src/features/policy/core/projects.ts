@@ -1,8 +1,8 @@
 /** Isolates containers by their projects and labels, and publishes the project and names of each local container. */
 
 import { isPlaceholderLease, type Lease } from '../../../core/addresses/lease.ts'
-import type { Base, FeaturePartFactory } from '../../../core/feature-part.ts'
-import { publishesList } from '../../../core/lists/list-kind.ts'
+import type { Base, FeatureComponentFactory } from '../../../core/feature-part.ts'
+import { hasPublishedList } from '../../../core/lists/list-kind.ts'
 import type { PublishedList } from '../../../core/lists/own-list.ts'
 import { allLines, type PagedList } from '../../../core/lists/pages.ts'
 import type { Problem } from '../../../core/note.ts'
@@ -11,25 +11,29 @@ import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { difference } from '../../../core/step/difference.ts'
 import { fastFlatMap } from '../../../core/step/memoized.ts'
-import { legacyMemberListField } from './fields.ts'
+import { legacyProjectMembersField } from './fields.ts'
 import type { AddressGroups } from './groups.ts'
 import {
   type AllowRule,
-  type AttachedLeases,
   type ContainerIsolation,
+  type LeasesOfContainer,
   type PolicyPeer,
   unrestrictedPolicy,
 } from './isolation.ts'
-import { type AllowedCaller, parseLabels, withoutDomain } from './labels.ts'
-import { LegacyHosts } from './legacy-hosts.ts'
-import { dnsProjectToken, formatMemberLines, memberTokensOf } from './member-list.ts'
-import { memberListDefinition } from './member-text.ts'
-import { formatProject, projectToken } from './member-tokens.ts'
+import { type AllowedClient, parseLabels, withoutClusterDomain } from './labels.ts'
+import { LegacyAgentHosts } from './legacy-hosts.ts'
+import {
+  encodedProjectAndNamesOf,
+  encodeProjectDnsName,
+  formatProjectMemberLines,
+} from './member-list.ts'
+import { projectMemberListDefinition } from './member-text.ts'
+import { encodeProjectName, formatProject } from './member-tokens.ts'
 import { type AddressGroupReference, ProjectAddressGroups } from './members.ts'
 import { NameCollisionDetector } from './name-collisions.ts'
 import { PolicyEnforcer, type PolicySource } from './policy.ts'
 
-export const createPart: FeaturePartFactory = (context, base) =>
+export const createPart: FeatureComponentFactory = (context, base) =>
   new PolicyEnforcer(context, base, new Projects(context, base))
 
 interface Classified {
@@ -49,11 +53,11 @@ class Projects implements PolicySource {
   readonly #base: Base
   readonly #members: ProjectAddressGroups
   readonly #collisions: NameCollisionDetector
-  readonly #earlier = new LegacyHosts()
+  readonly #earlier = new LegacyAgentHosts()
   readonly #list: PublishedList
   /** The results of the last classification. A container is classified again only if its leases have changed. */
-  readonly #classified = new Map<AttachedLeases, Classified>()
-  #containers: readonly AttachedLeases[] | undefined
+  readonly #classified = new Map<LeasesOfContainer, Classified>()
+  #containers: readonly LeasesOfContainer[] | undefined
   #areEarlierHostsChanged = false
   /** The names of the nodes that do not isolate projects. */
   readonly #differing = new Map<NodeId, string>()
@@ -61,7 +65,7 @@ class Projects implements PolicySource {
   #firstLeases: string | undefined
 
   constructor(context: Context, base: Base) {
-    const kind = memberListDefinition((address) => base.cluster.subnetOf(address))
+    const kind = projectMemberListDefinition((address) => base.cluster.subnetOf(address))
     this.#context = context
     this.#base = base
     this.#members = new ProjectAddressGroups(base)
@@ -92,7 +96,7 @@ class Projects implements PolicySource {
     this.#context.wake('leases')
     if (node === this.#context.config.self) return false
     const record = recordOfEntry(after)
-    if (record && !publishesList(record, legacyMemberListField))
+    if (record && !hasPublishedList(record, legacyProjectMembersField))
       this.#differing.set(node, record.name)
     else this.#differing.delete(node)
     const isChanged = this.#earlier.update(node, record)
@@ -104,7 +108,7 @@ class Projects implements PolicySource {
     this.#members.touched()
   }
 
-  classify(containers: readonly AttachedLeases[]): ContainerIsolation[] {
+  classify(containers: readonly LeasesOfContainer[]): ContainerIsolation[] {
     if (containers !== this.#containers) this.#listMembers(containers)
     const before = this.#containers ?? []
     const outdated = this.#areEarlierHostsChanged ? before : difference(before, containers).removed
@@ -145,10 +149,10 @@ class Projects implements PolicySource {
   }
 
   find(name: string): ReturnType<ProjectAddressGroups['find']> {
-    return this.#members.find(withoutDomain(name))
+    return this.#members.find(withoutClusterDomain(name))
   }
 
-  #classifyOne(leases: AttachedLeases): Classified {
+  #classifyOne(leases: LeasesOfContainer): Classified {
     const uses: AddressGroupReference[] = []
     const peerOf = (use: AddressGroupReference): PolicyPeer => {
       uses.push(use)
@@ -163,10 +167,10 @@ class Projects implements PolicySource {
     return classified
   }
 
-  #listMembers(containers: readonly AttachedLeases[]): void {
+  #listMembers(containers: readonly LeasesOfContainer[]): void {
     if (this.#firstLeases && this.#firstLeases !== leasesText(this.#base.ipam.view().leases()))
       this.#firstLeases = undefined
-    const change = this.#list.set(fastFlatMap(containers, formatMemberLines))
+    const change = this.#list.set(fastFlatMap(containers, formatProjectMemberLines))
     // Publish removals with the top priority, `stop`, because other hosts admit an address for as long as it is in our
     // member list.
     this.#list.publish(change.removed.length > 0 ? 'stop' : 'start')
@@ -186,8 +190,8 @@ const published: AllowRule = { peers: [{ kind: 'published' }], ports: 'all', by:
 const egress = unrestrictedPolicy('projects limit only who calls a container')
 
 function isolationOf(
-  leases: AttachedLeases,
-  earlier: LegacyHosts,
+  leases: LeasesOfContainer,
+  earlier: LegacyAgentHosts,
   groups: GroupPeers,
 ): ContainerIsolation {
   const [lease] = leases
@@ -197,15 +201,15 @@ function isolationOf(
     const ingress = { rules: [], reason: 'its runtime has not described it' }
     return { name, identity: undefined, ingress, egress }
   }
-  const project = projectToken(workload)
+  const project = encodeProjectName(workload)
   const { labels: own = [], imageLabels = [] } = workload
   const ignored = imageLabels.map(([key]) => key)
   const facts = { name, identity: identityOf(lease), egress, ignored }
   const rules: AllowRule[] = [published]
   if (project) {
-    const peers = [groups.project(project, dnsProjectToken(lease))]
+    const peers = [groups.project(project, encodeProjectDnsName(lease))]
     rules.unshift({ peers, ports: 'all', by: 'its project' })
-    if (!dnsProjectToken(lease)) rules.push(...earlier.rules)
+    if (!encodeProjectDnsName(lease)) rules.push(...earlier.rules)
   }
   // Labels inherited from the image are normally ignored, so that an image cannot grant access. A container without a
   // project is open by default, so its image's `starling.allow` can only restrict access and is safe to apply.
@@ -230,13 +234,13 @@ function isolationOf(
   return { ...facts, routes, ingress: { rules, reason } }
 }
 
-const identityOf = (lease: Lease): string => memberTokensOf(lease).join(' ')
+const identityOf = (lease: Lease): string => encodedProjectAndNamesOf(lease).join(' ')
 
 /**
  * Whether the runtime has supplied the container's metadata (`workload`), or none is expected. A name is not enough,
  * because Docker may send it before the labels.
  */
-function isDescribed(lease: AttachedLeases[0]): boolean {
+function isDescribed(lease: LeasesOfContainer[0]): boolean {
   const { door } = lease.attachment
   return (
     lease.workload !== undefined ||
@@ -244,7 +248,7 @@ function isDescribed(lease: AttachedLeases[0]): boolean {
   )
 }
 
-function peerOf(caller: AllowedCaller['caller'], peers: GroupPeers): PolicyPeer {
+function peerOf(caller: AllowedClient['caller'], peers: GroupPeers): PolicyPeer {
   if (typeof caller === 'object')
     return { kind: 'blocks', blocks: [{ prefix: caller, except: [] }] }
   return caller === '*' ? { kind: 'anyone' } : peers.named(caller)

@@ -1,6 +1,6 @@
 /** Collects the sets and chains that rules refer to, and deduplicates them by content. */
 
-import type { TableChain, TableObjects } from '../../../core/kernel/tables/table.ts'
+import type { NftTableChain, NftTableObjects } from '../../../core/kernel/tables/table.ts'
 import { fnv1a } from '../../../core/text/fnv1a.ts'
 import { allocateUniqueName } from './object-names.ts'
 
@@ -17,10 +17,10 @@ export function hashNftSet(type: string, elements: readonly string[]): HashedNft
   return { type, elements, text, hash: fnv1a(text) }
 }
 
-export class SharedNftObjects implements TableObjects {
-  readonly sets: TableObjects['sets'][number][] = []
+export class SharedNftObjects implements NftTableObjects {
+  readonly sets: NftTableObjects['sets'][number][] = []
   /** The chains, each after the chains that it jumps to. */
-  readonly chains: TableChain[] = []
+  readonly chains: NftTableChain[] = []
   readonly #byText = new Map<string, string>()
   readonly #names = new Set<string>()
   readonly #suffix: string

@@ -3,18 +3,18 @@
  * files, which are loaded only when needed.
  */
 
-import type { TableContents, TableDefinition } from '../../../core/kernel/tables/table.ts'
+import type { NftTableContents, NftTableDefinition } from '../../../core/kernel/tables/table.ts'
 
 /**
  * The table's desired state. `revision` comes first, so that a deep comparison finds a difference before it reaches the
  * large contents.
  */
-export interface PolicyState {
+export interface PolicyTableState {
   readonly revision: number
-  readonly contents: TableContents
+  readonly contents: NftTableContents
 }
 
-export const policyTable: TableDefinition<PolicyState> = {
+export const policyTable: NftTableDefinition<PolicyTableState> = {
   name: 'policy',
   suffix: '-policy',
   part: 'network policy',

@@ -2,11 +2,14 @@
  * Defines the `starling services` command, and adds service information to `starling status` and `starling explain`.
  */
 
-import { type CommandRunner, withAgentOptions } from '../../../cli/command-runner.ts'
+import {
+  type CommandRegistrationContext,
+  withSocketAndJsonOptions,
+} from '../../../cli/command-runner.ts'
 import type { FeatureCommands } from '../../../cli/feature.ts'
 
-export function addCommands({ program, run }: CommandRunner): void {
-  withAgentOptions(
+export function addCommands({ program, run }: CommandRegistrationContext): void {
+  withSocketAndJsonOptions(
     program.command('services'),
     "List the cluster's services, with their addresses and containers.",
   )

@@ -1,8 +1,8 @@
 /** Implements `starling services`, and finds services by their names. */
 
-import type { NameSearchRequest, NameSearchResult } from '../../../cli/feature.ts'
+import type { NameLookupRequest, NameLookupResult } from '../../../cli/feature.ts'
 import { colourize, wrapText } from '../../../cli/layout.ts'
-import { actionTimeoutMs, type CommonOptions, callAndPrint } from '../../../cli/session.ts'
+import { type CommonOptions, callAndPrint, mutatingCallTimeoutMs } from '../../../cli/session.ts'
 import { toPrintable } from '../../../core/text/printable.ts'
 import { errorCodeOf } from '../../../ports/errors.ts'
 import type { ServiceMessage } from '../proto/starling.ts'
@@ -48,9 +48,9 @@ function linesOf({ name, addresses, containers, lan }: ServiceMessage): string[]
 export async function findService({
   agent,
   name,
-}: NameSearchRequest): Promise<NameSearchResult | undefined> {
+}: NameLookupRequest): Promise<NameLookupResult | undefined> {
   try {
-    const [service] = (await agent.call('Services', { name }, actionTimeoutMs)).services
+    const [service] = (await agent.call('Services', { name }, mutatingCallTimeoutMs)).services
     return service?.addresses.length ? { addresses: service.addresses } : undefined
   } catch (thrown) {
     if (errorCodeOf(thrown) === 'unknown-service') return undefined

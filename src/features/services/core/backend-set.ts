@@ -8,9 +8,9 @@
 import type { Address, Family } from '../../../core/ip/address.ts'
 import { memoizePerHashBucket } from '../../../core/kernel/tables/parts.ts'
 import {
+  type NftTableChain,
+  type NftTableObjects,
   nftFamilyKeyword,
-  type TableChain,
-  type TableObjects,
 } from '../../../core/kernel/tables/table.ts'
 
 /** The backends of one service address, with the nftables fragments precomputed for them. */
@@ -20,7 +20,7 @@ export interface BackendSet {
   readonly verdict: string
   /** One map element per backend. The n-th element goes into the n-th map. */
   readonly elements: readonly string[]
-  readonly chain?: TableChain
+  readonly chain?: NftTableChain
 }
 
 /**
@@ -32,7 +32,10 @@ const mapsMax = 32
 export function createBackendSet(address: Address, targets: readonly Address[]): BackendSet {
   const { family: v, value } = address
   if (targets.length > mapsMax) {
-    const chain = { name: `large${v}_${value.toString(16)}`, rules: randomDnatRules(targets) }
+    const chain = {
+      name: `large${v}_${value.toString(16)}`,
+      rules: loadBalancingDnatRules(targets),
+    }
     return { address, targets, verdict: `goto ${chain.name}`, elements: [], chain }
   }
   const verdict = targets.length > 0 ? `goto ${pickChain(v, targets.length)}` : 'goto refuse'
@@ -47,7 +50,7 @@ export function createBackendSet(address: Address, targets: readonly Address[]):
 export function buildBackendNftObjects(
   backendSets: readonly BackendSet[],
   v: Family,
-): TableObjects {
+): NftTableObjects {
   const blocks = blocksOfBackendSets(backendSets, v)
   const counts = [...new Set(blocks.flatMap((block) => block.counts))].sort((a, b) => a - b)
   const maps = Array.from({ length: Math.max(0, ...counts) }, (_, at) => backendMap(v, at, []))
@@ -92,7 +95,7 @@ const backendMap = (v: Family, position: number, elements: readonly string[]) =>
   elements,
 })
 
-export const randomDnatRules = (targets: readonly Address[]): string[] =>
+export const loadBalancingDnatRules = (targets: readonly Address[]): string[] =>
   draw(targets.map(({ family, text }) => `dnat ${nftFamilyKeyword[family]} to ${text}`))
 
 /**

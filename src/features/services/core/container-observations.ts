@@ -4,7 +4,7 @@ import type { Lease } from '../../../core/addresses/lease.ts'
 import { type Address, includesAddress } from '../../../core/ip/address.ts'
 import type { Context } from '../../../core/step/context.ts'
 import type { ServiceListing } from './listing.ts'
-import { type ContainerCheckResults, portCheckOf } from './own-containers.ts'
+import { type ContainerCheckResults, tcpReadinessCheckOf } from './own-containers.ts'
 
 export interface BridgeFacts {
   readonly mac: string
@@ -42,7 +42,7 @@ export class ContainerObservations {
   #createFindings(): ContainerCheckResults {
     return {
       isOpen: (lease, port) =>
-        this.#openPorts.get(portCheckOf(lease, port).key) ??
+        this.#openPorts.get(tcpReadinessCheckOf(lease, port).key) ??
         (this.#predatesStart(lease) && includesAddress(this.#previouslyReady, lease.address)),
       isAbandoned: (lease) => this.#predatesStart(lease) && this.bridge.absent.includes(lease.mac),
     }

@@ -5,20 +5,20 @@
 
 import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
-import type { Base, FeaturePart, FeaturePartFactory } from '../../../core/feature-part.ts'
-import { tableResource } from '../../../core/host/firewall.ts'
-import { listHeadOf } from '../../../core/lists/replicas.ts'
+import type { Base, FeatureComponent, FeatureComponentFactory } from '../../../core/feature-part.ts'
+import { nftTableResource } from '../../../core/host/firewall.ts'
+import { listVersionHeaderOf } from '../../../core/lists/replicas.ts'
 import { legacyListTextOf, recordOfEntry } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { difference } from '../../../core/step/difference.ts'
-import { mayBeServiceBackend } from '../../offers.ts'
+import { isPossibleServiceBackend } from '../../offers.ts'
 import { servicesListDefinition } from './list.ts'
-import { lanTable, servicesTable } from './table.ts'
+import { lanVipTable, servicesTable } from './table.ts'
 
 declare module '../../../core/event.ts' {
   interface FeatureEvents {
-    dormant: { readonly type: 'services-loaded'; readonly createPart: FeaturePartFactory }
+    dormant: { readonly type: 'services-loaded'; readonly createPart: FeatureComponentFactory }
   }
 }
 
@@ -36,13 +36,13 @@ declare module '../../../core/view.ts' {
   }
 }
 
-export const createPart: FeaturePartFactory = (context, base) => new Dormant(context, base)
+export const createPart: FeatureComponentFactory = (context, base) => new Dormant(context, base)
 
-class Dormant implements FeaturePart {
-  readonly view: FeaturePart['view']
+class Dormant implements FeatureComponent {
+  readonly view: FeatureComponent['view']
   readonly #context: Context
   readonly #base: Base
-  #part: FeaturePart | undefined
+  #part: FeatureComponent | undefined
   #isNeeded = false
   #checked: readonly ContainerLeases[] = []
 
@@ -67,9 +67,9 @@ class Dormant implements FeaturePart {
         all: () => loaded()?.all() ?? [],
       },
     }
-    for (const table of [servicesTable, lanTable])
+    for (const table of [servicesTable, lanVipTable])
       base.kernel.keepTable(
-        tableResource(context, table, () => (this.#isNeeded ? 'undecided' : undefined)),
+        nftTableResource(context, table, () => (this.#isNeeded ? 'undecided' : undefined)),
       )
     // Load the feature if this node published services before it restarted. That list stays published unchanged until
     // the feature is loaded.
@@ -89,7 +89,7 @@ class Dormant implements FeaturePart {
   changed(change: RecordChange): void {
     const record = recordOfEntry(change.after)
     if (
-      listHeadOf(record, servicesListDefinition.name)?.root ||
+      listVersionHeaderOf(record, servicesListDefinition.name)?.root ||
       legacyListTextOf(record, servicesListDefinition)
     )
       this.#need()
@@ -114,7 +114,7 @@ class Dormant implements FeaturePart {
     if (this.#isNeeded) return
     const leases = difference(this.#checked, ipam.containers).added.flat()
     this.#checked = ipam.containers
-    if (leases.some(({ workload }) => mayBeServiceBackend(workload))) this.#need()
+    if (leases.some(({ workload }) => isPossibleServiceBackend(workload))) this.#need()
   }
 
   #need(): void {

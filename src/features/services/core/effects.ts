@@ -5,8 +5,12 @@
 import type { Family } from '../../../core/ip/address.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { isEqual } from '../../../core/step/equal.ts'
-import type { LanAddresses, LanElectionInput, LanReplyCheck } from './lan/lan.ts'
-import { type LocalServiceContainer, type PortCheck, portCheckOf } from './own-containers.ts'
+import type { LanVipElectionInput, LanVipManager, LanVipReachabilityCheck } from './lan/lan.ts'
+import {
+  type LocalServiceContainer,
+  type TcpReadinessCheck,
+  tcpReadinessCheckOf,
+} from './own-containers.ts'
 import type { ServiceRuleset } from './ruleset.ts'
 import type { ConntrackFlow } from './stale-flows.ts'
 
@@ -18,13 +22,13 @@ declare module '../../../core/effect.ts' {
 
 type ServiceEffect =
   /** Sets the TCP readiness checks to run. The event `ports-checked` follows whenever a result changes. */
-  | { readonly type: 'check-ports'; readonly checks: readonly PortCheck[] }
+  | { readonly type: 'check-ports'; readonly checks: readonly TcpReadinessCheck[] }
   /** Enables hairpin mode on the bridge ports of the containers with these MAC addresses. Answered by `bridge-read`. */
   | { readonly type: 'configure-bridge-ports'; readonly macs: readonly string[] }
   /** Sets the LAN addresses for which to elect a holder. Results arrive in the events `lan-read` and `lan-elected`. */
-  | { readonly type: 'run-elections'; readonly contests: readonly LanElectionInput[] }
+  | { readonly type: 'run-elections'; readonly contests: readonly LanVipElectionInput[] }
   /** Checks that containers can reply to LAN clients. Results arrive in the event `lan-answers-checked`. */
-  | { readonly type: 'check-lan-answers'; readonly checks: readonly LanReplyCheck[] }
+  | { readonly type: 'check-lan-answers'; readonly checks: readonly LanVipReachabilityCheck[] }
   | ({ readonly type: 'remove-stale-flows' } & ConntrackCleanupRequest)
 
 export interface ConntrackCleanupRequest {
@@ -43,10 +47,10 @@ export interface ConntrackCleanupRequest {
 export class ServiceEffectEmitter {
   readonly #context: Context
   readonly #ruleset: ServiceRuleset
-  readonly #lan: LanAddresses
+  readonly #lan: LanVipManager
   readonly #emitted = new Map<ServiceEffect['type'], ServiceEffect>()
 
-  constructor(context: Context, ruleset: ServiceRuleset, lan: LanAddresses) {
+  constructor(context: Context, ruleset: ServiceRuleset, lan: LanVipManager) {
     this.#context = context
     this.#ruleset = ruleset
     this.#lan = lan
@@ -58,7 +62,9 @@ export class ServiceEffectEmitter {
     // and without it applications would see the connections.
     const checks = (isPending ? [] : containers)
       .filter(({ labels }) => labels.check > 0)
-      .flatMap(({ leases, labels }) => leases.map((lease) => portCheckOf(lease, labels.check)))
+      .flatMap(({ leases, labels }) =>
+        leases.map((lease) => tcpReadinessCheckOf(lease, labels.check)),
+      )
     const macs = containers.map(({ leases }) => leases[0]?.mac ?? '')
     this.#emitIfChanged({ type: 'check-ports', checks })
     this.#emitIfChanged({ type: 'configure-bridge-ports', macs })

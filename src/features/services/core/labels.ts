@@ -3,27 +3,27 @@
 import {
   isPort,
   type PortRange,
-  parsePort,
+  parsePortRange,
+  splitHostAndPort,
   splitLabelValue,
-  splitPort,
 } from '../../../core/addresses/label-text.ts'
 import { toDnsNames } from '../../../core/addresses/naming.ts'
 import type { Workload } from '../../../core/addresses/workload.ts'
 import { type Address, isLinkLocal, isUnroutable, parseAddress } from '../../../core/ip/address.ts'
 import { containsAddress, type Prefix } from '../../../core/ip/prefix.ts'
 import { quoteShellWord } from '../../../core/text/shell-word.ts'
-import { labelKeys } from '../../offers.ts'
-import { serviceGraceSeconds } from './listing.ts'
+import { labelKeysByFeature } from '../../offers.ts'
+import { emptyServiceGraceSeconds } from './listing.ts'
 
 export interface ServiceLabels {
   /** Explicitly requested service addresses, at most one per family. Other families get an automatic address. */
   readonly pinned: readonly Address[]
   /** The TCP port to check for readiness, or 0 for no check. */
   readonly check: number
-  readonly lan: readonly LanAddress[]
+  readonly lan: readonly LanVip[]
 }
 
-export interface LanAddress {
+export interface LanVip {
   readonly address: Address
   readonly ports: readonly PortRange[]
 }
@@ -38,7 +38,7 @@ export function parseServiceLabels(
   { labels = [], imageLabels = [] }: Workload,
   pools: readonly Prefix[],
 ): ServiceLabels | string | undefined {
-  const fromImage = imageLabels.find(([key]) => labelKeys.services.includes(key))
+  const fromImage = imageLabels.find(([key]) => labelKeysByFeature.services.includes(key))
   if (fromImage)
     return `${fromImage[0]} is the same as in its image, and so may not be yours: remove it from the image`
   const values = new Map(labels)
@@ -65,7 +65,7 @@ export function parseServiceLabels(
 
 /** Returns an error message if the container has a `starling.` label that no feature knows. */
 export function describeUnknownLabel({ labels = [] }: Workload): string | undefined {
-  const known = Object.values(labelKeys).flat()
+  const known = Object.values(labelKeysByFeature).flat()
   const [key] = labels.find(([each]) => !known.includes(each)) ?? []
   return key && `${key.slice(0, 80)} is unknown: write one of ${known.join(', ')}`
 }
@@ -96,8 +96,8 @@ export function serviceDisplayName(service: string): string {
  * Explains that the service `owner` still reserves an address after losing its containers. The text is worded to follow
  * "because" in a message.
  */
-export const describeAddressGracePeriod = (owner: string): string =>
-  `the service ${serviceDisplayName(owner)} keeps it for ${serviceGraceSeconds / 60} minutes after its last container, unless you run starling services ${quoteShellWord(serviceDisplayName(owner))} --forget`
+export const describeAddressReservation = (owner: string): string =>
+  `the service ${serviceDisplayName(owner)} keeps it for ${emptyServiceGraceSeconds / 60} minutes after its last container, unless you run starling services ${quoteShellWord(serviceDisplayName(owner))} --forget`
 
 export const dnsNameOf = (service: string): string =>
   toDnsNames([serviceDisplayName(service)])?.names[0] ?? ''
@@ -117,20 +117,20 @@ function parsePinned(entries: readonly string[], pools: readonly Prefix[]): Addr
 
 function parseCheck([entry, another]: readonly string[]): number | string {
   if (entry === undefined) return 0
-  const port = parsePort(entry)
+  const port = parsePortRange(entry)
   const isOne = typeof port === 'object' && port.first === port.last && another === undefined
   return isOne && port.protocol === 'tcp' ? port.first : 'write one TCP port, such as 8080'
 }
 
-function parseLan(entries: readonly string[]): LanAddress[] | string {
+function parseLan(entries: readonly string[]): LanVip[] | string {
   const form = 'write an address with its ports, as in 192.168.1.200:80,443 or [fd00::200]:53/udp'
   const all: { address: Address; ports: PortRange[] }[] = []
   for (const entry of entries) {
-    const [host, portText] = isPort(entry) ? [undefined, entry] : splitPort(entry)
+    const [host, portText] = isPort(entry) ? [undefined, entry] : splitHostAndPort(entry)
     const address = host === undefined ? all.at(-1)?.address : parseAddress(host)
     if (!address || portText === undefined || isUnroutable(address) || isLinkLocal(address))
       return form
-    const port = parsePort(portText)
+    const port = parsePortRange(portText)
     if (typeof port === 'string') return port
     if (address.text !== all.at(-1)?.address.text) all.push({ address, ports: [] })
     all.at(-1)?.ports.push(port)

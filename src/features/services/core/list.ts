@@ -7,7 +7,7 @@
  * Agents before 0.3.0 put the containers' fields on the service's line.
  */
 
-import type { LegacyListText, ListDefinition } from '../../../core/lists/list-kind.ts'
+import type { LegacyListText, ReplicatedListDefinition } from '../../../core/lists/list-kind.ts'
 import { lineKey, linesOf, truncateLinesToLimit } from '../../../core/lists/pages.ts'
 
 const bytesMax = 12_288
@@ -16,7 +16,7 @@ const bytesMax = 12_288
  * Defines the list in which a node publishes its services. A node starts to publish it once it has seen any service in
  * the cluster.
  */
-export const servicesListDefinition: ListDefinition = {
+export const servicesListDefinition: ReplicatedListDefinition = {
   name: 'services',
   bytesMax,
   toText,

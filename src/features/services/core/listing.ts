@@ -5,7 +5,7 @@
 import {
   formatPortWithProtocol,
   type PortRange,
-  parsePort,
+  parsePortRange,
 } from '../../../core/addresses/label-text.ts'
 import { type Address, parseAddress } from '../../../core/ip/address.ts'
 import { memoized } from '../../../core/step/memoized.ts'
@@ -16,8 +16,8 @@ export interface ServiceListing {
   /** The addresses claimed for the service, at most one per family. */
   readonly claims: readonly ServiceAddressClaim[]
   readonly containers: readonly ServiceContainer[]
-  readonly lan: readonly LanAddressOffer[]
-  readonly requests: readonly LanAddressRequest[]
+  readonly lan: readonly OfferToHoldLanVip[]
+  readonly requests: readonly LanVipRequest[]
   /** When this listing expires, or 0 while the service has containers on the node. */
   readonly until: number
   /**
@@ -46,17 +46,17 @@ export interface Backend {
 }
 
 /** A node's offer to hold a LAN address: the node is on that LAN and has a ready container. */
-export interface LanAddressOffer {
+export interface OfferToHoldLanVip {
   readonly address: Address
   /** Present while the node holds the address. */
-  readonly tenure?: LanAddressOwnership | undefined
+  readonly tenure?: LanVipOwnership | undefined
 }
 
 /**
- * A service's request for a LAN address. It exists while a container's label names the address, and for `serviceGraceSeconds`
+ * A service's request for a LAN address. It exists while a container's label names the address, and for `emptyServiceGraceSeconds`
  * afterwards.
  */
-export interface LanAddressRequest {
+export interface LanVipRequest {
   readonly address: Address
   /** When the service first requested the address, on any node. */
   readonly since: number
@@ -74,7 +74,7 @@ export interface LanAddressRequest {
   readonly stranger: string
 }
 
-export interface LanAddressOwnership {
+export interface LanVipOwnership {
   /** When a LAN client first used the address on this node, or 0 if none has yet. */
   readonly since: number
   /** The holder's own address on that LAN. */
@@ -89,7 +89,7 @@ export interface LanAddressOwnership {
  * A host whose switch port is blocked sees no holder, and may take the address by mistake. An unconfirmed holder
  * therefore answers no ARP or NDP requests, and yields to any other holder.
  */
-export const isOwnershipConfirmed = ({ since }: LanAddressOwnership): boolean => since > 0
+export const isOwnershipConfirmed = ({ since }: LanVipOwnership): boolean => since > 0
 
 export const serviceIdLengthMax = 400
 
@@ -97,7 +97,7 @@ export const serviceIdLengthMax = 400
  * How long a service without containers is assumed to be restarting, and keeps its addresses against competing
  * services.
  */
-export const serviceGraceSeconds = 600
+export const emptyServiceGraceSeconds = 600
 
 /** Sorts listings by when they last had containers. Listings that still have containers come last. */
 export const compareByLastUse = (a: ServiceListing, b: ServiceListing): number =>
@@ -148,8 +148,8 @@ export function parseServiceLine(line: string): ServiceListing | undefined {
   const [service = '', ...words] = line.split(' ')
   if (service.length > serviceIdLengthMax || !/^[\w%/.!~*'()-]+$/.test(service)) return undefined
   const claims: ServiceAddressClaim[] = []
-  const lan: LanAddressOffer[] = []
-  const requests: LanAddressRequest[] = []
+  const lan: OfferToHoldLanVip[] = []
+  const requests: LanVipRequest[] = []
   let until = 0
   let forgets = 0
   for (const word of words) {
@@ -182,13 +182,13 @@ export function parseContainerLine(line: string): ServiceContainer {
   return { name: name.slice(0, 200), backends }
 }
 
-function requestWord(request: LanAddressRequest): string {
+function requestWord(request: LanVipRequest): string {
   const { address, since, behind, ports, mac, takenAt, stranger } = request
   const portTexts = ports.map(formatPortWithProtocol).join('+')
   return [`&${address.text}`, since, behind, portTexts, mac, takenAt, stranger].join()
 }
 
-function requestIn(word: string, address: Address): LanAddressRequest {
+function requestIn(word: string, address: Address): LanVipRequest {
   const [, since = '', behind = '', ports = '', mac = '', takenAt = '', stranger = ''] = word.split(
     ',',
     7,
@@ -199,7 +199,7 @@ function requestIn(word: string, address: Address): LanAddressRequest {
     behind: timeOf(behind),
     ports: ports
       .split('+', portsMax)
-      .map(parsePort)
+      .map(parsePortRange)
       .filter((port) => typeof port === 'object'),
     mac: macOf(mac),
     takenAt: timeOf(takenAt),

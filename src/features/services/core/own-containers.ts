@@ -10,7 +10,7 @@ import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { Problem } from '../../../core/note.ts'
 import { isEqual } from '../../../core/step/equal.ts'
 import { fastFlatMap, memoized } from '../../../core/step/memoized.ts'
-import { mayBeServiceBackend } from '../../offers.ts'
+import { isPossibleServiceBackend } from '../../offers.ts'
 import {
   describeUnknownLabel,
   parseServiceLabels,
@@ -25,7 +25,7 @@ export interface LocalServiceContainer extends ServiceContainer {
   readonly leases: readonly Lease[]
 }
 
-export interface PortCheck {
+export interface TcpReadinessCheck {
   /** Identifies the check. A new lease of the same address gets a new key. */
   readonly key: string
   readonly address: Address
@@ -58,7 +58,7 @@ interface Evaluated {
   findings?: ContainerCheckResults
 }
 
-export interface ContainerEvaluation {
+export interface ServiceContainerEvaluation {
   /** Oldest first. A container stays the same object for as long as nothing about it changes. */
   readonly containers: readonly LocalServiceContainer[]
   readonly problems: readonly Problem[]
@@ -72,7 +72,7 @@ export class LocalServiceContainers {
     | {
         all: readonly ContainerLeases[]
         findings: ContainerCheckResults
-        result: ContainerEvaluation
+        result: ServiceContainerEvaluation
       }
     | undefined
 
@@ -81,7 +81,10 @@ export class LocalServiceContainers {
   }
 
   /** Evaluates this host's containers. Their readiness is recomputed only if `findings` is a new object. */
-  evaluate(all: readonly ContainerLeases[], findings: ContainerCheckResults): ContainerEvaluation {
+  evaluate(
+    all: readonly ContainerLeases[],
+    findings: ContainerCheckResults,
+  ): ServiceContainerEvaluation {
     if (this.#last?.all === all && this.#last.findings === findings) return this.#last.result
     const containers: LocalServiceContainer[] = []
     const problems: Problem[] = []
@@ -116,7 +119,7 @@ export class LocalServiceContainers {
 function evaluated(all: ContainerLeases, settings: HostNetworkSettings): Evaluated {
   const otherAddresses = otherAddressesOf(all, settings)
   const leases = all.filter(
-    ({ workload }) => mayBeServiceBackend(workload) && workload?.state !== 'one-off',
+    ({ workload }) => isPossibleServiceBackend(workload) && workload?.state !== 'one-off',
   )
   const [first] = leases
   if (!first) return { otherAddresses }
@@ -140,8 +143,9 @@ function evaluated(all: ContainerLeases, settings: HostNetworkSettings): Evaluat
 }
 
 /** Returns the containers' addresses, ready or not. */
-export const backendsOf = memoized((containers: readonly LocalServiceContainer[]): Address[] =>
-  fastFlatMap(containers, ({ backends }) => backends).map(({ address }) => address),
+export const backendAddressesOf = memoized(
+  (containers: readonly LocalServiceContainer[]): Address[] =>
+    fastFlatMap(containers, ({ backends }) => backends).map(({ address }) => address),
 )
 
 export const readyAddresses = (
@@ -152,7 +156,10 @@ export const readyAddresses = (
     .flatMap(({ backends }) => backends)
     .flatMap(({ address, unready }) => (address.family === family && !unready ? address : []))
 
-export const portCheckOf = ({ address, sinceMs }: Lease, port: number): PortCheck => ({
+export const tcpReadinessCheckOf = (
+  { address, sinceMs }: Lease,
+  port: number,
+): TcpReadinessCheck => ({
   key: `${address.text} ${sinceMs} ${port}`,
   address,
   port,

@@ -15,13 +15,13 @@ import { isEqual } from '../../../core/step/equal.ts'
 import { fastFlatMap } from '../../../core/step/memoized.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { ServiceDirectory } from './directory.ts'
-import { describeAddressGracePeriod, serviceDisplayName } from './labels.ts'
+import { describeAddressReservation, serviceDisplayName } from './labels.ts'
 import {
   emptyListing,
+  emptyServiceGraceSeconds,
   formatListingLines,
   type ServiceAddressClaim,
   type ServiceListing,
-  serviceGraceSeconds,
 } from './listing.ts'
 import type { LocalServiceContainer } from './own-containers.ts'
 import type { ServiceAddressRanges } from './ranges.ts'
@@ -184,7 +184,7 @@ export class LocalServicePublisher {
    */
   #forgetOldest(served: number): void {
     const { now } = this.#context
-    if (served >= this.#peak.services || now > this.#peak.at + 1_000 * serviceGraceSeconds)
+    if (served >= this.#peak.services || now > this.#peak.at + 1_000 * emptyServiceGraceSeconds)
       this.#peak = { services: served, at: now }
     const excess = this.#listings.size - this.#peak.services - rememberedMax
     if (excess <= 0) return
@@ -205,7 +205,7 @@ export class LocalServicePublisher {
     // replace an expiry that is too far ahead, because the clock may have been set back.
     const fresh = Math.max(now + keptSeconds, directory.forgetsOf(service) + 1)
     const until =
-      hadContainers || old.until === 0 || old.until > fresh + serviceGraceSeconds
+      hadContainers || old.until === 0 || old.until > fresh + emptyServiceGraceSeconds
         ? fresh
         : old.until
     const isServed = directory.get(service)?.listings.some(([, each]) => each.containers.length > 0)
@@ -273,7 +273,7 @@ export class LocalServicePublisher {
   }
 
   #isInGrace(until: number): boolean {
-    return until >= this.#seconds + keptSeconds - serviceGraceSeconds
+    return until >= this.#seconds + keptSeconds - emptyServiceGraceSeconds
   }
 
   #problemsOf({ name: container, service, labels }: LocalServiceContainer): Problem[] {
@@ -293,7 +293,7 @@ export class LocalServicePublisher {
           : owner === undefined || owner === service
             ? `an older container of that service asks for ${present?.text}`
             : this.#isBeingReplaced(owner)
-              ? describeAddressGracePeriod(owner)
+              ? describeAddressReservation(owner)
               : `the service ${serviceDisplayName(owner)} has it`
       const asked = pinned?.text ?? 'auto'
       return {

@@ -12,7 +12,7 @@ import {
   prefix,
 } from '../../../core/ip/prefix.ts'
 import type { Context } from '../../../core/step/context.ts'
-import { mixedHash } from '../../../core/text/fnv1a.ts'
+import { fnv1aWithFinalizer } from '../../../core/text/fnv1a.ts'
 
 const blockSizeMax = 65_536
 const triesPerBlock = 64
@@ -154,7 +154,7 @@ const blockLengthOf = ({ prefix: { family, length }, subnetLength }: Pool): numb
 function* candidatesIn({ family, first, last }: Prefix, service: string): Generator<Address> {
   const size = Math.min(blockSizeMax, Number(last - first) + 1)
   for (let tries = 0; tries < triesPerBlock; tries += 1) {
-    const value = first + BigInt(mixedHash(`${tries} ${service}`) % size)
+    const value = first + BigInt(fnv1aWithFinalizer(`${tries} ${service}`) % size)
     if (value % 256n !== 0n && value % 256n !== 255n) yield address(family, value)
   }
 }

@@ -5,12 +5,12 @@ import type { Address, Family } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import { memoizePerHashBucket } from '../../../core/kernel/tables/parts.ts'
 import {
+  type NftTableChain,
+  type NftTableContents,
+  type NftTableObjects,
   nftFamilyKeyword,
-  type TableChain,
-  type TableContents,
-  type TableObjects,
 } from '../../../core/kernel/tables/table.ts'
-import { type BackendSet, buildBackendNftObjects, randomDnatRules } from './backend-set.ts'
+import { type BackendSet, buildBackendNftObjects, loadBalancingDnatRules } from './backend-set.ts'
 import type { LanPortForward } from './lan/plan.ts'
 import type { LocalBackendRule } from './local-calls.ts'
 
@@ -37,16 +37,16 @@ interface LanLayout {
 }
 
 /** The DSCP value that marks the packets of the agent's TCP readiness checks. RFC 2474 reserves it for local use. */
-export const portCheckDscp = 0x37
+export const tcpReadinessCheckDscp = 0x37
 
-export function buildServiceRules(layout: ServiceRuleInputs): TableContents {
+export function buildServiceRules(layout: ServiceRuleInputs): NftTableContents {
   const ofFamilies = layout.families.map((v) => familyOf(layout, v))
-  const chain = (name: keyof Rules, base: string, as: string = name): TableChain => ({
+  const chain = (name: keyof Rules, base: string, as: string = name): NftTableChain => ({
     name: as,
     base: `type ${base}`,
     rules: ofFamilies.flatMap(({ rules }) => rules[name]),
   })
-  const chains: TableChain[] = [
+  const chains: NftTableChain[] = [
     // Reject TCP with a reset, because ICMP errors are rate-limited. Drop invalid packets, because a reset could kill a
     // healthy connection.
     {
@@ -84,7 +84,7 @@ type Rules = Record<
   string[]
 >
 
-function familyOf(layout: ServiceRuleInputs, v: Family): TableObjects & { rules: Rules } {
+function familyOf(layout: ServiceRuleInputs, v: Family): NftTableObjects & { rules: Rules } {
   const isHere = ({ address }: { address: Address }) => address.family === v
   const backendSets = layout.backendSets.filter(isHere)
   const lan = layout.lan.filter(isHere)
@@ -156,7 +156,7 @@ function familyOf(layout: ServiceRuleInputs, v: Family): TableObjects & { rules:
     leaving: [
       ...(backends.length > 0 ? [`oifname "${layout.bridge}" ${icmp} type ${redirect} drop`] : []),
       // Drop the final ACK of a port check's handshake, so that the application never sees the connection.
-      `${nftFamilyKeyword[v]} dscp ${portCheckDscp} oifname "${layout.bridge}" tcp flags == ack drop`,
+      `${nftFamilyKeyword[v]} dscp ${tcpReadinessCheckDscp} oifname "${layout.bridge}" tcp flags == ack drop`,
     ],
   }
   return {
@@ -179,7 +179,7 @@ const hairpinSet = (v: Family, elements: readonly string[]) => ({
 
 const blocksOfHairpins = memoizePerHashBucket(
   ({ text }: Address) => text,
-  (backends, v: Family): TableObjects => ({
+  (backends, v: Family): NftTableObjects => ({
     sets: [
       hairpinSet(
         v,
@@ -212,7 +212,7 @@ const blocksOfCalls = memoizePerHashBucket(
   },
 )
 
-function lanChains(lan: readonly LanLayout[], v: Family): TableChain[] {
+function lanChains(lan: readonly LanLayout[], v: Family): NftTableChain[] {
   const forwards = lan
     .flatMap(({ address, forwards: all }) => all.map((forward) => ({ ...forward, address })))
     .map((forward, at) => ({ ...forward, name: `lan${v}_${at}` }))
@@ -222,7 +222,7 @@ function lanChains(lan: readonly LanLayout[], v: Family): TableChain[] {
     ),
   )
   return [
-    ...forwards.map(({ name, targets }) => ({ name, rules: randomDnatRules(targets) })),
+    ...forwards.map(({ name, targets }) => ({ name, rules: loadBalancingDnatRules(targets) })),
     { name: `lan${v}`, rules: [...rules, `meta l4proto != ${icmpWords[v].icmp} goto refuse`] },
   ]
 }
@@ -230,9 +230,10 @@ function lanChains(lan: readonly LanLayout[], v: Family): TableChain[] {
 function localRules({ caller, address, except, targets }: LocalBackendRule): string[] {
   const header = nftFamilyKeyword[address.family]
   const from = caller === 'host' ? 'iif 0' : `${header} saddr ${caller.text}`
-  return [...except.map((port) => `${portMatch(port)} return`), ...randomDnatRules(targets)].map(
-    (rule) => `${header} daddr ${address.text} ${from} ${rule}`,
-  )
+  return [
+    ...except.map((port) => `${portMatch(port)} return`),
+    ...loadBalancingDnatRules(targets),
+  ].map((rule) => `${header} daddr ${address.text} ${from} ${rule}`)
 }
 
 const portMatch = (port: PortRange): string => `${port.protocol} dport ${formatPortRange(port)}`
@@ -241,7 +242,7 @@ const portMatch = (port: PortRange): string => `${port.protocol} dport ${formatP
  * Builds bridge rules that make the host route, rather than bridge, traffic between a backend and other local
  * containers. A directly bridged reply would bypass reverse NAT. The rules work with or without br_netfilter.
  */
-function framesOf({ families, backends, subnets, mac }: ServiceRuleInputs): TableObjects {
+function framesOf({ families, backends, subnets, mac }: ServiceRuleInputs): NftTableObjects {
   if (backends.length === 0 || mac === '') return { sets: [], chains: [] }
   const rules = subnets.flatMap(({ family: v, text }) =>
     [

@@ -1,7 +1,7 @@
 /** Keeps the services' nftables table up to date, and identifies the connections that its changes have made stale. */
 
 import type { Base } from '../../../core/feature-part.ts'
-import { tableResource } from '../../../core/host/firewall.ts'
+import { nftTableResource } from '../../../core/host/firewall.ts'
 import type { Address, Family } from '../../../core/ip/address.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { isEqual } from '../../../core/step/equal.ts'
@@ -47,7 +47,7 @@ export class ServiceRuleset {
     this.#context = context
     this.#base = base
     this.#backends = backends
-    const resource = tableResource(context, servicesTable, () => this.#desired())
+    const resource = nftTableResource(context, servicesTable, () => this.#desired())
     base.kernel.keepTable({
       ...resource,
       spacingMs: 20,

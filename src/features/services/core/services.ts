@@ -5,10 +5,10 @@
 
 import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
-import type { Base, FeaturePart, FeaturePartFactory } from '../../../core/feature-part.ts'
+import type { Base, FeatureComponent, FeatureComponentFactory } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
-import type { ListChange } from '../../../core/lists/lists.ts'
+import type { ReplicatedListChange } from '../../../core/lists/lists.ts'
 import type { PublishedList } from '../../../core/lists/own-list.ts'
 import { allLines, changedLines } from '../../../core/lists/pages.ts'
 import { recordOfEntry } from '../../../core/records/record.ts'
@@ -21,15 +21,15 @@ import { type BridgeFacts, ContainerObservations } from './container-observation
 import { ServiceDirectory } from './directory.ts'
 import { ServiceEffectEmitter } from './effects.ts'
 import { serviceDisplayName } from './labels.ts'
-import { LanAddresses, type LanEvent } from './lan/lan.ts'
+import { type LanEvent, LanVipManager } from './lan/lan.ts'
 import { servicesListDefinition } from './list.ts'
 import type { ServiceListing } from './listing.ts'
 import { LocalBackendRules } from './local-calls.ts'
 import { ServiceLookup } from './lookup.ts'
 import { ServiceNameResolver } from './names.ts'
-import { ServiceSupportTracker } from './node-support.ts'
+import { NodeServiceSupportTracker } from './node-support.ts'
 import {
-  backendsOf,
+  backendAddressesOf,
   type LocalServiceContainer,
   LocalServiceContainers,
   type SecondaryAddressMapping,
@@ -63,8 +63,8 @@ interface LocalServices {
   readonly lanAddresses: readonly Address[]
 }
 
-export const servicesPartFactory =
-  (facts: BridgeFacts & { readonly isolates: boolean }): FeaturePartFactory =>
+export const servicesComponentFactory =
+  (facts: BridgeFacts & { readonly isolates: boolean }): FeatureComponentFactory =>
   (context, base) =>
     new Services(context, base, facts)
 
@@ -78,8 +78,8 @@ const spacingMs = 10
  */
 const reviewMs = 30_000
 
-class Services implements FeaturePart {
-  readonly view: FeaturePart['view']
+class Services implements FeatureComponent {
+  readonly view: FeatureComponent['view']
   readonly #context: Context
   readonly #base: Base
   readonly #ownContainers: LocalServiceContainers
@@ -88,7 +88,7 @@ class Services implements FeaturePart {
   readonly #backends: ServiceBackends
   readonly #own: LocalServicePublisher
   readonly #calls: LocalBackendRules
-  readonly #lan: LanAddresses
+  readonly #lan: LanVipManager
   readonly #ruleset: ServiceRuleset
   readonly #views: ServiceViewBuilder
   readonly #names: ServiceNameResolver
@@ -96,7 +96,7 @@ class Services implements FeaturePart {
   readonly #timer: Timer
   readonly #lookup: ServiceLookup
   readonly #effects: ServiceEffectEmitter
-  readonly #support: ServiceSupportTracker
+  readonly #support: NodeServiceSupportTracker
   readonly #observations: ContainerObservations
   #containers: readonly LocalServiceContainer[] = []
   #otherAddresses: readonly SecondaryAddressMapping[] = []
@@ -110,7 +110,7 @@ class Services implements FeaturePart {
   #ownDueAt: Millis = 0
   #expiryAt: Millis = Number.POSITIVE_INFINITY
 
-  constructor(context: Context, base: Base, facts: Parameters<typeof servicesPartFactory>[0]) {
+  constructor(context: Context, base: Base, facts: Parameters<typeof servicesComponentFactory>[0]) {
     const { self } = context.config
     this.#context = context
     this.#base = base
@@ -123,13 +123,13 @@ class Services implements FeaturePart {
     list.isShownEmpty = true
     directory.update(self, { added: allLines(list.current), removed: [] })
     this.#observations = new ContainerObservations(context, facts, directory.listingsOf(self))
-    this.#support = new ServiceSupportTracker(context, base)
+    this.#support = new NodeServiceSupportTracker(context, base)
     this.#list = list
     this.#ranges = ranges
     this.#directory = directory
     this.#backends = new ServiceBackends(context, base, directory)
     this.#calls = new LocalBackendRules(base, directory)
-    this.#lan = new LanAddresses(context, base, directory)
+    this.#lan = new LanVipManager(context, base, directory)
     this.#views = new ServiceViewBuilder({
       base,
       directory,
@@ -213,7 +213,7 @@ class Services implements FeaturePart {
     if (this.#context.isKernelAwaited && this.#isStale.nodes) this.#review()
   }
 
-  #listChanged({ node, before, after }: ListChange): void {
+  #listChanged({ node, before, after }: ReplicatedListChange): void {
     const hasEnded = !this.#base.cluster.records.record(node)
     const orphans = hasEnded ? this.#directory.listingsOf(node) : []
     this.#directory.update(node, changedLines(before, after))
@@ -279,7 +279,7 @@ class Services implements FeaturePart {
     const uncovered = subnets.filter(
       ({ family, first }) => !isInRanges(ranges, { family, value: first }),
     )
-    const backends = backendsOf(this.#containers)
+    const backends = backendAddressesOf(this.#containers)
     // After a restart, keep the existing route to the service ranges until all nodes' service lists have arrived. A
     // service that we have not heard of yet may need it.
     if (lists.isInSync || ranges.length > 0) kernel.reserve(ranges)

@@ -3,7 +3,7 @@
  * which are loaded only when needed.
  */
 
-import type { TableContents, TableDefinition } from '../../../core/kernel/tables/table.ts'
+import type { NftTableContents, NftTableDefinition } from '../../../core/kernel/tables/table.ts'
 
 /**
  * An nftables table's desired state. `revision` must be the first property, so that a deep comparison finds a
@@ -11,10 +11,10 @@ import type { TableContents, TableDefinition } from '../../../core/kernel/tables
  */
 export interface RevisionedTableState {
   readonly revision: number
-  readonly contents: TableContents
+  readonly contents: NftTableContents
 }
 
-export const servicesTable: TableDefinition<RevisionedTableState> = {
+export const servicesTable: NftTableDefinition<RevisionedTableState> = {
   name: 'services',
   suffix: '-services',
   part: 'service addresses',
@@ -23,7 +23,7 @@ export const servicesTable: TableDefinition<RevisionedTableState> = {
   contents: ({ contents }) => contents,
 }
 
-export const lanTable: TableDefinition<RevisionedTableState> = {
+export const lanVipTable: NftTableDefinition<RevisionedTableState> = {
   name: 'lan',
   suffix: '-lan',
   part: 'LAN addresses',

@@ -7,16 +7,16 @@ import type { Address } from '../../../core/ip/address.ts'
 import { isEqual } from '../../../core/step/equal.ts'
 import type { DaemonContext } from '../../../daemon/hooks.ts'
 import { runRepeatedly } from '../../../ports/clock.ts'
-import type { LanReplyCheck } from '../core/lan/lan.ts'
+import type { LanVipReachabilityCheck } from '../core/lan/lan.ts'
 import { probeTcpPort } from '../tcp-probe.ts'
 
 const pauseMs = 5_000
 
-export function startLanReplyChecks(
+export function startLanVipReachabilityChecks(
   { clock, deliver }: Pick<DaemonContext, 'clock' | 'deliver'>,
   closing: AbortSignal,
-): { update(checks: readonly LanReplyCheck[]): void; stop(): Promise<void> } {
-  let wanted: readonly LanReplyCheck[] = []
+): { update(checks: readonly LanVipReachabilityCheck[]): void; stop(): Promise<void> } {
+  let wanted: readonly LanVipReachabilityCheck[] = []
   let reported: readonly Address[] = []
   const { stop } = runRepeatedly(clock, async () => {
     const dropped = await findUnanswering(wanted, closing)
@@ -34,7 +34,7 @@ export function startLanReplyChecks(
 }
 
 async function findUnanswering(
-  checks: readonly LanReplyCheck[],
+  checks: readonly LanVipReachabilityCheck[],
   closing: AbortSignal,
 ): Promise<Address[]> {
   const found = checks.map(async (check) => {

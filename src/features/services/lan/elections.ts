@@ -5,21 +5,21 @@ import { isEqual } from '../../../core/step/equal.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { DaemonContext } from '../../../daemon/hooks.ts'
 import { runRepeatedly } from '../../../ports/clock.ts'
-import { type LanAddressCandidacy, LanElection } from '../core/lan/election.ts'
-import type { LanElectionInput } from '../core/lan/lan.ts'
+import { type LanVipCandidacy, LanVipElection } from '../core/lan/election.ts'
+import type { LanVipElectionInput } from '../core/lan/lan.ts'
 import { isOwnershipConfirmed } from '../core/listing.ts'
-import type { LanAddressKernelAdapter } from './kernel.ts'
+import type { LanVipKernelAdapter } from './kernel.ts'
 
 interface ElectionDeps {
-  readonly kernel: LanAddressKernelAdapter
+  readonly kernel: LanVipKernelAdapter
   guarded(subject: string, task: () => Promise<void>): () => Promise<void>
 }
 
 interface Running {
   readonly address: Address
-  readonly election: LanElection
+  readonly election: LanVipElection
   /** The candidacy that was passed to the election's last step. */
-  candidacy: LanAddressCandidacy | undefined
+  candidacy: LanVipCandidacy | undefined
   observedAt: Millis
   /**
    * True if the last step's actions failed. A probe may then not have been sent, so a lack of answers does not show
@@ -32,12 +32,12 @@ const stepMs = 25
 /** How often to poll the host's route gateways and interface MAC addresses, whose changes trigger no event. */
 const readMs = 30_000
 
-export function runElections(
+export function runLanVipElections(
   { operator, clock, deliver, wallMs, log }: DaemonContext,
   { kernel, guarded }: ElectionDeps,
-): { update(contests: readonly LanElectionInput[]): void; close(): Promise<void> } {
+): { update(contests: readonly LanVipElectionInput[]): void; close(): Promise<void> } {
   const running = new Map<string, Running>()
-  let contests: readonly LanElectionInput[] = []
+  let contests: readonly LanVipElectionInput[] = []
   let reported: unknown
   let read = { places: '', at: 0 }
   let stepping: ReturnType<typeof runRepeatedly> | undefined
@@ -56,10 +56,7 @@ export function runElections(
     deliver({ type: 'lan-read', ...(await kernel.read(addresses)) })
   })
 
-  const advance = async (
-    one: Running,
-    candidacy: LanAddressCandidacy | undefined,
-  ): Promise<void> => {
+  const advance = async (one: Running, candidacy: LanVipCandidacy | undefined): Promise<void> => {
     const { address, election, observedAt } = one
     const now = clock.now()
     if (now < election.dueAt && isEqual(candidacy, one.candidacy)) return
@@ -83,7 +80,7 @@ export function runElections(
     const all = contests
     const now = clock.now()
     for (const { address, earlier } of all.filter((each) => !running.has(each.address.text))) {
-      const election = new LanElection({ ...earlier, wallMs: wallMs() }, now)
+      const election = new LanVipElection({ ...earlier, wallMs: wallMs() }, now)
       running.set(address.text, {
         address,
         election,

@@ -3,14 +3,20 @@
  * the nftables rules from probe-rules.ts.
  */
 
-import { readAddress, writeAddress } from '../../../adapters/netlink/address-message.ts'
-import { dumpObjects, dumpRequest } from '../../../adapters/netlink/dump.ts'
+import {
+  decodeAddressMessage,
+  encodeAddressChange,
+} from '../../../adapters/netlink/address-message.ts'
+import { dumpObjects, dumpRequestEncoder } from '../../../adapters/netlink/dump.ts'
 import { readAddressValue } from '../../../adapters/netlink/interner.ts'
 import type { MessageWriter } from '../../../adapters/netlink/message.ts'
-import { writeNeighbourRequest } from '../../../adapters/netlink/neighbour-message.ts'
+import { encodeNeighbourRequest } from '../../../adapters/netlink/neighbour-message.ts'
 import { formatMac } from '../../../adapters/netlink/port-reader.ts'
 import { dumpLinks } from '../../../adapters/netlink/reader.ts'
-import { multipathGatewayByteOffsets, readRoute } from '../../../adapters/netlink/route-message.ts'
+import {
+  decodeRouteMessage,
+  offsetsOfMultipathGateways,
+} from '../../../adapters/netlink/route-message.ts'
 import * as rt from '../../../adapters/netlink/rtnetlink.ts'
 import { dumpSetElements } from '../../../adapters/netlink/set-elements.ts'
 import { kernelErrorOf, NetlinkError, RequestSocket } from '../../../adapters/netlink/socket.ts'
@@ -20,18 +26,18 @@ import { firewallTableName } from '../../../core/text/device-names.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import { errorCodeOf } from '../../../ports/errors.ts'
 import {
-  type LanElectionAction,
-  type LanObservation,
-  lanAddressLifetimeMs,
+  type LanVipElectionAction,
+  type LanVipObservation,
+  lanVipLifetimeMs,
 } from '../core/lan/election.ts'
 import type { LanFacts } from '../core/lan/lan.ts'
 import {
   type MacAddressSetKind,
   macSetName,
   macSetTimeoutMs,
-  placeholderAddressOf,
+  probePlaceholderAddressOf,
 } from '../core/lan/probe-rules.ts'
-import { lanTable } from '../core/table.ts'
+import { lanVipTable } from '../core/table.ts'
 
 interface LanKernelDeps {
   readonly socket: RequestSocket
@@ -52,7 +58,7 @@ const useWord = 1 << 16
 /** The tolerance when comparing the ages of nftables set elements, which the kernel measures in clock ticks. */
 const tickMs = 10
 
-export class LanAddressKernelAdapter {
+export class LanVipKernelAdapter {
   readonly #deps: LanKernelDeps
   #netfilter: RequestSocket | undefined
 
@@ -64,13 +70,17 @@ export class LanAddressKernelAdapter {
     const { socket } = this.#deps
     const gateways = new Set<Address>()
     for (const [family, wanted] of Map.groupBy(addresses, (each) => each.family)) {
-      await dumpObjects(socket, dumpRequest(rt.messageType.getRoute, family, 0, 0), (message) => {
-        const route = readRoute(message)
-        if (route?.family !== family) return
-        const places = [route.gatewayAt, ...multipathGatewayByteOffsets(route)].filter(Boolean)
-        const values = places.map((at) => readAddressValue(message.data, family, at))
-        for (const each of wanted) if (values.includes(each.value)) gateways.add(each)
-      })
+      await dumpObjects(
+        socket,
+        dumpRequestEncoder(rt.messageType.getRoute, family, 0, 0),
+        (message) => {
+          const route = decodeRouteMessage(message)
+          if (route?.family !== family) return
+          const places = [route.gatewayAt, ...offsetsOfMultipathGateways(route)].filter(Boolean)
+          const values = places.map((at) => readAddressValue(message.data, family, at))
+          for (const each of wanted) if (values.includes(each.value)) gateways.add(each)
+        },
+      )
     }
     const links = await dumpLinks(socket)
     const macs = new Map(links.map(({ ifindex, mac }) => [ifindex, formatMac(mac)]))
@@ -81,9 +91,9 @@ export class LanAddressKernelAdapter {
   async observe(
     address: Address,
     { since, isMuted }: { since: Millis; isMuted: boolean },
-  ): Promise<LanObservation | undefined> {
+  ): Promise<LanVipObservation | undefined> {
     const { clock, protocol } = this.#deps
-    const table = firewallTableName(protocol) + lanTable.suffix
+    const table = firewallTableName(protocol) + lanVipTable.suffix
     const macsIn = async (family: 'arp' | 'inet', kind: MacAddressSetKind): Promise<string[]> => {
       this.#netfilter ??= new RequestSocket(32_768, { protocol: rt.netlinkNetfilterProtocol })
       const all = await dumpSetElements(this.#netfilter, {
@@ -108,10 +118,10 @@ export class LanAddressKernelAdapter {
     }
   }
 
-  async perform(move: LanElectionAction, { address, ifindex }: Neighbour): Promise<void> {
+  async perform(move: LanVipElectionAction, { address, ifindex }: Neighbour): Promise<void> {
     const { socket, protocol } = this.#deps
     if (move === 'probe' || move === 'announce')
-      return this.#solicit({ address: placeholderAddressOf(address, move), ifindex })
+      return this.#solicit({ address: probePlaceholderAddressOf(address, move), ifindex })
     const length = addressBits(address.family)
     const own = {
       ...address,
@@ -119,14 +129,15 @@ export class LanAddressKernelAdapter {
       length,
       protocol,
       role: 'floating',
-      lifetimeMs: lanAddressLifetimeMs,
+      lifetimeMs: lanVipLifetimeMs,
     } as const
-    if (move === 'release') return socket.request((writer) => writeAddress(writer, 'remove', own))
+    if (move === 'release')
+      return socket.request((writer) => encodeAddressChange(writer, 'remove', own))
     if (await this.#comesFirst({ address, ifindex }))
       await socket.requestEach(['remove', 'add'] as const, (writer, action) =>
-        writeAddress(writer, action, own),
+        encodeAddressChange(writer, action, own),
       )
-    await socket.perform(address.text, (writer) => writeAddress(writer, 'add', own))
+    await socket.perform(address.text, (writer) => encodeAddressChange(writer, 'add', own))
   }
 
   async close(): Promise<void> {
@@ -142,9 +153,9 @@ export class LanAddressKernelAdapter {
     if (address.family === 6) return false
     const all = await dumpObjects(
       this.#deps.socket,
-      dumpRequest(rt.messageType.getAddress, 4, 0),
+      dumpRequestEncoder(rt.messageType.getAddress, 4, 0),
       (message) => {
-        const facts = readAddress(message)
+        const facts = decodeAddressMessage(message)
         if (facts?.ifindex !== ifindex) return undefined
         return { ...facts, value: readAddressValue(message.data, 4, facts.addressAt) }
       },
@@ -167,7 +178,7 @@ export class LanAddressKernelAdapter {
       (writer, action) =>
         action === 'use'
           ? writeSolicitation(writer, neighbour)
-          : writeNeighbourRequest(writer, 'delNeighbour', neighbour),
+          : encodeNeighbourRequest(writer, 'delNeighbour', neighbour),
       (message) => {
         failure ??= kernelErrorOf(message)
       },

@@ -7,7 +7,7 @@ import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import {
   isConfiguredAsRouter,
-  isForwardingInOwnSysctlFile,
+  isForwardingSetByOurSysctlFile,
   wouldDockerSetDropPolicy,
 } from '../../../../src/adapters/firewall/transit/host-settings.ts'
 
@@ -65,8 +65,8 @@ test('a file counts only while it is in effect', () => {
 
 test("the sysctl file of 0.2.0 counts as starling's doing", () => {
   const read = (root: string) => [
-    isForwardingInOwnSysctlFile(4, root),
-    isForwardingInOwnSysctlFile(6, root),
+    isForwardingSetByOurSysctlFile(4, root),
+    isForwardingSetByOurSysctlFile(6, root),
   ]
   assert.deepEqual(
     onHostWith({ 'etc/sysctl.d/50-starling.conf': 'net.ipv4.ip_forward = 1' }, read),

@@ -14,11 +14,11 @@ import { until } from '../../../../simulations/lab/poll.ts'
 import { PeerRateLimiters } from '../../../../src/adapters/libp2p/accounts.ts'
 import {
   ConnectionGate,
-  type GateLimits,
-  gateLimits,
+  type ConnectionGateLimits,
+  connectionGateLimits,
 } from '../../../../src/adapters/libp2p/gate.ts'
 import { asConnection, socketOf } from '../../../../src/adapters/libp2p/internals/connection.ts'
-import { handshakeTimeoutSetter } from '../../../../src/adapters/libp2p/internals/handshake-timeout.ts'
+import { createHandshakeTimeoutSetter } from '../../../../src/adapters/libp2p/internals/handshake-timeout.ts'
 import { staticIdentifyService } from '../../../../src/adapters/libp2p/internals/identify.ts'
 import { FakeClock } from '../fake-clock.ts'
 
@@ -43,7 +43,7 @@ async function startNode(t: TestContext, options: Libp2pOptions = {}) {
   return node
 }
 
-function gateWith(limits: Partial<GateLimits>, clock = new FakeClock()): ConnectionGate {
+function gateWith(limits: Partial<ConnectionGateLimits>, clock = new FakeClock()): ConnectionGate {
   const knows = () => true
   const accounts = new PeerRateLimiters({
     clock,
@@ -52,7 +52,7 @@ function gateWith(limits: Partial<GateLimits>, clock = new FakeClock()): Connect
     nodesMax: 8,
     report() {},
   })
-  return new ConnectionGate({ clock, accounts, knows }, { ...gateLimits, ...limits })
+  return new ConnectionGate({ clock, accounts, knows }, { ...connectionGateLimits, ...limits })
 }
 
 test('the gate closes a connection whose handshake exceeds the byte limit', async (t) => {
@@ -113,7 +113,7 @@ test('a protector gets a connection with its remote address and socket', async (
 
 test('a new handshake timeout applies to inbound connections', async (t) => {
   const node = await startNode(t)
-  handshakeTimeoutSetter(node)(50)
+  createHandshakeTimeoutSetter(node)(50)
   const port = Number(node.getMultiaddrs()[0]?.getComponents()[1]?.value)
   const silent = connect(port, '127.0.0.1')
     .on('error', () => undefined)
@@ -127,7 +127,7 @@ test('a new handshake timeout applies to dials', { timeout: 60_000 }, async (t) 
   t.after(() => silent.close())
   const address = multiaddr(`/ip4/127.0.0.1/tcp/${(silent.address() as AddressInfo).port}`)
   const node = await startNode(t)
-  handshakeTimeoutSetter(node)(50)
+  createHandshakeTimeoutSetter(node)(50)
   await assert.rejects(node.dial(address))
 })
 

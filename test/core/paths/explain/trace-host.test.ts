@@ -9,7 +9,7 @@ import {
   type TraceStep,
 } from '../../../../src/core/paths/explain/step.ts'
 import {
-  type HostPacketFacts,
+  type PacketTraceContext,
   tracePacketOnHost,
 } from '../../../../src/core/paths/explain/trace-host.ts'
 import { addressOf } from '../../../cli/fake-agent.ts'
@@ -35,7 +35,7 @@ const uplink = lookupOf({
 })
 
 /** The sender's host. */
-const near: HostPacketFacts = {
+const near: PacketTraceContext = {
   from: addressOf('172.16.0.9'),
   to: addressOf('172.16.4.7'),
   ends: { from: true, to: false },
@@ -51,7 +51,7 @@ const near: HostPacketFacts = {
   routing: { reason: '', mend: '' },
 }
 /** The receiver's host. */
-const far: HostPacketFacts = {
+const far: PacketTraceContext = {
   ...near,
   ends: { from: false, to: true },
   subnet: '172.16.4.0/22',
@@ -60,9 +60,9 @@ const far: HostPacketFacts = {
   lease: '172.16.4.7 is held by cni',
 }
 
-const words = (facts: HostPacketFacts) =>
+const words = (facts: PacketTraceContext) =>
   tracePacketOnHost(facts).map(({ code, verdict }) => `${code} ${verdict}`)
-const wrong = (facts: HostPacketFacts): TraceStep => {
+const wrong = (facts: PacketTraceContext): TraceStep => {
   const [first] = tracePacketOnHost(facts).filter(({ verdict }) => verdict !== 'ok')
   assert.ok(first)
   return first
@@ -106,7 +106,7 @@ describe('a host on the path', () => {
 
   const cases: readonly [
     string,
-    HostPacketFacts,
+    PacketTraceContext,
     TraceStep['code'],
     TraceStep['verdict'],
     RegExp,

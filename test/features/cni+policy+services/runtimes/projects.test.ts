@@ -11,7 +11,7 @@ import {
   containerIpv4Address,
   observedSourceAddress,
   runOnBothMachines,
-  startAgentWithPrintedCommand,
+  runThenStartSuggestedAgent,
   withTwoMachines,
 } from '../../../runtimes/pair.ts'
 import { configurePodman } from '../../../runtimes/podman.ts'
@@ -56,12 +56,9 @@ test('projects', (t) =>
       await each.sh('sysctl -w net.bridge.bridge-nf-call-ip{,6}tables=0')
     })
     const [first = '', second = ''] = guide('Projects').replace(/h\d# /g, '').split('\n')
-    const printed = await startAgentWithPrintedCommand(h1, `${first} --dns=false`)
+    const printed = await runThenStartSuggestedAgent(h1, `${first} --dns=false`)
     const invitation = /starling-invitation:\S+/.exec(printed)?.[0] ?? ''
-    await startAgentWithPrintedCommand(
-      h2,
-      `${second.replace('INVITATION', invitation)} --dns=false`,
-    )
+    await runThenStartSuggestedAgent(h2, `${second.replace('INVITATION', invitation)} --dns=false`)
     await runOnBothMachines(pair, (each) => each.sh('starling up; starling cni install'))
     const addressOf = async (machine: IsolatedMachine, name: string): Promise<string> =>
       /\d+\.\d+\.\d+\.\d+/.exec(await eventually(machine, `starling explain ${name}`))?.[0] ?? ''

@@ -2,7 +2,11 @@
 
 import { knownFact } from '../../../../src/adapters/doctor/fact.ts'
 import { type CniFacts, checks } from '../../../../src/features/cni/cli/checks.ts'
-import { type DoctorCase, testChecks, unreadableFact } from '../../../cli/doctor/cases.ts'
+import {
+  type DoctorCase,
+  registerDoctorCheckTests,
+  unreadableFact,
+} from '../../../cli/doctor/cases.ts'
 import { healthyFacts } from '../../../cli/doctor/facts.ts'
 
 const sound = (): CniFacts => ({
@@ -101,4 +105,4 @@ const cases: readonly DoctorCase<CniFacts>[] = [
   ],
 ]
 
-testChecks(checks, sound, cases)
+registerDoctorCheckTests(checks, sound, cases)

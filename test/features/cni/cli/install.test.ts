@@ -20,9 +20,9 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { after, afterEach, before, beforeEach, describe, it } from 'node:test'
 import {
-  cniVersionsSupportedByAll,
-  crashesOnCniCheck,
+  commonCniVersions,
   formatConflist,
+  hasBandwidthPluginCheckBug,
   parseSupportedVersions,
   starlingNetworkNameIn,
   whyConflistIsUnreadable,
@@ -247,11 +247,11 @@ describe('starling cni uninstall', () => {
 
 describe('the format of a network', () => {
   it('uses a version that all plugins support', () => {
-    assert.deepEqual(cniVersionsSupportedByAll([cniVersions, ['1.0.0', '0.4.0', '9.0.0']]), [
+    assert.deepEqual(commonCniVersions([cniVersions, ['1.0.0', '0.4.0', '9.0.0']]), [
       '0.4.0',
       '1.0.0',
     ])
-    assert.deepEqual(cniVersionsSupportedByAll([cniVersions, []]), [])
+    assert.deepEqual(commonCniVersions([cniVersions, []]), [])
     for (const answer of ['', '{', '[]', 'null', '{"supportedVersions":{}}']) {
       assert.deepEqual(parseSupportedVersions(answer), [], answer)
     }
@@ -259,9 +259,9 @@ describe('the format of a network', () => {
 
   it('recognises a crashing bandwidth plugin by its own description', () => {
     for (const about of ['', 'CNI bandwidth plugin version unknown', 'CNI bandwidth plugin v1.9.0'])
-      assert.equal(crashesOnCniCheck(about), true, about)
+      assert.equal(hasBandwidthPluginCheckBug(about), true, about)
     for (const about of ['CNI bandwidth plugin v1.9.1', 'CNI bandwidth plugin v2.0.0\nCNI x'])
-      assert.equal(crashesOnCniCheck(about), false, about)
+      assert.equal(hasBandwidthPluginCheckBug(about), false, about)
   })
 
   it('is explained if runtimes cannot read it', () => {

@@ -17,10 +17,10 @@ import {
   statusOf,
   until,
 } from '../../../e2e/lab.ts'
-import { withContainerds } from './containerds.ts'
+import { withContainerdHosts } from './containerds.ts'
 
 test('containers of two containerds ping each other, and disappear with their leases', () =>
-  withContainerds('containerd', [], async (hosts, containerds) => {
+  withContainerdHosts('containerd', [], async (hosts, containerds) => {
     const [h1, h2] = hosts
     const [one, two] = containerds
     assert.ok(h1 && h2 && one && two)
@@ -49,7 +49,7 @@ test('containers of two containerds ping each other, and disappear with their le
   }))
 
 test('a new container with the name of one that nobody deleted gets its own lease', () =>
-  withContainerds('containerds', [], async ([host], [containerd]) => {
+  withContainerdHosts('containerds', [], async ([host], [containerd]) => {
     assert.ok(host && containerd)
     // With --detach, ctr never calls DEL.
     assert.equal(await waitForExit(containerd.run('db', '--detach')), 0)
@@ -65,7 +65,7 @@ test('a new container with the name of one that nobody deleted gets its own leas
   }))
 
 test("lost leases are adopted from CNI's cache", () =>
-  withContainerds('ctrlost', [], async (hosts, containerds) => {
+  withContainerdHosts('ctrlost', [], async (hosts, containerds) => {
     const [h1, h2] = hosts
     const [one, two] = containerds
     assert.ok(h1 && h2 && one && two)

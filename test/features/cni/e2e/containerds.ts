@@ -6,7 +6,7 @@ import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { requirePackages } from '../../../../simulations/lab/programs.ts'
 import { startHosts, waitUntilReady, withLab } from '../../../e2e/lab.ts'
 
-export async function withContainerds(
+export async function withContainerdHosts(
   name: string,
   options: readonly string[],
   use: (hosts: readonly LabHost[], containerds: readonly LabContainerd[]) => Promise<void>,

@@ -25,7 +25,7 @@ import {
   waitUntilReady,
   withLab,
 } from '../../../e2e/lab.ts'
-import { withContainerds } from './containerds.ts'
+import { withContainerdHosts } from './containerds.ts'
 
 const network = readProto(
   new URL('../../../../src/features/stellar/proto/network.proto', import.meta.url),
@@ -43,7 +43,7 @@ if (await rerunInNamespace(import.meta.url, '--pid')) {
 
 function suite(): void {
   test('containers that ctr removes without a DEL are freed, but not running, paused or manual ones', () =>
-    withContainerds('leaksctr', soon, async ([host], [containerd]) => {
+    withContainerdHosts('leaksctr', soon, async ([host], [containerd]) => {
       assert.ok(host && containerd)
       await forgetSoon(host)
       const start = async (id: string) =>

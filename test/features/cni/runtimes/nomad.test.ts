@@ -10,9 +10,9 @@ import { eventually } from '../../../runtimes/machine.ts'
 import { assertNameResolvesQuickly } from '../../../runtimes/names.ts'
 import {
   assertConnected,
-  exampleSeeds,
   prepareHost,
   runOnBothMachines,
+  seedAddressesInGuides,
   withTwoMachines,
 } from '../../../runtimes/pair.ts'
 import { projectRoot } from '../../../tiers.ts'
@@ -45,7 +45,7 @@ test('Nomad', (t) =>
     const [h1, h2] = pair
     const start = guideCodeBlock(page, 'Start', 0, {
       IMAGE: starlingImage,
-      [exampleSeeds]: h1.host.address,
+      [seedAddressesInGuides]: h1.host.address,
     })
     await using _resolver = await startDnsmasq(h1.host, h1.host.address, [])
     await runOnBothMachines(pair, async (each) => {

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { LeaseRefusal } from '../../../../src/core/addresses/lease.ts'
+import type { LeaseRefusalReason } from '../../../../src/core/addresses/lease.ts'
 import {
   areLeasesUnreadable,
   findReadinessProblem,
@@ -11,10 +11,10 @@ import {
 import type { Problem } from '../../../../src/core/note.ts'
 import type { AgentView } from '../../../../src/core/view.ts'
 import {
+  checkAddressesStillOwned,
   checkAgainstPrevResult,
-  checkForLostAddress,
   formatAddResult,
-  unusedLeases,
+  leasesToGarbageCollect,
 } from '../../../../src/features/cni/wire/answers.ts'
 import {
   areDifferentNamespaces,
@@ -156,8 +156,8 @@ describe('CHECK', () => {
       { lease: ipv4Lease, lostTo: '' },
       { lease: ipv6Lease, lostTo: 'h7' },
     ]
-    assert.equal(checkForLostAddress([ipv4Lease], { kept }), undefined)
-    const loss = checkForLostAddress([ipv4Lease, ipv6Lease], { kept })
+    assert.equal(checkAddressesStillOwned([ipv4Lease], { kept }), undefined)
+    const loss = checkAddressesStillOwned([ipv4Lease, ipv6Lease], { kept })
     assert.equal(loss?.kind, 'leaseDiffers')
     assert.match(loss?.message ?? '', /^fd00:10::5 is lost to a container of h7: recreate/)
   })
@@ -195,7 +195,7 @@ describe('GC', () => {
   const now = { bootId, uptimeMs: 60_000, wallMs: 1_000_000 }
   const call = { bootId, uptimeMs: 59_000 }
   const found = (valid: ReadonlySet<string> | undefined) =>
-    unusedLeases({ network: 'net', valid }, leases, call, now).map(
+    leasesToGarbageCollect({ network: 'net', valid }, leases, call, now).map(
       ({ attachment: { id, ifname } }) => `${id} ${ifname}`,
     )
 
@@ -208,7 +208,10 @@ describe('GC', () => {
 
   it('keeps leases that are newer than the list', () => {
     const late = makeLease('172.16.8.5', '172.16.8.0/22', { sinceMs: 999_900 })
-    assert.deepEqual(unusedLeases({ network: 'net', valid: new Set() }, [late], call, now), [])
+    assert.deepEqual(
+      leasesToGarbageCollect({ network: 'net', valid: new Set() }, [late], call, now),
+      [],
+    )
   })
 })
 
@@ -311,7 +314,7 @@ describe('STATUS', () => {
 })
 
 describe('a refusal by the agent', () => {
-  const codes: readonly (readonly [LeaseRefusal | 'stopping', number])[] = [
+  const codes: readonly (readonly [LeaseRefusalReason | 'stopping', number])[] = [
     ['no-subnet', 11],
     ['exhausted', 11],
     ['address-taken', 11],

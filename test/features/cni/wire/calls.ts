@@ -23,7 +23,7 @@ export const netconfWith = (fields: object = {}): object => ({
 })
 
 /** Encodes a call in the plugin's wire format, without the length prefix. */
-export function encodeCallBody(
+export function encodeCniCall(
   command: string,
   config: object | string = netconfWith(),
   given: EnvOverrides = {},
@@ -47,8 +47,8 @@ export function encodeCallBody(
   return Buffer.from(`${entries.join('')}\0${text}`)
 }
 
-export function makeCniCall(...given: Parameters<typeof encodeCallBody>): CniCall {
-  const call = parseCall(encodeCallBody(...given))
+export function makeCniCall(...given: Parameters<typeof encodeCniCall>): CniCall {
+  const call = parseCall(encodeCniCall(...given))
   assert.ok(call)
   return call
 }

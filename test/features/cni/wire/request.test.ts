@@ -10,7 +10,7 @@ import { textEncodings } from '../../../wire/files/text-encodings.ts'
 import {
   bootId,
   type EnvOverrides,
-  encodeCallBody,
+  encodeCniCall,
   expectCniFailure,
   makeCniCall,
   netconfWith,
@@ -41,7 +41,7 @@ describe('the body of a call', () => {
 describe('the configuration of a call', () => {
   for (const [way, save] of textEncodings) {
     it(`may be saved ${way}`, () => {
-      const entries = Buffer.from(encodeCallBody('ADD', ''))
+      const entries = Buffer.from(encodeCniCall('ADD', ''))
       const call = parseCall(Buffer.concat([entries, save(JSON.stringify(netconfWith(), null, 2))]))
       assert.deepEqual(JSON.parse(call?.config ?? ''), netconfWith())
     })
@@ -380,7 +380,7 @@ describe('a wrong call', () => {
     for (const command of ['ADD', 'DEL', 'CHECK', 'GC', 'STATUS']) {
       for (const field of fields) {
         for (const value of values) {
-          const body = encodeCallBody(command, netconfWith({ [field]: value }))
+          const body = encodeCniCall(command, netconfWith({ [field]: value }))
           assert.doesNotThrow(() => makeCniCall(command, body.toString()))
           assert.doesNotThrow(() => failureOrRequest(command, netconfWith({ [field]: value })))
         }

@@ -7,7 +7,7 @@ import { checks, type DockerCheckFacts } from '../../../../src/features/docker/c
 import {
   type DoctorCase,
   filterTableFacts,
-  testChecks,
+  registerDoctorCheckTests,
   unreadableFact,
 } from '../../../cli/doctor/cases.ts'
 import { healthyFacts } from '../../../cli/doctor/facts.ts'
@@ -86,4 +86,4 @@ const cases: readonly DoctorCase<DockerCheckFacts>[] = [
   ['docker-nft', 'ok', /drop nothing/, dropping('raw-PREROUTING', notFrom('docker0'))],
 ]
 
-testChecks(checks, () => ({ ...healthyFacts(), rootlessDocker: undefined }), cases)
+registerDoctorCheckTests(checks, () => ({ ...healthyFacts(), rootlessDocker: undefined }), cases)

@@ -2,22 +2,22 @@
 
 import assert from 'node:assert/strict'
 import { after, afterEach, before, describe, test } from 'node:test'
-import { checkNetwork } from '../../../../src/cli/network-parameters.ts'
+import { assertNetworkMatches } from '../../../../src/cli/network-parameters.ts'
 import type { AgentView } from '../../../../src/core/view.ts'
 import {
   compareNetworks,
+  desiredDockerNetwork,
   formatCreateCommand,
-  wantedNetwork,
 } from '../../../../src/features/docker/cli/network-command.ts'
 import { type FakeAgent, healthyView, prefixOf, startFakeAgent } from '../../../cli/fake-agent.ts'
-import { type FakeEngine, startFakeEngine } from '../../../cli/fake-engine.ts'
+import { type FakeDockerEngine, startFakeDockerEngine } from '../../../cli/fake-engine.ts'
 import { type CliResult, runCliProcess } from '../../../cli/run.ts'
 
 let agent: FakeAgent
-let engine: FakeEngine
+let engine: FakeDockerEngine
 before(async () => {
   agent = await startFakeAgent()
-  engine = await startFakeEngine()
+  engine = await startFakeDockerEngine()
   agent.view = plainView()
 })
 after(async () => {
@@ -92,13 +92,13 @@ describe('starling docker network', () => {
 
   test("limits packets to the size of the uplink's", () => {
     const facts = { name: 'pods', bridge: 'starling0', subnets: ['172.16.0.0/22'], version: '28' }
-    const networkOf = (mtu: number | undefined) => wantedNetwork({ ...facts, mtu })
+    const networkOf = (mtu: number | undefined) => desiredDockerNetwork({ ...facts, mtu })
     const mtu = 'com.docker.network.driver.mtu'
     assert.equal(networkOf(1_400).options.get(mtu), '1400')
     for (const usual of [1_500, undefined]) assert.ok(!networkOf(usual).options.has(mtu))
     assert.match(formatCreateCommand(networkOf(1_400)), new RegExp(` --opt ${mtu}=1400 `))
     const check = (wanted: number) =>
-      checkNetwork(
+      assertNetworkMatches(
         'docker',
         { ...facts, mtu: wanted },
         compareNetworks(networkOf(undefined), networkOf(wanted)),

@@ -6,11 +6,11 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { runtime } from '../../../../src/features/docker/cli/runtime.ts'
-import { startFakeEngine } from '../../../cli/fake-engine.ts'
+import { startFakeDockerEngine } from '../../../cli/fake-engine.ts'
 import { configOf } from '../../../config/configured.ts'
 
 test('up leaves a rootless Docker alone, and says why', async (t) => {
-  const engine = await startFakeEngine()
+  const engine = await startFakeDockerEngine()
   const empty = await mkdtemp(join(tmpdir(), 'starling-user-'))
   t.after(() => Promise.all([engine.stop(), rm(empty, { recursive: true })]))
   const socket = engine.host.slice('unix://'.length)

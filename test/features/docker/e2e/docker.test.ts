@@ -28,7 +28,7 @@ import {
   withLab,
 } from '../../../e2e/lab.ts'
 import { transferBulkData } from '../../../e2e/pair.ts'
-import { dropSpoofedSourcesScript } from '../../../e2e/underlays.ts'
+import { antiSpoofingScript } from '../../../e2e/underlays.ts'
 
 const image = 'sleeper'
 const sleeps = [image, 'sleep', '100000']
@@ -186,7 +186,7 @@ test("dockerd's FORWARD DROP is reported, and --open-forward fixes it, also thro
       const here = await d1.run('here', '--publish', '8080:80', ...onPods, ...sleeps)
       const there = await d2.run('there', ...onPods, ...sleeps)
       assert.equal((await here.ping(there)).received, 0)
-      await shell({ namespace: h1.switch }, dropSpoofedSourcesScript())
+      await shell({ namespace: h1.switch }, antiSpoofingScript())
       for (const [at, host] of hosts.entries()) {
         await until('status names the flag', async () =>
           (await host.cli('status')).stdout.includes('--open-forward'),

@@ -8,9 +8,9 @@ import { webImage } from '../../../runtimes/images.ts'
 import { eventually } from '../../../runtimes/machine.ts'
 import {
   assertConnected,
-  exampleSeeds,
   prepareHost,
   runOnBothMachines,
+  seedAddressesInGuides,
   withTwoMachines,
 } from '../../../runtimes/pair.ts'
 import { projectRoot } from '../../../tiers.ts'
@@ -27,7 +27,7 @@ test('hosts with only the image', (t) =>
   withTwoMachines('compose', { starling: projectRoot }, async (pair, images) => {
     const [h1, h2] = pair
     const seed = h1.host.address
-    const settings = start(1, { [exampleSeeds]: seed, '=KEY': `=${key}` })
+    const settings = start(1, { [seedAddressesInGuides]: seed, '=KEY': `=${key}` })
     await runOnBothMachines(pair, async (each) => {
       await startDockerd(each, images)
       await each.sh(`rm -r deploy; test ! -e /run/netns; ${start(0)}`)

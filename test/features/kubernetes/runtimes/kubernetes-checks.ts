@@ -46,7 +46,7 @@ export async function waitUntilAllHealthy({
 }
 
 /** Deploys a web server Pod on each node, with a hostPort and its own Service. The nodes must be schedulable. */
-export async function deployWeb(cluster: KubernetesCluster): Promise<void> {
+export async function deployWebServers(cluster: KubernetesCluster): Promise<void> {
   const items = cluster.workers.flatMap((worker) => {
     const labels = { app: podOf(worker) }
     const metadata = { name: labels.app, labels }
@@ -163,7 +163,7 @@ async function targetsOf(cluster: KubernetesCluster): Promise<Target[]> {
 }
 
 /** Asserts that no packet is lost during `act`, while the first node's Pod pings all others 50 times a second. */
-export async function assertNoLoss(
+export async function assertNoPacketLoss(
   cluster: KubernetesCluster,
   act: () => Promise<unknown>,
 ): Promise<void> {

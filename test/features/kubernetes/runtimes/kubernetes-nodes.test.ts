@@ -7,8 +7,8 @@ import { starlingImage } from '../../../runtimes/images.ts'
 import { projectRoot } from '../../../tiers.ts'
 import {
   assertAllReachable,
-  assertNoLoss,
-  deployWeb,
+  assertNoPacketLoss,
+  deployWebServers,
   waitForStatus,
   waitUntilAllHealthy,
 } from './kubernetes-checks.ts'
@@ -44,7 +44,7 @@ describe('Kubernetes without node CIDRs, and kube-proxy with nftables', () => {
   })
 
   it('carries traffic to Pods, ClusterIPs, NodePorts and hostPorts', async () => {
-    await deployWeb(cluster)
+    await deployWebServers(cluster)
     assert.equal(await assertAllReachable(cluster), 120)
   })
 
@@ -52,7 +52,7 @@ describe('Kubernetes without node CIDRs, and kube-proxy with nftables', () => {
     assertPoliciesHold(cluster, { server: n1, remote: n3 }))
 
   it('loses no packet while the pool is widened', () =>
-    assertNoLoss(cluster, async () => {
+    assertNoPacketLoss(cluster, async () => {
       await cluster.control.sh(guide('Widen the pool', 0, { '"POOL"': '"172.0.0.0/11"' }))
       for (const { claims } of await waitUntilAllHealthy(cluster))
         assert.deepEqual([claims[0]?.pool, claims[0]?.prefix.slice(-3)], ['172.0.0.0/11', '/22'])
@@ -71,7 +71,7 @@ describe('Kubernetes without node CIDRs, and kube-proxy with nftables', () => {
     assert.deepEqual(held.claims, [])
     assert.match(await cluster.kubectl('get node n4'), / NotReady /)
     await n4.machine.sh(`iptables -D ${block}`)
-    await deployWeb(cluster)
+    await deployWebServers(cluster)
     await assertAllReachable(cluster)
     const { claims } = await waitForStatus(n4, () => true)
     assert.equal(claims[0]?.prefix, '172.0.0.0/22', 'a subnet in the added part of the pool')

@@ -1,4 +1,4 @@
-/** Checks NetworkPolicies with real traffic, on a cluster where `deployWeb` has run. */
+/** Checks NetworkPolicies with real traffic, on a cluster where `deployWebServers` has run. */
 
 import assert from 'node:assert/strict'
 import { webImage } from '../../../runtimes/images.ts'

@@ -15,8 +15,8 @@ import { eventually } from '../../../runtimes/machine.ts'
 import { projectRoot } from '../../../tiers.ts'
 import {
   assertAllReachable,
-  assertNoLoss,
-  deployWeb,
+  assertNoPacketLoss,
+  deployWebServers,
   waitForStatus,
   waitUntilAllHealthy,
 } from './kubernetes-checks.ts'
@@ -45,7 +45,7 @@ test('an open installation keeps its pool, subnets and admission, and takes a ke
     .replace('starling:0.2.0', 'starling:released')
   await cluster.control.write('/srv/released.yaml', manifest)
   await cluster.kubectl('apply -f released.yaml')
-  await deployWeb(cluster)
+  await deployWebServers(cluster)
   const check = async () =>
     (await waitUntilAllHealthy(cluster)).map(({ node, claims, admission }) => ({
       node,
@@ -58,13 +58,13 @@ test('an open installation keeps its pool, subnets and admission, and takes a ke
     Array(2).fill(['open', '/26']),
   )
 
-  await assertNoLoss(cluster, () => cluster.control.sh(guide('Install')))
+  await assertNoPacketLoss(cluster, () => cluster.control.sh(guide('Install')))
   assert.deepEqual(await check(), before)
 
   // Seeds and pool are needless now, even for a new node.
   await cluster.kubectl('-n starling delete configmap starling')
   await cluster.addWorker('n3', 1)
-  await deployWeb(cluster)
+  await deployWebServers(cluster)
   await kubectlApply(cluster, [webIngressPolicy(n1)])
   await waitForStatus(n1, ({ problems }) =>
     problems.some(({ code }) => code === 'policies-ignored'),

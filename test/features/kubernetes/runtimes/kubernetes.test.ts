@@ -9,8 +9,8 @@ import { eventually } from '../../../runtimes/machine.ts'
 import { projectRoot } from '../../../tiers.ts'
 import {
   assertAllReachable,
-  assertNoLoss,
-  deployWeb,
+  assertNoPacketLoss,
+  deployWebServers,
   podAddresses,
   runInPod,
   waitForStatus,
@@ -73,7 +73,7 @@ describe('Kubernetes with node CIDRs in both families, and kube-proxy with iptab
   })
 
   it('carries traffic to Pods, ClusterIPs, NodePorts and hostPorts', async () => {
-    await deployWeb(cluster)
+    await deployWebServers(cluster)
     assert.equal(await assertAllReachable(cluster), 120)
   })
 
@@ -113,14 +113,14 @@ describe('Kubernetes with node CIDRs in both families, and kube-proxy with iptab
   })
 
   it('loses no packet in a second apply and a rolling restart with a new setting', () =>
-    assertNoLoss(cluster, async () => {
+    assertNoPacketLoss(cluster, async () => {
       await cluster.control.sh(`${guide('Settings')}\n${guide('Install')}`)
       await waitUntilAllHealthy(cluster)
       assert.match(await n2.machine.sh('starling config'), /^logLevel +debug/m)
     }))
 
   it('routes and restarts an agent without the API server', () =>
-    assertNoLoss(cluster, async () => {
+    assertNoPacketLoss(cluster, async () => {
       const { incarnation } = await waitForStatus(n3, () => true)
       await cluster.control.stop('api', 'SIGKILL')
       await n3.machine.sh(`kill -9 ${agentPid}`)

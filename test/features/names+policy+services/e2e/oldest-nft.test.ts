@@ -9,13 +9,13 @@ import { dig } from '../../../../simulations/lab/dns.ts'
 import { run } from '../../../../simulations/lab/programs.ts'
 import { ownTablesOf } from '../../../../src/adapters/firewall/own-tables.ts'
 import { kernelTableNames } from '../../../../src/adapters/firewall/table.ts'
-import { replaceTableScript } from '../../../../src/adapters/firewall/table-script.ts'
+import { scriptToReplaceTable } from '../../../../src/adapters/firewall/table-script.ts'
 import { trafficActivityTable } from '../../../../src/core/kernel/tables/activity.ts'
 import { features } from '../../../../src/features/features.ts'
 import { prefixOf } from '../../../core/fixtures.ts'
 import { shell, withLab } from '../../../e2e/lab.ts'
 import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
-import { writeWrapperWithCustomNft } from '../../../e2e/with-nft.ts'
+import { writeLauncherUsingNft } from '../../../e2e/with-nft.ts'
 import { projectRoot } from '../../../tiers.ts'
 import {
   assertProblem,
@@ -44,7 +44,7 @@ test('with the oldest nft', (t) =>
     const [h1, h2] = hosts
     const outside = await lab.addHost('client')
     for (const host of lab.hosts) await lab.move(host, 1)
-    const program = await writeWrapperWithCustomNft(nft, lab.directory)
+    const program = await writeLauncherUsingNft(nft, lab.directory)
     for (const host of hosts) await host.startAgent([...options, '--tunnel', 'always'], program)
     await waitUntilAllHealthy({ hosts: [...hosts] })
     const lan = 'starling.lan=10.1.0.200:80 [fd00:1::200]:80,53-54/udp;starling.check=8080'
@@ -122,7 +122,7 @@ test('with the oldest nft', (t) =>
         probePort: 7871,
       })
       const file = join(lab.directory, 'paths.nft')
-      await writeFile(file, replaceTableScript('inet starling-paths', contents))
+      await writeFile(file, scriptToReplaceTable('inet starling-paths', contents))
       tables += await shell(outside, `${nft.join(' ')} -f ${file}; nft list tables`)
       const all = ownTablesOf(features).flatMap((table) => kernelTableNames('starling', table))
       assert.deepEqual(

@@ -3,30 +3,33 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { toDnsNames } from '../../../../src/core/addresses/naming.ts'
-import type { ResourceOutcome } from '../../../../src/core/kernel/resources.ts'
+import type { ResourceReconcileResult } from '../../../../src/core/kernel/resources.ts'
 import {
   legacyListTextOf,
   type NodeRecord,
   recordLimits,
   recordOfEntry,
 } from '../../../../src/core/records/record.ts'
-import { indexKeysOf, nameListDefinition } from '../../../../src/features/names/core/name-list.ts'
+import {
+  dnsNameListDefinition,
+  nameIndexKeysIn,
+} from '../../../../src/features/names/core/name-list.ts'
 import { createPart } from '../../../../src/features/names/core/names.ts'
-import { dnsTable } from '../../../../src/features/names/core/table.ts'
+import { dnsRedirectTable } from '../../../../src/features/names/core/table.ts'
 import { formatAllocationResult, requestOf } from '../../../core/addresses/allocator-fixture.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from '../../../core/agent/harness.ts'
 import {
   addressOf,
   claimOf,
   type NodeFixture,
-  nodesInOrder,
+  nodesInIdOrder,
   prefixOf,
   recordOf,
   tombstoneOf,
 } from '../../../core/fixtures.ts'
 
-const [a, b, c, d] = nodesInOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
-const dns = { parts: [createPart], tables: [dnsTable] }
+const [a, b, c, d] = nodesInIdOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
+const dns = { parts: [createPart], tables: [dnsRedirectTable] }
 
 function started(options: TestHostOptions = dns): [TestCluster, TestHost] {
   const cluster = new TestCluster()
@@ -59,11 +62,11 @@ const subnets = new Map([
 ])
 
 const named = (list: string): Partial<NodeRecord> => ({
-  extensions: [[nameListDefinition.name, list]],
+  extensions: [[dnsNameListDefinition.name, list]],
 })
 
 const listOf = (host: Parameters<typeof published>[0]) =>
-  legacyListTextOf(published(host), nameListDefinition)
+  legacyListTextOf(published(host), dnsNameListDefinition)
 
 /** Lets the host receive a record of b or c. */
 function publish(
@@ -162,7 +165,8 @@ describe('publishing', () => {
     const list = listOf(host) ?? ''
     const lines = list.split('\n')
     assert.ok(
-      list.length <= nameListDefinition.bytesMax && list.length > nameListDefinition.bytesMax - 70,
+      list.length <= dnsNameListDefinition.bytesMax &&
+        list.length > dnsNameListDefinition.bytesMax - 70,
     )
     assert.ok(lines.every((line, at) => line.endsWith(` ${long(at)}`)))
     assert.deepEqual(host.problems('names-left-out'), [
@@ -190,7 +194,7 @@ describe('publishing', () => {
 
   it('in a large cluster, forwards 64 changed names a second, fewer long ones, and a new route at once', () => {
     const [cluster, host] = started()
-    const others = nodesInOrder(44).filter((node) => node !== a)
+    const others = nodesInIdOrder(44).filter((node) => node !== a)
     const receiveAll = (
       nodes: readonly NodeFixture[],
       seqno: number,
@@ -223,7 +227,7 @@ describe('publishing', () => {
 
   it('among 1,000 nodes, publishes a container a minute at once, although its list is long and others end', () => {
     const [cluster, host] = started()
-    const others = nodesInOrder(1_000).filter((node) => node !== a)
+    const others = nodesInIdOrder(1_000).filter((node) => node !== a)
     host.receive(...others.map((node) => node.seal(recordOf(node, { addresses: [] }))))
     const long = (count: number) => `${'n'.repeat(55)}${count}`
     for (let count = 0; count < 160; count += 1) run(cluster, host, `c${count}`, long(count))
@@ -369,12 +373,12 @@ describe('the redirect', () => {
     const fallbacks = [addressOf('10.0.1.1')]
     host.push({ type: 'resolvers-changed', fallbacks })
     cluster.pass(1_000)
-    assert.deepEqual(host.desired(dnsTable).at(-1)?.fallbacks, fallbacks)
+    assert.deepEqual(host.desired(dnsRedirectTable).at(-1)?.fallbacks, fallbacks)
   })
 
   it('counts as missing only if it was seen to be', () => {
     const [cluster, host] = started()
-    const isMissingAfter = (outcome: ResourceOutcome) => {
+    const isMissingAfter = (outcome: ResourceReconcileResult) => {
       host.firewallAnswers.dnsRedirect = outcome
       cluster.pass(61_000)
       return host.agent.view().names?.lacksRedirect
@@ -394,5 +398,5 @@ it('knows each parent of a long name, and looks one up as a name without reading
     host.agent.view().names?.hasBelow({ name: parent, project: '' })
   const parents = ['shop', 'e.f.shop', 'd.e.f.shop', 'b.c.d.e.f.shop']
   assert.deepEqual([...parents, name, 'x.c.d.e.f.shop', 'f'].filter(hasBelow), parents)
-  assert.ok(!indexKeysOf(`10.0.0.1 ${name}`).includes('shop'))
+  assert.ok(!nameIndexKeysIn(`10.0.0.1 ${name}`).includes('shop'))
 })

@@ -2,11 +2,11 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { dnsTable } from '../../../../src/features/names/core/table.ts'
+import { dnsRedirectTable } from '../../../../src/features/names/core/table.ts'
 import { addressOf } from '../../../core/fixtures.ts'
 import { findExpensiveRules } from '../../../core/kernel/costly-rules.ts'
 
-const contents = dnsTable.contents({
+const contents = dnsRedirectTable.contents({
   gateways: ['172.16.0.1', 'fd00:10::1'].map(addressOf),
   bridge: 'starling0',
   fallbacks: [addressOf('10.0.1.1')],

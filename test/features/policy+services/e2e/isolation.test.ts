@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { addNatSite, addServer } from '../../../e2e/internet.ts'
+import { addNatSite, addPublicHost } from '../../../e2e/internet.ts'
 import { withLab } from '../../../e2e/lab.ts'
 import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import {
@@ -15,7 +15,7 @@ import { ServiceTestPeer } from '../../services/peer.ts'
 
 test('isolation judges the callers of a service as those of its container', () =>
   withLab('services-policy', async (lab) => {
-    const relay = await addServer(lab, 1)
+    const relay = await addPublicHost(lab, 1)
     const [home] = await addNatSite(lab, 2, 1)
     const [office] = await addNatSite(lab, 3, 1)
     assert.ok(home && office)

@@ -14,17 +14,17 @@ import {
   addressOf,
   claimOf,
   type NodeFixture,
-  nodesInOrder,
+  nodesInIdOrder,
   recordOf,
 } from '../../../core/fixtures.ts'
-import { linksReadEvent } from '../links.ts'
+import { bridgeLinkSnapshotEvent } from '../links.ts'
 
-export const [a, b, c] = nodesInOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
+export const [a, b, c] = nodesInIdOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
 export const policyHostOptions = { parts: [createPart], tables: [policyTable] }
 
 export function startHost(more: TestHostOptions = {}): [TestCluster, TestHost] {
   const cluster = new TestCluster()
-  const host = cluster.running(a, { ...policyHostOptions, ...more }).push(linksReadEvent())
+  const host = cluster.running(a, { ...policyHostOptions, ...more }).push(bridgeLinkSnapshotEvent())
   cluster.pass(5_000)
   return [cluster, host]
 }
@@ -33,15 +33,15 @@ export function startHostPair(more: TestHostOptions = {}): [TestCluster, TestHos
   const [cluster, host] = startHost(more)
   const other = cluster
     .running(b, { ...policyHostOptions, ...more, seeded: true })
-    .push(linksReadEvent())
+    .push(bridgeLinkSnapshotEvent())
   cluster.connectAll()
   cluster.pass(5_000)
   return [cluster, host, other]
 }
 
-export type DescribedWorkload = Pick<LeaseRequest, 'naming'> & { readonly workload: Workload }
+export type WorkloadWithDnsNames = Pick<LeaseRequest, 'naming'> & { readonly workload: Workload }
 
-export const describeContainer = (workload: Workload): DescribedWorkload => ({
+export const describeContainer = (workload: Workload): WorkloadWithDnsNames => ({
   workload,
   naming: containerDnsNames(workload),
 })
@@ -49,7 +49,7 @@ export const describeContainer = (workload: Workload): DescribedWorkload => ({
 export function describeNomadJob(
   id: string,
   { namespace = 'default', group = 'web' } = {},
-): DescribedWorkload {
+): WorkloadWithDnsNames {
   const workload = nomadWorkload({ namespace, job: id, group })
   return { workload, naming: nomadJobDnsNames(workload) }
 }
@@ -77,18 +77,24 @@ export const stopContainer = (host: TestHost, name: string): number =>
   host.command({ type: 'release', attachment: requestOf(name, {}).attachment, address: undefined })
 
 /** Returns the isolation rules that the host has applied for a container. `name` is the container's name or address. */
-export const writtenRulesOf = (host: TestHost, name: string): LocalContainer | undefined =>
+export const installedPolicyOf = (host: TestHost, name: string): LocalContainer | undefined =>
   host.agent
     .view()
     .policy?.written?.find((each) => each.name === name || each.addresses[0]?.text === name)
 
-export function allowsConnection(host: TestHost, name: string, from: string): boolean {
-  const { ingress, addresses } = writtenRulesOf(host, name) ?? assert.fail(`no rules for ${name}`)
+export function isConnectionAllowed(host: TestHost, name: string, from: string): boolean {
+  const { ingress, addresses } =
+    installedPolicyOf(host, name) ?? assert.fail(`no rules for ${name}`)
   const connection = { peer: addressOf(from), server: addresses[0] ?? addressOf(from) }
   return !ingress.rules || rulesAllowing(ingress.rules, connection).length > 0
 }
 
-export const memberListEntry = (node: NodeFixture, subnet: string, members: string, seqno = 1) =>
+export const signedRecordWithMembers = (
+  node: NodeFixture,
+  subnet: string,
+  members: string,
+  seqno = 1,
+) =>
   node.seal(
     recordOf(node, {
       claims: [claimOf(subnet)],

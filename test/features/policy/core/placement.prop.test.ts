@@ -4,11 +4,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Lease } from '../../../../src/core/addresses/lease.ts'
 import {
-  type AttachedLeases,
   type ContainerIsolation,
+  type LeasesOfContainer,
   unrestrictedPolicy,
 } from '../../../../src/features/policy/core/isolation.ts'
-import { ContainerBridgePortMatcher } from '../../../../src/features/policy/core/placement.ts'
+import { ContainerToBridgePortMatcher } from '../../../../src/features/policy/core/placement.ts'
 import type { ObservedBridgePort } from '../../../../src/features/policy/core/ports.ts'
 import { addressOf, prefixOf } from '../../../core/fixtures.ts'
 import { fc } from '../../../seed.ts'
@@ -58,7 +58,7 @@ const isolationOf = (kind: string): ContainerIsolation => ({
   ...(kind === 'wrong' && { mistake: 'wrong' }),
 })
 
-const resultOf = (placement: ContainerBridgePortMatcher) => ({
+const resultOf = (placement: ContainerToBridgePortMatcher) => ({
   containers: placement.containers,
   unsettled: [...placement.unsettled],
   otherPorts: placement.otherPorts,
@@ -69,11 +69,11 @@ const resultOf = (placement: ContainerBridgePortMatcher) => ({
 test('the placement equals the one made afresh, whatever changes between two updates', () => {
   fc.assert(
     fc.property(fc.array(fc.array(change, { maxLength: 3 }), { size: 'medium' }), (rounds) => {
-      const containers = new Map<number, readonly [AttachedLeases, ContainerIsolation]>()
+      const containers = new Map<number, readonly [LeasesOfContainer, ContainerIsolation]>()
       const ports = new Map<number, ObservedBridgePort>()
       let hasSpread = false
       const create = () =>
-        new ContainerBridgePortMatcher(
+        new ContainerToBridgePortMatcher(
           {
             update: () => undefined,
             waitsUntil: ([{ former }]) => (former && !hasSpread ? 1 : undefined),

@@ -13,7 +13,7 @@ import {
 } from '../../../../src/features/policy/kubernetes-facts.ts'
 import type { TestHost } from '../../../core/agent/harness.ts'
 import { claimOf, recordOf } from '../../../core/fixtures.ts'
-import { allowsConnection, c, runContainer, startHostPair, stopContainer } from './hosts.ts'
+import { c, isConnectionAllowed, runContainer, startHostPair, stopContainer } from './hosts.ts'
 
 const selecting = (app: string) => ({ podSelector: { matchLabels: { app } } })
 const nameOf = (host: TestHost): string => host.agent.view().own.name
@@ -69,7 +69,7 @@ function cluster() {
     start,
     remove: (name: string) =>
       deliver(() => ({ kind: 'pod', key: `shop/${name}`, after: undefined })),
-    isAdmitted: (address: string) => allowsConnection(near, 'shop/db', address),
+    isAdmitted: (address: string) => isConnectionAllowed(near, 'shop/db', address),
   }
 }
 

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Lease, LeaseSource } from '../../../../src/core/addresses/lease.ts'
-import { matchNewBridgePorts } from '../../../../src/features/policy/core/ports.ts'
+import { matchLeasesToNewBridgePorts } from '../../../../src/features/policy/core/ports.ts'
 import { addressOf, prefixOf } from '../../../core/fixtures.ts'
 import { fakeBridgeLinks } from '../links.ts'
 
@@ -29,7 +29,7 @@ function found(
     ports: Object.entries(ports).map(([name, mac]) => ({ name, mac, isVeth: true, siblings: [] })),
     answers: Object.entries(answers).map(([last, mac]) => ({ address: `10.0.0.${last}`, mac })),
   })
-  return matchNewBridgePorts(leases, links)
+  return matchLeasesToNewBridgePorts(leases, links)
     .map(([{ attachment }, { name }]) => `${attachment.id} ${name}`)
     .join()
 }

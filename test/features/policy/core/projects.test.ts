@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { toDnsNames } from '../../../../src/core/addresses/naming.ts'
 import { legacyListTextOf, recordOfEntry } from '../../../../src/core/records/record.ts'
-import { legacyMemberListField } from '../../../../src/features/policy/core/fields.ts'
+import { legacyProjectMembersField } from '../../../../src/features/policy/core/fields.ts'
 import { decideContainerStart } from '../../../../src/features/policy/core/start.ts'
 import { policyTable } from '../../../../src/features/policy/core/table.ts'
 import { formatAllocationResult, requestOf } from '../../../core/addresses/allocator-fixture.ts'
@@ -17,20 +17,20 @@ import {
   recordOf,
   tombstoneOf,
 } from '../../../core/fixtures.ts'
-import { linksReadEvent } from '../links.ts'
+import { bridgeLinkSnapshotEvent } from '../links.ts'
 import {
   a,
-  allowsConnection,
   b,
   c,
   describeContainer,
-  memberListEntry,
+  installedPolicyOf,
+  isConnectionAllowed,
   policyHostOptions,
   runContainer,
+  signedRecordWithMembers,
   startHost,
   startHostPair,
   stopContainer,
-  writtenRulesOf,
 } from './hosts.ts'
 
 test('another host admits a container from its lease to its release, also after a crash', () => {
@@ -40,40 +40,40 @@ test('another host admits a container from its lease to its release, also after 
   const namesake = runContainer([cluster, host], 'shop')
   cluster.pass(100)
   assert.deepEqual(
-    [allowsConnection(other, 'db.shop', web), allowsConnection(other, 'db.shop', namesake)],
+    [isConnectionAllowed(other, 'db.shop', web), isConnectionAllowed(other, 'db.shop', namesake)],
     [true, false],
   )
-  other.restart().push(linksReadEvent())
+  other.restart().push(bridgeLinkSnapshotEvent())
   cluster.connectAll()
   cluster.pass(5_000)
-  assert.ok(allowsConnection(other, 'db.shop', web))
+  assert.ok(isConnectionAllowed(other, 'db.shop', web))
   stopContainer(host, 'web.shop')
   cluster.pass(100)
-  assert.ok(!allowsConnection(other, 'db.shop', web))
+  assert.ok(!isConnectionAllowed(other, 'db.shop', web))
 })
 
 test('a node lists only addresses that are routed to it, and none once it has gone', () => {
   const [cluster, host] = startHost()
   runContainer([cluster, host], 'db.shop')
   const list = 'projects 172.20.0.2 172.21.0.2 junk\n@shop 0,10000,x 0 0\nlater\n\n@shop'
-  const entry = memberListEntry(b, '172.20.0.0/22', list)
-  host.receive(entry, memberListEntry(c, '172.21.0.0/22', 'projects'))
+  const entry = signedRecordWithMembers(b, '172.20.0.0/22', list)
+  host.receive(entry, signedRecordWithMembers(c, '172.21.0.0/22', 'projects'))
   cluster.pass(100)
   assert.deepEqual(
     [
-      allowsConnection(host, 'db.shop', '172.20.0.2'),
-      allowsConnection(host, 'db.shop', '172.21.0.2'),
+      isConnectionAllowed(host, 'db.shop', '172.20.0.2'),
+      isConnectionAllowed(host, 'db.shop', '172.21.0.2'),
     ],
     [true, false],
   )
   host.receive(b.seal(tombstoneOf(entry.body)))
   cluster.pass(100)
-  assert.ok(!allowsConnection(host, 'db.shop', '172.20.0.2'))
+  assert.ok(!isConnectionAllowed(host, 'db.shop', '172.20.0.2'))
 })
 
 test('a full subnet fits into the record by project, and a flood is published within a second', () => {
   const [cluster, host] = startHost()
-  host.receive(memberListEntry(b, '172.20.0.0/22', 'workloads'))
+  host.receive(signedRecordWithMembers(b, '172.20.0.0/22', 'workloads'))
   for (let at = 0; at < 1_000; at += 1) {
     const described = describeContainer({
       name: `a-long-name-for-container-${at}`,
@@ -84,9 +84,10 @@ test('a full subnet fits into the record by project, and a flood is published wi
   }
   cluster.pass(1_000)
   const lines =
-    legacyListTextOf(recordOfEntry(host.of('publish').at(-1)?.entry), legacyMemberListField)?.split(
-      '\n',
-    ) ?? []
+    legacyListTextOf(
+      recordOfEntry(host.of('publish').at(-1)?.entry),
+      legacyProjectMembersField,
+    )?.split('\n') ?? []
   assert.equal(lines[1]?.split(',').length, 1_000)
   assert.equal(lines.filter((line) => line.startsWith('service')).length, 20)
   assert.equal(host.problems('members-left-out').length, 1)
@@ -102,11 +103,11 @@ test("Docker's container is closed until Docker has described it", () => {
   }
   const asked = host.command({ type: 'allocate', request })
   cluster.pass(100)
-  assert.ok(!allowsConnection(host, 'plain', '10.0.0.1'))
+  assert.ok(!isConnectionAllowed(host, 'plain', '10.0.0.1'))
   const address = addressOf(formatAllocationResult(host.replies.get(asked)))
   host.command({ type: 'describe', attachment, address, details: { workload: {} } })
   cluster.pass(100)
-  assert.ok(allowsConnection(host, 'plain', '10.0.0.1'))
+  assert.ok(isConnectionAllowed(host, 'plain', '10.0.0.1'))
 })
 
 test('the rules of the last run stay until the agent has read the links, and a purge removes them', () => {
@@ -116,9 +117,9 @@ test('the rules of the last run stay until the agent has read the links, and a p
   const before = host.desired(policyTable).length
   cluster.pass(5_000)
   assert.equal(host.desired(policyTable).length, before)
-  host.push(linksReadEvent())
+  host.push(bridgeLinkSnapshotEvent())
   cluster.pass(100)
-  assert.ok(writtenRulesOf(host, 'db.shop'))
+  assert.ok(installedPolicyOf(host, 'db.shop'))
   host.command({ type: 'purge' })
   cluster.pass(100)
   assert.equal(host.desired(policyTable).at(-1), undefined)
@@ -127,7 +128,7 @@ test('the rules of the last run stay until the agent has read the links, and a p
 test('the rules of the last run stay until the agent has joined, even if a runtime describes a container anew', () => {
   const [cluster, , host] = startHostPair()
   const address = addressOf(runContainer([cluster, host], 'db.shop'))
-  host.restart().push(linksReadEvent())
+  host.restart().push(bridgeLinkSnapshotEvent())
   const before = host.desired(policyTable).length
   const { attachment } = requestOf('db.shop', {})
   host.command({
@@ -140,7 +141,7 @@ test('the rules of the last run stay until the agent has joined, even if a runti
   assert.equal(host.desired(policyTable).length, before)
   runContainer([cluster, host], 'web.shop')
   cluster.pass(100)
-  assert.ok(writtenRulesOf(host, 'web.shop'))
+  assert.ok(installedPolicyOf(host, 'web.shop'))
 })
 
 test('a host counts by its own address, unless that is link-local', () => {
@@ -161,7 +162,7 @@ test('the rules of the last run stay while the leases are unreadable', () => {
   const [cluster, host] = startHost()
   runContainer([cluster, host], 'db.shop')
   host.stored = { ...host.stored, leases: 'the file is damaged' }
-  host.restart().push(linksReadEvent())
+  host.restart().push(bridgeLinkSnapshotEvent())
   const before = host.desired(policyTable).length
   cluster.pass(60_000)
   assert.equal(host.desired(policyTable).length, before)
@@ -172,7 +173,7 @@ test('the agent has not converged until its first rules are written', () => {
   const host = cluster.running(a, policyHostOptions)
   cluster.pass(5_000)
   host.kernelIsSlow = true
-  host.push(linksReadEvent())
+  host.push(bridgeLinkSnapshotEvent())
   cluster.pass(100)
   assert.equal(host.agent.view().convergence.converged, false)
   host.kernelIsSlow = false
@@ -189,7 +190,7 @@ test('a port without a lease, or with another hardware address, is a problem whi
       isVeth: name !== 'tap',
       siblings: [],
     }))
-    host.push(linksReadEvent({ ports }))
+    host.push(bridgeLinkSnapshotEvent({ ports }))
     cluster.pass(afterMs)
     return host.problems('container-cut-off').map(({ code: _, ...facts }) => facts)
   }

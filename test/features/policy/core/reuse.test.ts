@@ -6,8 +6,8 @@ import type { LeaseRequest } from '../../../../src/core/addresses/lease.ts'
 import { parseReservedRange } from '../../../../src/core/addresses/reserve.ts'
 import type { TestHostOptions } from '../../../core/agent/harness.ts'
 import { addressOf } from '../../../core/fixtures.ts'
-import { linksReadEvent } from '../links.ts'
-import { runContainer, startHostPair, stopContainer, writtenRulesOf } from './hosts.ts'
+import { bridgeLinkSnapshotEvent } from '../links.ts'
+import { installedPolicyOf, runContainer, startHostPair, stopContainer } from './hosts.ts'
 
 /** `web.shop` has the address at first. */
 function reusing(more: TestHostOptions = {}) {
@@ -16,13 +16,15 @@ function reusing(more: TestHostOptions = {}) {
   const address = subnet.replace(/0\/\d+$/, '9')
   const start = (name: string, request: Partial<LeaseRequest> = {}) => {
     runContainer([cluster, host], name, { addresses: [addressOf(address)], ...request })
-    host.push(linksReadEvent({ ports: [{ name: 'port', mac: 'm', isVeth: true, siblings: [] }] }))
+    host.push(
+      bridgeLinkSnapshotEvent({ ports: [{ name: 'port', mac: 'm', isVeth: true, siblings: [] }] }),
+    )
   }
   start('web.shop')
   cluster.pass(60_000)
   return {
     start,
-    sides: () => writtenRulesOf(host, address)?.otherNetworks.addresses.length,
+    sides: () => installedPolicyOf(host, address)?.otherNetworks.addresses.length,
     stop(name = 'web.shop') {
       stopContainer(host, name)
       cluster.settle()
@@ -30,13 +32,13 @@ function reusing(more: TestHostOptions = {}) {
     restart(downMs = 0) {
       host.end()
       cluster.pass(downMs)
-      host.restart().push(linksReadEvent())
+      host.restart().push(bridgeLinkSnapshotEvent())
       cluster.connectAll()
       cluster.pass(600)
     },
     isHeldAfter(ms: number) {
       cluster.pass(ms)
-      return writtenRulesOf(host, address)?.isHeld
+      return installedPolicyOf(host, address)?.isHeld
     },
   }
 }

@@ -8,20 +8,20 @@ import type { SimulatedHost } from '../../../../simulations/sim/host.ts'
 import { simulate } from '../../../../simulations/sim/simulate.ts'
 import { leasesOf } from '../../../../simulations/sim/stored.ts'
 import { type FaultStormHooks, faultStormScenario } from '../../../../simulations/sim/storm.ts'
-import type { FeaturePartFactory } from '../../../../src/core/feature-part.ts'
+import type { FeatureComponentFactory } from '../../../../src/core/feature-part.ts'
 import type { Address } from '../../../../src/core/ip/address.ts'
 import { rulesAllowing } from '../../../../src/features/policy/core/isolation.ts'
 import { createPart } from '../../../../src/features/policy/core/projects.ts'
 import { seed as first } from '../../../seed.ts'
-import { linksReadEvent } from '../links.ts'
+import { bridgeLinkSnapshotEvent } from '../links.ts'
 import { describeNomadJob } from './hosts.ts'
 
 const rolloutMs = 60_000
 
 /** The simulator has no adapter that reads the bridge's ports. */
-const withLinks: FeaturePartFactory = (context, base) => {
+const withLinks: FeatureComponentFactory = (context, base) => {
   const part = createPart(context, base)
-  context.timer('links', () => part.handle(linksReadEvent())).dueIn(1)
+  context.timer('links', () => part.handle(bridgeLinkSnapshotEvent())).dueIn(1)
   return part
 }
 

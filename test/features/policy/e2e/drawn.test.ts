@@ -7,16 +7,16 @@ import { fc } from '../../../seed.ts'
 import {
   anyClusterStateSequence,
   connectionProbesFor,
-  podAddressesForSlot,
-  randomPodsMax,
+  maxGeneratedPods,
+  podAddressesForIndex,
 } from '../random-scenes.ts'
 import { isAllowedBySpec } from '../reference-evaluator.ts'
 import { PolicyTestbed } from '../stage.ts'
 
 test('packets pass exactly where the policies allow', () =>
   withLab('drawn', async (lab) => {
-    const places = Array.from({ length: randomPodsMax }, (_, slot) => ({
-      addresses: podAddressesForSlot(slot),
+    const places = Array.from({ length: maxGeneratedPods }, (_, slot) => ({
+      addresses: podAddressesForIndex(slot),
       node: slot % 2 ? (1 as const) : (0 as const),
     }))
     const stage = await PolicyTestbed.build(lab, places)

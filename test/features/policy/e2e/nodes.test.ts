@@ -6,7 +6,7 @@ import { ConnectivityTester } from '../../../../simulations/lab/connectivity-tes
 import {
   type ApiObject,
   FakeKubernetes,
-  type ResourcePlural,
+  type KubernetesResourcePlural,
 } from '../../../../simulations/lab/fake-kubernetes.ts'
 import { fetchProblems, shell, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
 import { manyIpBlocks, manyPorts } from '../sizes.ts'
@@ -28,7 +28,7 @@ test('Pods of two nodes', (t) =>
     const settings = { pool: '172.16.0.0/12', prefixLength: '22', isolate: 'policies' }
     await using first = await FakeKubernetes.start(h1, settings)
     await using second = await FakeKubernetes.start(h2, settings)
-    const put = <T extends ApiObject>(plural: ResourcePlural, objects: readonly T[]) =>
+    const put = <T extends ApiObject>(plural: KubernetesResourcePlural, objects: readonly T[]) =>
       Promise.all([first, second].map((api) => api.put(plural, objects)))
     await put(
       'nodes',

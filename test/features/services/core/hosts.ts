@@ -4,30 +4,30 @@ import { containerDnsNames } from '../../../../src/core/addresses/naming.ts'
 import type { Workload } from '../../../../src/core/addresses/workload.ts'
 import { flattenTableParts } from '../../../../src/core/kernel/tables/parts.ts'
 import type { Problem } from '../../../../src/core/note.ts'
-import { mixedHash } from '../../../../src/core/text/fnv1a.ts'
-import { servicesPartFactory } from '../../../../src/features/services/core/services.ts'
-import { lanTable, servicesTable } from '../../../../src/features/services/core/table.ts'
+import { fnv1aWithFinalizer } from '../../../../src/core/text/fnv1a.ts'
+import { servicesComponentFactory } from '../../../../src/features/services/core/services.ts'
+import { lanVipTable, servicesTable } from '../../../../src/features/services/core/table.ts'
 import {
   attachmentOf,
   formatAllocationResult,
   requestOf,
 } from '../../../core/addresses/allocator-fixture.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from '../../../core/agent/harness.ts'
-import { addressOf, nodesInOrder } from '../../../core/fixtures.ts'
+import { addressOf, nodesInIdOrder } from '../../../core/fixtures.ts'
 
-export const createPart = servicesPartFactory({
+export const createPart = servicesComponentFactory({
   mac: '02:00:00:00:00:01',
   absent: [],
   isolates: false,
 })
-export const serviceHostOptions = { parts: [createPart], tables: [servicesTable, lanTable] }
+export const serviceHostOptions = { parts: [createPart], tables: [servicesTable, lanVipTable] }
 
 export function startCluster(
   count: number,
   more: TestHostOptions = {},
 ): [TestCluster, TestHost, TestHost, TestHost] {
   const cluster = new TestCluster()
-  const hosts = nodesInOrder(count).map((node, at) => {
+  const hosts = nodesInIdOrder(count).map((node, at) => {
     const host = cluster.running(node, { ...serviceHostOptions, ...more, seeded: at > 0 })
     cluster.connectAll()
     cluster.pass(3_000)
@@ -124,7 +124,7 @@ export const problemsOf = (host: TestHost): Problem[] =>
  * of up to 65,536 addresses.
  */
 export function collidingServiceNames(count: number, project = 'shop'): string[] {
-  const hashOf = (at: number) => mixedHash(`0 s${at}/${project}`) % 65_536
+  const hashOf = (at: number) => fnv1aWithFinalizer(`0 s${at}/${project}`) % 65_536
   const found = [0]
   for (let at = 1; found.length < count; at += 1) if (hashOf(at) === hashOf(0)) found.push(at)
   return found.map((at) => `s${at}.${project}`)

@@ -4,8 +4,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Workload } from '../../../../src/core/addresses/workload.ts'
 import {
-  explicitAliases,
-  runtimeAddedHostname,
+  hostnameAddedByRuntime,
+  userDefinedAliases,
   workloadOf,
 } from '../../../../src/core/addresses/workload.ts'
 import {
@@ -110,9 +110,9 @@ test("services differ whenever their runtime's names do, and their names fit int
 test('a host name that the runtime has added as an alias does not name the service', () => {
   const id = '0123456789abcdef'
   const serviceWith = (...aliases: string[]) => {
-    const chosen = explicitAliases(aliases, { id, name: 'web' })
+    const chosen = userDefinedAliases(aliases, { id, name: 'web' })
     return serviceIdOf(
-      workloadOf({ name: 'web', aliases: chosen, hostname: runtimeAddedHostname(aliases, id) }),
+      workloadOf({ name: 'web', aliases: chosen, hostname: hostnameAddedByRuntime(aliases, id) }),
     )
   }
   assert.equal(serviceWith('0123456789ab', 'box'), 'web')

@@ -7,7 +7,7 @@ import { createPart as createDormant } from '../../../../src/features/services/c
 import { servicesTable } from '../../../../src/features/services/core/table.ts'
 import type { TestCluster, TestHost } from '../../../core/agent/harness.ts'
 import { addressOf, claimOf, poolOf, prefixOf, recordOf, testNode } from '../../../core/fixtures.ts'
-import { storedLines } from '../../../core/lists/stored-lines.ts'
+import { storedListLines } from '../../../core/lists/stored-lines.ts'
 import {
   collidingServiceNames,
   createPart,
@@ -128,7 +128,7 @@ describe('the address of a service', () => {
     runContainer(cluster, b, 'api.shop')
     runContainer(cluster, a, 'api.shop').stop()
     cluster.pass(2_000)
-    const listed = () => storedLines(a, a, 'services').join()
+    const listed = () => storedListLines(a, a, 'services').join()
     assert.match(listed(), /^api\/shop @/)
     passHours(cluster, 0.25)
     assert.equal(listed(), '')
@@ -441,6 +441,6 @@ describe('an agent', () => {
     assert.deepEqual(a.routes, ['172.31.192.0/18'])
     const { record } = a.agent.view().nodes.find(({ self }) => self) ?? {}
     assert.equal(record?.lists?.[0]?.root, listed)
-    assert.match(storedLines(a, a, 'services').join(), /^api\/shop /)
+    assert.match(storedListLines(a, a, 'services').join(), /^api\/shop /)
   })
 })

@@ -10,23 +10,23 @@
  * that can serve more of the address's services.
  *
  * A host never takes an address for which it sees answers, and each part of a split LAN can have its own holder. If the
- * agent stops, the kernel removes the address after `lanAddressLifetimeMs`.
+ * agent stops, the kernel removes the address after `lanVipLifetimeMs`.
  */
 
 import { type Address, compareAddresses } from '../../../../core/ip/address.ts'
 import type { Millis } from '../../../../core/step/rng.ts'
-import { isOwnershipConfirmed, type LanAddressOwnership } from '../listing.ts'
-import { type ForeignMachine, ForeignMachineTracker } from './foreign-machines.ts'
+import { isOwnershipConfirmed, type LanVipOwnership } from '../listing.ts'
+import { type ForeignVipHolder, ForeignVipHolderTracker } from './foreign-machines.ts'
 
 /** This host's candidacy for a LAN address. It exists while the host is on that LAN and has a ready container. */
-export interface LanAddressCandidacy {
+export interface LanVipCandidacy {
   readonly ifindex: number
   /** This host's own IP address on that LAN. `mac` is its MAC address there. */
   readonly host: Address
   readonly mac: string
   /** How many other hosts would take the address before this one. */
   readonly rank: number
-  readonly rivals: readonly CompetingLanNode[]
+  readonly rivals: readonly RivalVipCandidate[]
   /** True if another node could serve more of the services that share the address, and should take it over. */
   readonly hasSuccessor: boolean
   /**
@@ -38,10 +38,10 @@ export interface LanAddressCandidacy {
 }
 
 /** Another node that wants to hold the LAN address, according to the last record that it published. */
-export interface CompetingLanNode {
+export interface RivalVipCandidate {
   /** The node's MAC address on the LAN. Empty for an agent of version 0.2.0. */
   readonly mac: string
-  readonly tenure: LanAddressOwnership | undefined
+  readonly tenure: LanVipOwnership | undefined
   readonly takenAt: number
   /** The services for which the node has a ready container. */
   readonly served: readonly string[]
@@ -50,24 +50,24 @@ export interface CompetingLanNode {
 }
 
 /** What this host has seen on the LAN since the election's last step. */
-export interface LanObservation {
+export interface LanVipObservation {
   /** The MAC addresses of the machines that have answered for the address, or announced it. */
   readonly claims: readonly string[]
   /** True if a client on the LAN has used the address. Tracked only until the first use. */
   readonly isCalled: boolean
 }
 
-export interface LanElectionOutcome {
-  readonly tenure: LanAddressOwnership | undefined
+export interface LanVipElectionOutcome {
+  readonly tenure: LanVipOwnership | undefined
   /** When this host last took the address, in seconds since 1970, or 0. */
   readonly takenAt: number
-  readonly stranger: ForeignMachine | undefined
+  readonly stranger: ForeignVipHolder | undefined
 }
 
-export type LanElectionAction = 'probe' | 'announce' | 'hold' | 'release'
+export type LanVipElectionAction = 'probe' | 'announce' | 'hold' | 'release'
 
 /** The address's lifetime. The kernel removes the address unless the agent renews it in time. */
-export const lanAddressLifetimeMs = 20_000
+export const lanVipLifetimeMs = 20_000
 
 const renewMs = 5_000
 const observeMs = 250
@@ -107,14 +107,14 @@ const rejoinedMs = 10_000
 const handoverMs = 15_000
 const never = Number.NEGATIVE_INFINITY
 
-export class LanElection {
+export class LanVipElection {
   /** The interface on which the host has the address, or last had it. */
   ifindex: number
   /** When `step` must next be called. A change to this host's candidacy needs an earlier call. */
   dueAt: Millis = never
-  readonly #foreignMachines: ForeignMachineTracker
+  readonly #foreignMachines: ForeignVipHolderTracker
   readonly #wallOffsetMs: number
-  #tenure: LanAddressOwnership | undefined
+  #tenure: LanVipOwnership | undefined
   #takenAt: number
   #probedAt: Millis = never
   /** When the first of the unanswered probes was sent. */
@@ -135,17 +135,17 @@ export class LanElection {
    * `earlier` is the election's outcome from before the agent restarted. Its `tenure` is set only if the host still has
    * the address.
    */
-  constructor(earlier: LanElectionOutcome & Record<'ifindex' | 'wallMs', number>, now: Millis) {
+  constructor(earlier: LanVipElectionOutcome & Record<'ifindex' | 'wallMs', number>, now: Millis) {
     this.ifindex = earlier.ifindex
     this.#tenure = earlier.tenure
     this.#takenAt = earlier.takenAt
     this.#wallOffsetMs = earlier.wallMs - now
-    this.#foreignMachines = new ForeignMachineTracker(earlier.stranger?.mac, now)
+    this.#foreignMachines = new ForeignVipHolderTracker(earlier.stranger?.mac, now)
     this.#cutOffAt = now
     this.#renewedAt = now - renewMs
   }
 
-  outcome(now: Millis): LanElectionOutcome {
+  outcome(now: Millis): LanVipElectionOutcome {
     return {
       tenure: this.#tenure,
       takenAt: this.#takenAt,
@@ -158,18 +158,17 @@ export class LanElection {
    * installed.
    */
   step(
-    candidacy: LanAddressCandidacy | undefined,
-    observation: LanObservation | undefined,
+    candidacy: LanVipCandidacy | undefined,
+    observation: LanVipObservation | undefined,
     now: Millis,
-  ): LanElectionAction[] {
+  ): LanVipElectionAction[] {
     this.dueAt = now + observeMs
     if (!candidacy || !observation || now > this.#probedAt + burst.validMs) this.#burstProbes = 0
     if (!candidacy || !observation) this.#silentSince = undefined
     if (this.#tenure && !candidacy) this.#heldAt = now
     // Give up the address if we are no longer a candidate on this interface, or did not renew it in time. If the agent
     // was paused for that long, another host may have taken it.
-    const isLost =
-      candidacy?.ifindex !== this.ifindex || now >= this.#renewedAt + lanAddressLifetimeMs
+    const isLost = candidacy?.ifindex !== this.ifindex || now >= this.#renewedAt + lanVipLifetimeMs
     if (this.#tenure && isLost) return this.#release()
     if (!candidacy) return []
     this.#follow(candidacy, now)
@@ -177,7 +176,7 @@ export class LanElection {
     return observation ? this.#standBy(candidacy, observation, now) : []
   }
 
-  #follow(candidacy: LanAddressCandidacy, now: Millis): void {
+  #follow(candidacy: LanVipCandidacy, now: Millis): void {
     const rivals = candidacy.rivals
       .map(
         ({ tenure, takenAt, served, isAway }) => `${tenure?.since} ${takenAt} ${served} ${isAway}`,
@@ -195,10 +194,10 @@ export class LanElection {
   }
 
   #standBy(
-    candidacy: LanAddressCandidacy,
-    { claims }: LanObservation,
+    candidacy: LanVipCandidacy,
+    { claims }: LanVipObservation,
     now: Millis,
-  ): LanElectionAction[] {
+  ): LanVipElectionAction[] {
     const stranger = this.#foreignMachines.among(claims, candidacy, now)
     if (stranger) this.#foreignMachines.heard(stranger, now)
     const isBarred = !candidacy.mayTake || this.#foreignMachines.hasOne(now)
@@ -221,14 +220,14 @@ export class LanElection {
     return this.#afterBurst(() => this.#take(candidacy, now), now)
   }
 
-  #stateOf(candidacy: LanAddressCandidacy, now: Millis): 'held' | 'vacated' | 'unheld' | 'new' {
+  #stateOf(candidacy: LanVipCandidacy, now: Millis): 'held' | 'vacated' | 'unheld' | 'new' {
     if (holdersOf(candidacy).length > 0) return 'held'
     if (now < this.#heldAt + vacatedMs) return 'vacated'
     const wasTaken = this.#takenAt > 0 || candidacy.rivals.some(({ takenAt }) => takenAt > 0)
     return wasTaken ? 'unheld' : 'new'
   }
 
-  #take(candidacy: LanAddressCandidacy, now: Millis): LanElectionAction[] {
+  #take(candidacy: LanVipCandidacy, now: Millis): LanVipElectionAction[] {
     const { host, rivals } = candidacy
     const isGivenUp =
       this.#stateOf(candidacy, now) === 'vacated' && rivals.every(({ tenure }) => !tenure)
@@ -240,20 +239,20 @@ export class LanElection {
     return ['hold', this.#announce(now)]
   }
 
-  #confirm({ host, rivals, isCutOff }: LanAddressCandidacy, now: Millis): void {
+  #confirm({ host, rivals, isCutOff }: LanVipCandidacy, now: Millis): void {
     const after = rivals.map(({ tenure }) => (tenure?.since ?? 0) + 1)
     this.#tenure = { since: Math.max(1, this.#secondsAt(now), ...after), host, wasCutOff: isCutOff }
     this.#isCalled = false
   }
 
   #hold(
-    candidacy: LanAddressCandidacy,
+    candidacy: LanVipCandidacy,
     {
       tenure: before,
       observation,
-    }: { tenure: LanAddressOwnership; observation: LanObservation | undefined },
+    }: { tenure: LanVipOwnership; observation: LanVipObservation | undefined },
     now: Millis,
-  ): LanElectionAction[] {
+  ): LanVipElectionAction[] {
     const { host, isCutOff, hasSuccessor } = candidacy
     const wasCutOff =
       isCutOff ||
@@ -277,8 +276,8 @@ export class LanElection {
    * the LAN is split, each part keeps its own holder.
    */
   #mustYield(
-    candidacy: LanAddressCandidacy,
-    { tenure, observation }: { tenure: LanAddressOwnership; observation: LanObservation },
+    candidacy: LanVipCandidacy,
+    { tenure, observation }: { tenure: LanVipOwnership; observation: LanVipObservation },
     now: Millis,
   ): boolean {
     // Ignore our own MAC address, because some switches send a host's broadcasts back to it.
@@ -301,7 +300,7 @@ export class LanElection {
     return true
   }
 
-  #defend(candidacy: LanAddressCandidacy, now: Millis): LanElectionAction[] {
+  #defend(candidacy: LanVipCandidacy, now: Millis): LanVipElectionAction[] {
     const isContested = this.#conflictSince !== undefined || holdersOf(candidacy).length > 0
     if (now < this.#announceAt)
       return this.#probeAfter(isContested ? probeMs.answered : probeMs.holding, now)
@@ -311,14 +310,14 @@ export class LanElection {
     }, now)
   }
 
-  #afterBurst(then: () => LanElectionAction[], now: Millis): LanElectionAction[] {
+  #afterBurst(then: () => LanVipElectionAction[], now: Millis): LanVipElectionAction[] {
     if (this.#burstProbes >= burst.probes && now >= this.#probedAt + burst.pauseMs) return then()
     const moves = this.#probeAfter(burst.pauseMs, now)
     this.#burstProbes += moves.length
     return moves
   }
 
-  #probeAfter(pauseMs: Millis, now: Millis): LanElectionAction[] {
+  #probeAfter(pauseMs: Millis, now: Millis): LanVipElectionAction[] {
     const isDue = now >= this.#probedAt + pauseMs
     if (isDue) {
       this.#probedAt = now
@@ -328,7 +327,7 @@ export class LanElection {
     return isDue ? ['probe'] : []
   }
 
-  #announce(now: Millis): LanElectionAction {
+  #announce(now: Millis): LanVipElectionAction {
     this.#announceAt = now + announceMs[this.#announcements === 0 ? 'second' : 'later']
     this.#announcements += 1
     this.#burstProbes = 0
@@ -336,7 +335,7 @@ export class LanElection {
     return 'announce'
   }
 
-  #release(): LanElectionAction[] {
+  #release(): LanVipElectionAction[] {
     this.#tenure = undefined
     this.#silentSince = undefined
     this.#burstProbes = 0
@@ -349,14 +348,14 @@ export class LanElection {
   }
 }
 
-const holdersOf = ({ rivals }: LanAddressCandidacy): LanAddressOwnership[] =>
+const holdersOf = ({ rivals }: LanVipCandidacy): LanVipOwnership[] =>
   rivals.flatMap(({ tenure, isAway }) => (tenure && !isAway ? tenure : []))
 
 /**
  * Decides between two hosts that hold the same address, in favour of the host that clients most likely use. That is a
  * host that never lost contact with the cluster, or else the more recent holder. Returns true if `a` wins.
  */
-const isBetter = (a: LanAddressOwnership, b: LanAddressOwnership): boolean =>
+const isBetter = (a: LanVipOwnership, b: LanVipOwnership): boolean =>
   (Number(a.wasCutOff) - Number(b.wasCutOff) ||
     b.since - a.since ||
     compareAddresses(a.host, b.host)) < 0

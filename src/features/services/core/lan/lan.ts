@@ -1,10 +1,10 @@
 /**
- * Manages the floating LAN addresses that this host's containers request. Plans how to handle each, and maintains the
- * nftables table used to probe them.
+ * Manages the floating LAN addresses (virtual IPs, or VIPs) that this host's containers request. Plans how to handle
+ * each, and maintains the nftables table used to probe them.
  */
 
 import type { Base } from '../../../../core/feature-part.ts'
-import { tableResource } from '../../../../core/host/firewall.ts'
+import { nftTableResource } from '../../../../core/host/firewall.ts'
 import { type Address, addressBits, includesAddress } from '../../../../core/ip/address.ts'
 import type { HostAddress } from '../../../../core/kernel/route.ts'
 import type { Problem } from '../../../../core/note.ts'
@@ -15,16 +15,16 @@ import type { ServiceDirectory } from '../directory.ts'
 import { compareByLastUse, isOwnershipConfirmed, type ServiceListing } from '../listing.ts'
 import type { LocalServiceContainer } from '../own-containers.ts'
 import type { ServiceRuleInputs } from '../rules.ts'
-import { lanTable, type RevisionedTableState } from '../table.ts'
-import type { LanAddressCandidacy, LanElectionOutcome } from './election.ts'
-import { findHostAddressOnLan, whyLanAddressReserved } from './place.ts'
-import { type LanAddressPlan, lanAddressRefusal, planLanAddress } from './plan.ts'
-import { buildLanProbeRules, type ProbedLanAddress } from './probe-rules.ts'
-import { LanRequestIndex, type PublishedLanRequest } from './requests.ts'
+import { lanVipTable, type RevisionedTableState } from '../table.ts'
+import type { LanVipCandidacy, LanVipElectionOutcome } from './election.ts'
+import { findHostAddressOnLan, whyLanVipIsReserved } from './place.ts'
+import { type LanVipPlan, lanVipRefusedProblem, planLanVip } from './plan.ts'
+import { buildLanVipProbeRules, type ProbedLanVip } from './probe-rules.ts'
+import { LanVipRequestIndex, type PublishedLanVipRequest } from './requests.ts'
 
 export type LanEvent =
   /** The election outcomes, indexed by LAN address. */
-  | { readonly type: 'lan-elected'; readonly outcomes: ReadonlyMap<string, LanElectionOutcome> }
+  | { readonly type: 'lan-elected'; readonly outcomes: ReadonlyMap<string, LanVipElectionOutcome> }
   | ({ readonly type: 'lan-read' } & LanFacts)
   /** Lists the containers whose replies to LAN clients are dropped. */
   | { readonly type: 'lan-answers-checked'; readonly dropped: readonly Address[] }
@@ -37,15 +37,15 @@ export interface LanFacts {
 }
 
 /** The input for electing the host that holds one LAN address. */
-export interface LanElectionInput {
+export interface LanVipElectionInput {
   readonly address: Address
-  readonly candidacy: LanAddressCandidacy | undefined
+  readonly candidacy: LanVipCandidacy | undefined
   /** The state from which a new election starts, as left by the previous run. */
-  readonly earlier: LanElectionOutcome & { readonly ifindex: number }
+  readonly earlier: LanVipElectionOutcome & { readonly ifindex: number }
 }
 
 /** A test connection that takes the same path as a connection from a LAN client. */
-export interface LanReplyCheck {
+export interface LanVipReachabilityCheck {
   readonly address: Address
   readonly port: number
   readonly from: Address
@@ -57,8 +57,8 @@ export interface LanReplyCheck {
  */
 const discardPort = 9
 
-export class LanAddresses {
-  readonly requests: LanRequestIndex
+export class LanVipManager {
+  readonly requests: LanVipRequestIndex
   readonly #context: Context
   readonly #base: Base
   readonly #directory: ServiceDirectory
@@ -67,27 +67,27 @@ export class LanAddresses {
    * address.
    */
   readonly #added = new Map<string, Address>()
-  #outcomes: ReadonlyMap<string, LanElectionOutcome>
+  #outcomes: ReadonlyMap<string, LanVipElectionOutcome>
   #facts: LanFacts = { macs: new Map(), gateways: [] }
   #dropped: readonly Address[] = []
   #containers: readonly LocalServiceContainer[] = []
-  #plans: readonly LanAddressPlan[] = []
+  #plans: readonly LanVipPlan[] = []
   /** The desired nftables table for probing LAN addresses. Undefined until `review` first runs. */
   #table:
-    | { readonly probed: readonly ProbedLanAddress[]; readonly state: RevisionedTableState }
+    | { readonly probed: readonly ProbedLanVip[]; readonly state: RevisionedTableState }
     | undefined
 
   constructor(context: Context, base: Base, directory: ServiceDirectory) {
     this.#context = context
     this.#base = base
     this.#directory = directory
-    this.requests = new LanRequestIndex(context, base, directory)
+    this.requests = new LanVipRequestIndex(context, base, directory)
     const stored = directory.listingsOf(context.config.self)
     this.#outcomes = outcomesIn(stored)
     for (const { address, tenure } of stored.flatMap(({ lan }) => lan))
       if (tenure) this.#added.set(address.text, address)
     base.kernel.keepTable({
-      ...tableResource(context, lanTable, () => {
+      ...nftTableResource(context, lanVipTable, () => {
         if (base.kernel.isPurged || this.#table?.probed.length === 0) return undefined
         return this.#table?.state ?? 'undecided'
       }),
@@ -127,7 +127,7 @@ export class LanAddresses {
     }))
   }
 
-  get answerChecks(): LanReplyCheck[] {
+  get answerChecks(): LanVipReachabilityCheck[] {
     return this.#plans.flatMap(({ forwards, candidacy }) => {
       const from = candidacy?.host
       // Skip IPv6. The check looks for replies dropped by rp_filter, which exists only for IPv4.
@@ -154,7 +154,7 @@ export class LanAddresses {
    *
    * `guarded` lists the addresses whose firewall rules are installed. It is undefined if no rules can be installed.
    */
-  contests(guarded: readonly Address[] | undefined): LanElectionInput[] {
+  contests(guarded: readonly Address[] | undefined): LanVipElectionInput[] {
     const { liveness, cluster } = this.#base
     const isCutOff = 2 * liveness.missed.size >= cluster.records.size && liveness.missed.size > 0
     const { held } = this
@@ -205,18 +205,18 @@ export class LanAddresses {
     return !isEqual(before, listed())
   }
 
-  #planFor(address: Address, published: readonly PublishedLanRequest[]): LanAddressPlan {
+  #planFor(address: Address, published: readonly PublishedLanVipRequest[]): LanVipPlan {
     const containers = this.#containers.filter((each) =>
       includesAddress(addressesOf(each), address),
     )
     const cause = this.#whyNever(address)
     if (cause) {
-      const problems = [lanAddressRefusal(address, containers, cause)]
+      const problems = [lanVipRefusedProblem(address, containers, cause)]
       return { address, requests: new Map(), forwards: [], candidacy: undefined, problems }
     }
     const place = findHostAddressOnLan(this.#base, address)
     const mac = place && this.#facts.macs.get(place.ifindex)
-    return planLanAddress(
+    return planLanVip(
       { address, containers, published, place, mac, outcome: this.#outcomes.get(address.text) },
       { context: this.#context, base: this.#base, requests: this.requests },
     )
@@ -226,11 +226,11 @@ export class LanAddresses {
     if (this.#isHostAddress(address)) return 'this host has it for another purpose'
     if (!this.#context.config.pools.some(({ prefix }) => prefix.family === address.family))
       return `the cluster has no IPv${address.family} pool`
-    return whyLanAddressReserved(this.#base, address, this.#facts.gateways)
+    return whyLanVipIsReserved(this.#base, address, this.#facts.gateways)
   }
 
   #updateTable(): void {
-    const probed = this.#plans.flatMap(({ address, candidacy }): ProbedLanAddress | [] => {
+    const probed = this.#plans.flatMap(({ address, candidacy }): ProbedLanVip | [] => {
       if (!candidacy) return []
       const { ifindex, host } = candidacy
       const { tenure } = this.#outcomes.get(address.text) ?? {}
@@ -239,10 +239,10 @@ export class LanAddresses {
     })
     if (isEqual(probed, this.#table?.probed)) return
     const revision = (this.#table?.state.revision ?? 0) + 1
-    this.#table = { probed, state: { revision, contents: buildLanProbeRules(probed) } }
+    this.#table = { probed, state: { revision, contents: buildLanVipProbeRules(probed) } }
   }
 
-  #planAt({ text }: Address): LanAddressPlan | undefined {
+  #planAt({ text }: Address): LanVipPlan | undefined {
     return this.#plans.find(({ address }) => address.text === text)
   }
 
@@ -265,8 +265,8 @@ const distinct = (all: readonly Address[]): Address[] => [
   ...new Map(all.map((address) => [address.text, address])).values(),
 ]
 
-function outcomesIn(listings: readonly ServiceListing[]): Map<string, LanElectionOutcome> {
-  const outcomes = new Map<string, LanElectionOutcome>()
+function outcomesIn(listings: readonly ServiceListing[]): Map<string, LanVipElectionOutcome> {
+  const outcomes = new Map<string, LanVipElectionOutcome>()
   // If several services request the same address, take its state from the service that had containers most recently.
   for (const { address, takenAt, stranger: mac } of listings
     .toSorted(compareByLastUse)

@@ -10,26 +10,26 @@ import type { Problem } from '../../../../core/note.ts'
 import type { NodeId } from '../../../../core/records/record.ts'
 import type { Context } from '../../../../core/step/context.ts'
 import { compareStrings } from '../../../../core/text/order.ts'
-import { describeAddressGracePeriod, serviceDisplayName } from '../labels.ts'
-import type { LanAddressRequest } from '../listing.ts'
+import { describeAddressReservation, serviceDisplayName } from '../labels.ts'
+import type { LanVipRequest } from '../listing.ts'
 import { type LocalServiceContainer, readyAddresses } from '../own-containers.ts'
-import type { CompetingLanNode, LanAddressCandidacy, LanElectionOutcome } from './election.ts'
-import type { LanRequestIndex, PublishedLanRequest } from './requests.ts'
+import type { LanVipCandidacy, LanVipElectionOutcome, RivalVipCandidate } from './election.ts'
+import type { LanVipRequestIndex, PublishedLanVipRequest } from './requests.ts'
 import {
-  compareHostsByServices,
-  type LanAddressRequester,
-  type LanAddressSharing,
-  requestSeniorityOf,
-  resolveLanAddressSharing,
+  allocateLanVipPorts,
+  compareVipHolderCandidates,
+  type LanVipPortAllocation,
+  type LanVipRequester,
+  vipRequestTimestampsOf,
 } from './sharing.ts'
 
-export interface LanAddressPlan {
+export interface LanVipPlan {
   readonly address: Address
   /** This node's requests for the address, indexed by service. */
-  readonly requests: ReadonlyMap<string, LanAddressRequest>
+  readonly requests: ReadonlyMap<string, LanVipRequest>
   /** The services that this host serves while it holds the address. */
   readonly forwards: readonly LanPortForward[]
-  readonly candidacy: Omit<LanAddressCandidacy, 'isCutOff'> | undefined
+  readonly candidacy: Omit<LanVipCandidacy, 'isCutOff'> | undefined
   readonly problems: readonly Problem[]
 }
 
@@ -39,29 +39,29 @@ export interface LanPortForward {
   readonly targets: readonly Address[]
 }
 
-export interface LanPlanInput {
+export interface LanVipPlanInput {
   readonly address: Address
   /** This host's containers whose labels name the address, the oldest first. */
   readonly containers: readonly LocalServiceContainer[]
-  readonly published: readonly PublishedLanRequest[]
+  readonly published: readonly PublishedLanVipRequest[]
   readonly place: HostAddress | undefined
   /** This host's MAC address on the LAN. Undefined until the interface has been read. */
   readonly mac: string | undefined
-  readonly outcome: LanElectionOutcome | undefined
+  readonly outcome: LanVipElectionOutcome | undefined
 }
 
 interface PlanDeps {
   readonly context: Context
   readonly base: Base
-  readonly requests: LanRequestIndex
+  readonly requests: LanVipRequestIndex
 }
 
-interface Contender extends CompetingLanNode {
+interface Contender extends RivalVipCandidate {
   readonly node: NodeId
   readonly isAlive: boolean
 }
 
-export function planLanAddress(situation: LanPlanInput, deps: PlanDeps): LanAddressPlan {
+export function planLanVip(situation: LanVipPlanInput, deps: PlanDeps): LanVipPlan {
   const { address, containers, published, place } = situation
   const { self } = deps.context.config
   const byService = Map.groupBy(containers, ({ service }) => service)
@@ -70,7 +70,7 @@ export function planLanAddress(situation: LanPlanInput, deps: PlanDeps): LanAddr
   const withOwner = new Set(
     published.flatMap(({ node, service }) => (service === owner?.service ? node : [])),
   )
-  const isBesideOwner = ({ service }: LanAddressRequester) =>
+  const isBesideOwner = ({ service }: LanVipRequester) =>
     requests.has(owner?.service ?? '') ||
     withOwner.has(self) ||
     published.some((each) => each.service === service && withOwner.has(each.node))
@@ -86,7 +86,7 @@ export function planLanAddress(situation: LanPlanInput, deps: PlanDeps): LanAddr
   // node that is best suited to.
   const [best = []] = (holders.length > 0 ? holders : [...present, { served }])
     .map((each) => each.served)
-    .sort((a, b) => compareHostsByServices(sharing, { a, b }))
+    .sort((a, b) => compareVipHolderCandidates(sharing, { a, b }))
   const stranger = strangerCause(situation, deps)
   const causeFor = (service: string, own: readonly LocalServiceContainer[]): string | undefined => {
     const clash = sharing.clashes.get(service)
@@ -100,7 +100,7 @@ export function planLanAddress(situation: LanPlanInput, deps: PlanDeps): LanAddr
   }
   const problems = [...byService].flatMap(([service, own]) => {
     const cause = causeFor(service, own)
-    return cause ? lanAddressRefusal(address, own, cause) : []
+    return cause ? lanVipRefusedProblem(address, own, cause) : []
   })
   const candidacy =
     place && forwards.length > 0
@@ -116,7 +116,7 @@ export function planLanAddress(situation: LanPlanInput, deps: PlanDeps): LanAddr
   return { address, requests, forwards, candidacy, problems }
 }
 
-export const lanAddressRefusal = (
+export const lanVipRefusedProblem = (
   address: Address,
   [container]: readonly LocalServiceContainer[],
   cause: string,
@@ -128,14 +128,14 @@ export const lanAddressRefusal = (
 })
 
 function ownRequests(
-  { address, containers, published, place, mac, outcome }: LanPlanInput,
+  { address, containers, published, place, mac, outcome }: LanVipPlanInput,
   { context, requests: all }: PlanDeps,
-): Pick<LanAddressPlan, 'requests'> & { sharing: LanAddressSharing } {
+): Pick<LanVipPlan, 'requests'> & { sharing: LanVipPortAllocation } {
   const { self } = context.config
-  const requests = new Map<string, LanAddressRequest>()
+  const requests = new Map<string, LanVipRequest>()
   // Treat this node's published requests as not running, because they may be out of date. The loop below adds a current
   // request for each service that runs here.
-  const applicants: LanAddressRequester[] = published
+  const applicants: LanVipRequester[] = published
     .filter(({ node }) => all.keepsPlace(node))
     .map((each) => (each.node === self ? { ...each, isRunning: false } : each))
   for (const [service, own] of Map.groupBy(containers, (each) => each.service)) {
@@ -148,7 +148,7 @@ function ownRequests(
       .flatMap((each) => (each.address.text === address.text ? each.ports : []))
     const request = {
       address,
-      ...requestSeniorityOf(service, applicants, Math.floor(context.wallMs / 1_000)),
+      ...vipRequestTimestampsOf(service, applicants, Math.floor(context.wallMs / 1_000)),
       ports: [...new Map(ports.map((port) => [formatPortWithProtocol(port), port])).values()],
       mac: mac ?? old?.mac ?? '',
       takenAt: outcome?.takenAt ?? 0,
@@ -157,11 +157,11 @@ function ownRequests(
     requests.set(service, request)
     applicants.push({ ...request, service, isRunning: true })
   }
-  return { requests, sharing: resolveLanAddressSharing(applicants) }
+  return { requests, sharing: allocateLanVipPorts(applicants) }
 }
 
 function contendersIn(
-  published: readonly PublishedLanRequest[],
+  published: readonly PublishedLanVipRequest[],
   { context, base, requests }: PlanDeps,
 ): Contender[] {
   const others = published.filter(({ node }) => node !== context.config.self)
@@ -179,24 +179,24 @@ function contendersIn(
 function turnOf(
   { self, served }: { self: NodeId; served: readonly string[] },
   contenders: readonly Contender[],
-  sharing: LanAddressSharing,
-): Pick<LanAddressCandidacy, 'rank' | 'hasSuccessor'> {
+  sharing: LanVipPortAllocation,
+): Pick<LanVipCandidacy, 'rank' | 'hasSuccessor'> {
   const waiting = contenders.filter(({ isAlive, tenure }) => isAlive && !tenure)
   const compared = (other: Contender) =>
-    compareHostsByServices(sharing, { a: other.served, b: served })
+    compareVipHolderCandidates(sharing, { a: other.served, b: served })
   return {
     rank: waiting.filter((each) => (compared(each) || compareStrings(each.node, self)) < 0).length,
     hasSuccessor: waiting.some((each) => compared(each) < 0),
   }
 }
 
-const ownerCause = ({ service, isRunning }: LanAddressRequester, where: string): string =>
+const ownerCause = ({ service, isRunning }: LanVipRequester, where: string): string =>
   isRunning
     ? `the service ${serviceDisplayName(service)} has it ${where}`
-    : describeAddressGracePeriod(service)
+    : describeAddressReservation(service)
 
 function strangerCause(
-  { outcome, published }: LanPlanInput,
+  { outcome, published }: LanVipPlanInput,
   { context, base }: PlanDeps,
 ): string | undefined {
   if (outcome?.stranger) {

@@ -7,13 +7,13 @@
 import { type Address, address as addressOf } from '../../../../core/ip/address.ts'
 import {
   isInterfaceNameUsableInRules,
+  type NftTableChain,
+  type NftTableContents,
+  type NftTableObjects,
   nftFamilyKeyword,
-  type TableChain,
-  type TableContents,
-  type TableObjects,
 } from '../../../../core/kernel/tables/table.ts'
 
-export interface ProbedLanAddress {
+export interface ProbedLanVip {
   readonly address: Address
   /** This host's own address on that LAN. */
   readonly host: Address
@@ -38,7 +38,7 @@ export const macSetName = (kind: MacAddressSetKind, { family, value }: Address):
  * Placeholders come from ranges that no neighbour uses. An IPv6 placeholder has the same multicast group and checksum
  * as the real address, because the rule corrects neither.
  */
-export function placeholderAddressOf(
+export function probePlaceholderAddressOf(
   { family, value }: Address,
   use: 'probe' | 'announce',
 ): Address {
@@ -49,7 +49,7 @@ export function placeholderAddressOf(
   return addressOf(6, draft | (balance << 32n))
 }
 
-export function buildLanProbeRules(all: readonly ProbedLanAddress[]): TableContents {
+export function buildLanVipProbeRules(all: readonly ProbedLanVip[]): NftTableContents {
   const four = all.filter(({ address }) => address.family === 4)
   const six = all.filter(({ address }) => address.family === 6)
   const calls = all.map((each) => {
@@ -74,7 +74,7 @@ export function buildLanProbeRules(all: readonly ProbedLanAddress[]): TableConte
   }
 }
 
-function arpInput(probed: ProbedLanAddress): string[] {
+function arpInput(probed: ProbedLanVip): string[] {
   const { address, isMuted } = probed
   const request = `arp daddr ip ${address.text} arp operation request`
   return [
@@ -90,10 +90,10 @@ function arpInput(probed: ProbedLanAddress): string[] {
  * Rewrites ARP requests into probes and announcements. Probes use the host's address as sender, because 0.0.0.0 would
  * look like a conflict to a machine that is probing the address too (RFC 5227).
  */
-function arpOutput(probed: ProbedLanAddress): string[] {
+function arpOutput(probed: ProbedLanVip): string[] {
   const { address, host } = probed
   const rewrite = (use: 'probe' | 'announce', sender: Address) =>
-    `${on('oif', probed)} arp daddr ip ${placeholderAddressOf(address, use).text} arp saddr ip set ${sender.text} arp daddr ip set ${address.text}`
+    `${on('oif', probed)} arp daddr ip ${probePlaceholderAddressOf(address, use).text} arp saddr ip set ${sender.text} arp daddr ip set ${address.text}`
   return [rewrite('probe', host), rewrite('announce', address)]
 }
 
@@ -101,7 +101,7 @@ function arpOutput(probed: ProbedLanAddress): string[] {
 const target = '@th,64,128'
 const hexOf = ({ value }: Address): string => `0x${value.toString(16).padStart(32, '0')}`
 
-function discoveryInput(probed: ProbedLanAddress): string[] {
+function discoveryInput(probed: ProbedLanVip): string[] {
   const about = (type: string) =>
     `icmpv6 type nd-neighbor-${type} ${on('iif', probed)} ${target} ${hexOf(probed.address)}`
   return [
@@ -111,10 +111,10 @@ function discoveryInput(probed: ProbedLanAddress): string[] {
   ]
 }
 
-function discoveryOutput(probed: ProbedLanAddress): string[] {
+function discoveryOutput(probed: ProbedLanVip): string[] {
   const { address } = probed
   const rewrite = (use: 'probe' | 'announce') =>
-    `icmpv6 type nd-neighbor-solicit ${on('oif', probed)} ${target} ${hexOf(placeholderAddressOf(address, use))} ${target} set ${hexOf(address)}`
+    `icmpv6 type nd-neighbor-solicit ${on('oif', probed)} ${target} ${hexOf(probePlaceholderAddressOf(address, use))} ${target} set ${hexOf(address)}`
   // Turns the solicitation into an advertisement with the Override flag. The reserved bits `ddff` keep the checksum
   // valid.
   const advertise = '@th,0,8 set 0x88 @th,32,32 set 0x2000ddff @th,192,8 set 0x02'
@@ -125,16 +125,13 @@ function discoveryOutput(probed: ProbedLanAddress): string[] {
  * Matches the interface by name if possible. A saved ruleset that uses an index cannot be loaded before the interface
  * exists.
  */
-const on = (side: 'iif' | 'oif', { link, ifindex }: ProbedLanAddress): string =>
+const on = (side: 'iif' | 'oif', { link, ifindex }: ProbedLanVip): string =>
   isInterfaceNameUsableInRules(link) ? `${side}name "${link}"` : `${side} ${ifindex}`
 
-const collect = (
-  kind: MacAddressSetKind,
-  { address }: ProbedLanAddress,
-  mac = 'ether saddr',
-): string => `update @${macSetName(kind, address)} { ${mac} }`
+const collect = (kind: MacAddressSetKind, { address }: ProbedLanVip, mac = 'ether saddr'): string =>
+  `update @${macSetName(kind, address)} { ${mac} }`
 
-const setsOf = (kind: MacAddressSetKind, all: readonly ProbedLanAddress[]): TableObjects['sets'] =>
+const setsOf = (kind: MacAddressSetKind, all: readonly ProbedLanVip[]): NftTableObjects['sets'] =>
   all.map(({ address }) => ({
     name: macSetName(kind, address),
     type: `type ether_addr; size 1024; flags dynamic, timeout; timeout ${macSetTimeoutMs / 1_000}s`,
@@ -147,7 +144,7 @@ const setsOf = (kind: MacAddressSetKind, all: readonly ProbedLanAddress[]): Tabl
  */
 const priorities = { prerouting: -190, input: -310, output: -310 }
 
-const chain = (hook: keyof typeof priorities, rules: readonly string[]): TableChain[] =>
+const chain = (hook: keyof typeof priorities, rules: readonly string[]): NftTableChain[] =>
   rules.length > 0
     ? [{ name: hook, base: `type filter hook ${hook} priority ${priorities[hook]}`, rules }]
     : []

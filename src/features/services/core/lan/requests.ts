@@ -11,24 +11,24 @@ import type { Context } from '../../../../core/step/context.ts'
 import type { Millis } from '../../../../core/step/rng.ts'
 import type { ServiceDirectory } from '../directory.ts'
 import {
-  type LanAddressOffer,
-  type LanAddressRequest,
+  emptyServiceGraceSeconds,
+  type LanVipRequest,
+  type OfferToHoldLanVip,
   type ServiceListing,
-  serviceGraceSeconds,
 } from '../listing.ts'
-import { lanAddressLifetimeMs } from './election.ts'
-import type { LanAddressRequester } from './sharing.ts'
+import { lanVipLifetimeMs } from './election.ts'
+import type { LanVipRequester } from './sharing.ts'
 
-export interface PublishedLanRequest extends LanAddressRequest, LanAddressRequester {
+export interface PublishedLanVipRequest extends LanVipRequest, LanVipRequester {
   readonly node: NodeId
-  readonly offer: LanAddressOffer | undefined
+  readonly offer: OfferToHoldLanVip | undefined
 }
 
 const allPorts = (['tcp', 'udp', 'sctp'] as const).map(
   (protocol): PortRange => ({ kind: 'range', protocol, first: 1, last: 65_535 }),
 )
 
-export class LanRequestIndex {
+export class LanVipRequestIndex {
   readonly #context: Context
   readonly #base: Base
   readonly #directory: ServiceDirectory
@@ -44,7 +44,7 @@ export class LanRequestIndex {
   /** The next time at which a LAN address held by a stopped agent expires. */
   get expiryAt(): Millis {
     const missed = this.#services.size > 0 ? [...this.#base.liveness.missed.values()] : []
-    const ends = missed.map(({ since }) => since + lanAddressLifetimeMs)
+    const ends = missed.map(({ since }) => since + lanVipLifetimeMs)
     return Math.min(...ends.filter((at) => at > this.#context.now))
   }
 
@@ -59,7 +59,7 @@ export class LanRequestIndex {
    * Groups the requests by address. Nodes at other sites (separated from this host by NAT) are left out, because their
    * LANs may use the same addresses.
    */
-  byAddress(): Map<string, PublishedLanRequest[]> {
+  byAddress(): Map<string, PublishedLanVipRequest[]> {
     const { cluster, own } = this.#base
     const isHere = (node: NodeId) =>
       node === this.#context.config.self ||
@@ -75,12 +75,12 @@ export class LanRequestIndex {
    * been down long enough for the address to expire.
    */
   isAway(node: NodeId): boolean {
-    return isHostGone(this.#base.liveness.of(node)) || this.#isDownFor(node, lanAddressLifetimeMs)
+    return isHostGone(this.#base.liveness.of(node)) || this.#isDownFor(node, lanVipLifetimeMs)
   }
 
   /** False once the node has been down for so long that its services' requests lose their priority. */
   keepsPlace(node: NodeId): boolean {
-    return !this.#isDownFor(node, 1_000 * serviceGraceSeconds)
+    return !this.#isDownFor(node, 1_000 * emptyServiceGraceSeconds)
   }
 
   #isDownFor(node: NodeId, durationMs: Millis): boolean {
@@ -91,7 +91,7 @@ export class LanRequestIndex {
   #publishedIn(
     node: NodeId,
     { service, containers, lan, requests }: ServiceListing,
-  ): PublishedLanRequest[] {
+  ): PublishedLanVipRequest[] {
     const isRunning = containers.length > 0 && !this.isAway(node)
     return (requests.length > 0 ? requests : lan.map(impliedRequest)).map((request) => ({
       ...request,
@@ -107,7 +107,7 @@ export class LanRequestIndex {
  * Builds a LAN address request on behalf of a version 0.2.0 agent, which publishes none. The request covers all ports,
  * because that version never shares an address. It has top priority if that agent holds the address.
  */
-const impliedRequest = ({ address, tenure }: LanAddressOffer): LanAddressRequest => ({
+const impliedRequest = ({ address, tenure }: OfferToHoldLanVip): LanVipRequest => ({
   address,
   since: tenure ? 1 : 2 ** 32,
   behind: 2 ** 32,

@@ -5,20 +5,20 @@
 
 import type { PortRange } from '../../../../core/addresses/label-text.ts'
 import { compareStrings } from '../../../../core/text/order.ts'
-import type { LanAddressRequest } from '../listing.ts'
+import type { LanVipRequest } from '../listing.ts'
 
 /** One service's request for a LAN address, from one node or merged across all nodes. */
-export interface LanAddressRequester extends Pick<LanAddressRequest, 'since' | 'ports' | 'behind'> {
+export interface LanVipRequester extends Pick<LanVipRequest, 'since' | 'ports' | 'behind'> {
   readonly service: string
   /** True if the service has a container, ready or not, on a node whose agent is running. */
   readonly isRunning: boolean
 }
 
-export interface LanAddressSharing {
+export interface LanVipPortAllocation {
   /** The services that may use the address, starting with its owner. */
-  readonly admitted: readonly LanAddressRequester[]
+  readonly admitted: readonly LanVipRequester[]
   /** Maps each rejected service to an older service that uses one of its ports. */
-  readonly clashes: ReadonlyMap<string, LanAddressRequester>
+  readonly clashes: ReadonlyMap<string, LanVipRequester>
 }
 
 /**
@@ -26,17 +26,15 @@ export interface LanAddressSharing {
  * restarting, so it keeps its ports. Only a brand-new service can take them, since that is probably the same service
  * renamed.
  */
-export function resolveLanAddressSharing(
-  requests: readonly LanAddressRequester[],
-): LanAddressSharing {
+export function allocateLanVipPorts(requests: readonly LanVipRequester[]): LanVipPortAllocation {
   const all = byAge(requests)
-  const isAwaited = ({ since, ports }: LanAddressRequester, at: number): boolean => {
+  const isAwaited = ({ since, ports }: LanVipRequester, at: number): boolean => {
     const younger = all.slice(at + 1).filter(({ isRunning }) => isRunning)
     const isReplaced = younger.some((each) => each.behind > since && sharePort(ports, each.ports))
     return !isReplaced && younger.some(({ behind }) => behind <= since)
   }
-  const admitted: LanAddressRequester[] = []
-  const clashes = new Map<string, LanAddressRequester>()
+  const admitted: LanVipRequester[] = []
+  const clashes = new Map<string, LanVipRequester>()
   for (const each of all.filter((one, at) => one.isRunning || isAwaited(one, at))) {
     const older = admitted.find(({ ports }) => sharePort(ports, each.ports))
     if (older) clashes.set(each.service, older)
@@ -49,11 +47,11 @@ export function resolveLanAddressSharing(
  * Returns the timestamps that rank a service's request for a LAN address, where older wins. A new request is dated
  * after all others, even if clocks are skewed.
  */
-export function requestSeniorityOf(
+export function vipRequestTimestampsOf(
   service: string,
-  requests: readonly LanAddressRequester[],
+  requests: readonly LanVipRequester[],
   seconds: number,
-): Pick<LanAddressRequester, 'since' | 'behind'> {
+): Pick<LanVipRequester, 'since' | 'behind'> {
   const all = byAge(requests)
   const own = all.find((each) => each.service === service)
   const since = own?.since ?? Math.max(seconds, ...all.map((each) => each.since + 1))
@@ -65,8 +63,8 @@ export function requestSeniorityOf(
  * Decides which of two hosts should hold a LAN address, given the services that each runs. The oldest service that runs
  * on only one of them decides in favour of that host. The result is negative if `a` wins.
  */
-export function compareHostsByServices(
-  { admitted }: LanAddressSharing,
+export function compareVipHolderCandidates(
+  { admitted }: LanVipPortAllocation,
   { a, b }: Record<'a' | 'b', readonly string[]>,
 ): number {
   const differing = admitted.find(({ service }) => a.includes(service) !== b.includes(service))
@@ -74,7 +72,7 @@ export function compareHostsByServices(
   return a.includes(differing.service) ? -1 : 1
 }
 
-const byAge = (requests: readonly LanAddressRequester[]): LanAddressRequester[] =>
+const byAge = (requests: readonly LanVipRequester[]): LanVipRequester[] =>
   [...Map.groupBy(requests, ({ service }) => service)]
     .map(([service, all]) => {
       const running = all.filter(({ isRunning }) => isRunning)
