@@ -4,7 +4,7 @@ import type { Lease } from '../../src/core/addresses/lease.ts'
 import type { CoreTiming } from '../../src/core/config.ts'
 import type { StoredState } from '../../src/core/effect.ts'
 import type { Command } from '../../src/core/event.ts'
-import type { FeatureComponentFactory } from '../../src/core/feature-part.ts'
+import type { FeaturePartFactory } from '../../src/core/feature-part.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
@@ -36,7 +36,7 @@ export interface SimulatedClusterOptions {
   readonly seeds: readonly number[]
   readonly timing?: Partial<CoreTiming>
   /** The feature modules to run in each agent, instead of the defaults. */
-  readonly parts?: readonly FeatureComponentFactory[]
+  readonly parts?: readonly FeaturePartFactory[]
   /** True if nodes need certificates to join. */
   readonly isSigned?: boolean
   /** How often to sample the cluster's state for a report. Undefined disables sampling. */

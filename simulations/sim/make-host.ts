@@ -2,7 +2,7 @@
 
 import { warn } from '../../src/core/codes/code.ts'
 import { type CoreTiming, defaultLimits, defaultTiming } from '../../src/core/config.ts'
-import type { FeatureComponentFactory } from '../../src/core/feature-part.ts'
+import type { FeaturePartFactory } from '../../src/core/feature-part.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import { features } from '../../src/features/features.ts'
@@ -34,7 +34,7 @@ export interface MakeHostDeps {
   readonly pool: Pool
   /** The indexes of the hosts that all hosts use as seeds. */
   readonly seeds: readonly number[]
-  readonly parts?: readonly FeatureComponentFactory[]
+  readonly parts?: readonly FeaturePartFactory[]
   readonly timing: Partial<CoreTiming>
   readonly operator: SimulatedOperator | undefined
   readonly hostAt: SimulatedHostOptions['hostAt']

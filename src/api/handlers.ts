@@ -4,13 +4,13 @@ import grpc, { type ServerWritableStream, type UntypedServiceImplementation } fr
 import type { Keyring } from '../core/admission/keyring.ts'
 import type { Command } from '../core/event.ts'
 import { type Prefix, parseInterfaceAddress, parsePrefix } from '../core/ip/prefix.ts'
-import type { LogEventDescriber } from '../messages/catalogue.ts'
+import type { DescribeNote } from '../messages/catalogue.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 import type { Clock } from '../ports/clock.ts'
 import type { HostInspector } from '../ports/inspection.ts'
 import type { SharedFeatureServices } from '../ports/offers.ts'
 import type { PeerRpc } from '../ports/peer-rpc.ts'
-import type { TimestampedLogEvent } from '../ports/telemetry.ts'
+import type { TimestampedNote } from '../ports/telemetry.ts'
 import type * as api from '../wire/proto/starling.ts'
 import { createRateLimiter, type LongRunningCalls } from './call-limits.ts'
 import { queryClusterHealth } from './cluster-health.ts'
@@ -38,7 +38,7 @@ import {
   statusMessage,
 } from './views.ts'
 import { createConvergenceWaiter } from './wait.ts'
-import { streamLogEvents } from './watchers.ts'
+import { streamNotes } from './watchers.ts'
 
 export interface HandlerDeps {
   readonly operator: AgentControl
@@ -49,10 +49,10 @@ export interface HandlerDeps {
   /** The agent's settings, with secrets masked. */
   readonly settings: readonly api.SettingMessage[]
   /** Returns up to `count` of the agent's latest log events ("notes"), oldest first. */
-  readonly recent: (count: number) => readonly TimestampedLogEvent[]
+  readonly recent: (count: number) => readonly TimestampedNote[]
   /** Reloads the cluster key file. Returns an error message on failure. */
   readonly readKeyring: () => Keyring | string
-  readonly describe: LogEventDescriber
+  readonly describe: DescribeNote
   readonly features: readonly FeatureApi[]
   readonly offers: SharedFeatureServices
 }
@@ -92,7 +92,7 @@ export function operatorServiceHandlers(
     (call: ServerWritableStream<api.WatchRequest, api.EventMessage>, { signal }) => {
       // Send the headers immediately, so the caller knows that the subscription is active and no later event is missed.
       call.sendMetadata(new grpc.Metadata())
-      signal.addEventListener('abort', streamLogEvents(deps, call, recent(call.request.last)))
+      signal.addEventListener('abort', streamNotes(deps, call, recent(call.request.last)))
     },
   )
 

@@ -23,7 +23,7 @@ import {
 } from '../core/paths/explain/trace-host.ts'
 import type { NodeId } from '../core/records/record.ts'
 import type { AgentView } from '../core/view.ts'
-import { describeNonFeatureLogEvent } from '../messages/catalogue.ts'
+import { describeBaseNote } from '../messages/catalogue.ts'
 import type { HostInspector, InspectedFlow } from '../ports/inspection.ts'
 import { readLinkNames } from './link-names.ts'
 import { routeMessage } from './views.ts'
@@ -185,7 +185,7 @@ async function routingOf(view: AgentView, to: Address): Promise<PacketTraceConte
     route.wanted?.type === 'unreachable' &&
     view.problems.find((problem) => blocksRouteTo(problem, route.origin))
   if (cause) {
-    const { message: reason, fix } = describeNonFeatureLogEvent(cause)
+    const { message: reason, fix } = describeBaseNote(cause)
     return { reason, mend: fix }
   }
   const { reason, mend: fix } = routeMessage(route, view.phase, await readLinkNames())

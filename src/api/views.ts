@@ -10,8 +10,8 @@ import type { PathView } from '../core/paths/findings.ts'
 import type { NodeRecord } from '../core/records/record.ts'
 import { unreachable } from '../core/step/invariant.ts'
 import type { AgentView, ClaimView, NodeView, RouteState, RouteView } from '../core/view.ts'
-import { describeNonFeatureLogEvent, type LogEventDescriber } from '../messages/catalogue.ts'
-import type { TimestampedLogEvent } from '../ports/telemetry.ts'
+import { type DescribeNote, describeBaseNote } from '../messages/catalogue.ts'
+import type { TimestampedNote } from '../ports/telemetry.ts'
 import type * as api from '../wire/proto/starling.ts'
 import { collectInBatches } from './collect-in-batches.ts'
 import { formatTimestamp, lostSubnetUsageMessages, subnetUsageMessage } from './lease-views.ts'
@@ -41,7 +41,7 @@ export function statusMessage(
   view: AgentView,
   uptimeMs: number,
   links: LinkNamesByIndex,
-  describe: LogEventDescriber,
+  describe: DescribeNote,
 ): Omit<api.StatusResponse, 'inabilities'> {
   // Read once, because each property is computed when it is read and there may be thousands of nodes.
   const { own, nodes, problems, routes, convergence } = view
@@ -233,8 +233,8 @@ export const peerMessage = ({ record, self, liveness, ...view }: NodeView): api.
 })
 
 export function eventMessage(
-  { note, timeMs }: TimestampedLogEvent,
-  describe: LogEventDescriber,
+  { note, timeMs }: TimestampedNote,
+  describe: DescribeNote,
   dropped = 0,
 ): api.EventMessage {
   const { code, ...facts } = note
@@ -256,7 +256,7 @@ export function eventMessage(
  */
 function problemMessages(
   { problems: unordered, nodes }: Pick<AgentView, 'problems' | 'nodes'>,
-  describe: LogEventDescriber,
+  describe: DescribeNote,
 ): api.ProblemMessage[] {
   const problems = unordered
     .map((problem) => ({ problem, text: describe(problem) }))
@@ -312,18 +312,16 @@ function explain(route: RouteView, phase: AgentView['phase']): Explanation {
         fix: '',
       }
     case 'alien':
-      return origin
-        ? describeNonFeatureLogEvent({ code: 'route-alien', prefix, origin })
-        : nothingWrong
+      return origin ? describeBaseNote({ code: 'route-alien', prefix, origin }) : nothingWrong
     case 'not-on-link': {
       const { offLink } = route
       return origin && offLink
-        ? describeNonFeatureLogEvent({ code: 'route-off-link', prefix, origin, ...offLink })
+        ? describeBaseNote({ code: 'route-off-link', prefix, origin, ...offLink })
         : nothingWrong
     }
     case 'refused':
       return origin && refusal && kind !== 'leftover'
-        ? describeNonFeatureLogEvent({
+        ? describeBaseNote({
             code: 'route-refused',
             prefix,
             origin,
@@ -336,7 +334,7 @@ function explain(route: RouteView, phase: AgentView['phase']): Explanation {
     case 'dead':
       return bypassText(route)
     case 'failed':
-      return describeNonFeatureLogEvent({ code: 'route-failed', prefix, error: route.error })
+      return describeBaseNote({ code: 'route-failed', prefix, error: route.error })
     default:
       return unreachable(route.state)
   }
@@ -344,9 +342,9 @@ function explain(route: RouteView, phase: AgentView['phase']): Explanation {
 
 function bypassText({ prefix, shadow }: RouteView): Explanation {
   if (shadow?.type !== 'shadowed')
-    return describeNonFeatureLogEvent({ code: 'route-dead', prefix: prefix.text })
+    return describeBaseNote({ code: 'route-dead', prefix: prefix.text })
   const { type: _, ...facts } = shadow
-  return describeNonFeatureLogEvent({ code: 'route-shadowed', prefix: prefix.text, ...facts })
+  return describeBaseNote({ code: 'route-shadowed', prefix: prefix.text, ...facts })
 }
 
 const kernelMessage = (route: KernelRoute, links: LinkNamesByIndex): api.KernelRouteMessage => ({

@@ -1,9 +1,9 @@
 /** Streams the agent's log events ("notes") to API clients. Each client has its own bounded queue. */
 
 import type { EventEmitter } from 'node:events'
-import type { LogEventDescriber } from '../messages/catalogue.ts'
+import type { DescribeNote } from '../messages/catalogue.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
-import type { TimestampedLogEvent } from '../ports/telemetry.ts'
+import type { TimestampedNote } from '../ports/telemetry.ts'
 import type { EventMessage } from '../wire/proto/starling.ts'
 import { eventMessage } from './views.ts'
 
@@ -15,10 +15,10 @@ export interface EventStream extends EventEmitter {
 /**
  * Writes the past events in `earlier` to the stream, and then every new event, until the returned function is called.
  */
-export function streamLogEvents(
-  { operator, describe }: { readonly operator: AgentControl; readonly describe: LogEventDescriber },
+export function streamNotes(
+  { operator, describe }: { readonly operator: AgentControl; readonly describe: DescribeNote },
   stream: EventStream,
-  earlier: readonly TimestampedLogEvent[] = [],
+  earlier: readonly TimestampedNote[] = [],
 ): () => void {
   // Events waiting to be sent. When the queue is full, the oldest is dropped, and the next message reports how many
   // were lost.

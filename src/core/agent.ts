@@ -16,10 +16,10 @@ import {
 } from './records/record.ts'
 import { canAffectSubnetChoice, type RecordChange } from './records/record-map.ts'
 import {
-  type AgentComponentName,
+  type AgentPartName,
   Context,
-  componentsInRunOrder,
   type ProblemsByTopic,
+  partsInRunOrder,
 } from './step/context.ts'
 import { invariant, unreachable } from './step/invariant.ts'
 import type { Millis, Rng } from './step/rng.ts'
@@ -318,7 +318,7 @@ export class Agent {
     }
   }
 
-  #flushPart(part: AgentComponentName): void {
+  #flushPart(part: AgentPartName): void {
     const { publisher, claimant, liveness, comparison, finder, addresses } = this.#parts
     const { isReady } = this.#context
     switch (part) {
@@ -411,6 +411,6 @@ export class Agent {
     overlay.recomputeIn(0)
     comparison.start()
     identity.start()
-    this.#context.wake(...componentsInRunOrder)
+    this.#context.wake(...partsInRunOrder)
   }
 }

@@ -19,7 +19,7 @@ import type { StagedSettings } from './records/staged-settings.ts'
 import type { Context } from './step/context.ts'
 import type { AgentView } from './view.ts'
 
-export type FeatureComponentFactory = (context: Context, base: Base) => FeatureComponent
+export type FeaturePartFactory = (context: Context, base: Base) => FeaturePart
 
 /** Returns the problems caused by a feature being disabled. Runs only when the problems are queried. */
 export type DisabledFeatureCheck = (base: Base) => Problem[]
@@ -47,7 +47,7 @@ export interface Base {
   readonly offered: Partial<AgentView>
 }
 
-export interface FeatureComponent {
+export interface FeaturePart {
   readonly view: Partial<AgentView>
   /** True while some of the feature's state is not in the kernel yet, so that the agent has not converged. */
   readonly isPending?: boolean

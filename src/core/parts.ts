@@ -3,7 +3,7 @@
  * passed here.
  */
 
-import { ContainerAddressManager } from './addresses/addresses.ts'
+import { ContainerAddresses } from './addresses/addresses.ts'
 import { AdmissionControl } from './admission/admission.ts'
 import { KeyRotation } from './admission/key-rotation.ts'
 import { TrustStore } from './admission/trust.ts'
@@ -13,7 +13,7 @@ import { MembershipReporter } from './claims/membership-reporter.ts'
 import { CommandHandler } from './commands.ts'
 import type { CoreConfig } from './config.ts'
 import type { StoredState } from './effect.ts'
-import type { Base, DisabledFeatureCheck, FeatureComponentFactory } from './feature-part.ts'
+import type { Base, DisabledFeatureCheck, FeaturePartFactory } from './feature-part.ts'
 import { AntiEntropy } from './gossip/anti-entropy.ts'
 import { ClusterHealthCollector, type ClusterHealthCollectorDeps } from './gossip/health-survey.ts'
 import { DuplicateIdentityGuard } from './gossip/identity.ts'
@@ -46,7 +46,7 @@ import { ReportedProblems } from './step/reported-problems.ts'
 
 export interface AgentConfig extends CoreConfig {
   /** Factories for the components of the enabled features. */
-  readonly parts?: readonly FeatureComponentFactory[]
+  readonly parts?: readonly FeaturePartFactory[]
   /** For the disabled features, checks that report any problem caused by their being disabled. */
   readonly offChecks?: readonly DisabledFeatureCheck[]
 }
@@ -202,7 +202,7 @@ export function createAgentComponents(
     hasDevice: () => kernel.resources.hasWireguardDevice,
   })
   const kernel: HostKernel = new HostKernel(context, { ...gossip, host, finder })
-  const addresses: ContainerAddressManager = new ContainerAddressManager(
+  const addresses: ContainerAddresses = new ContainerAddresses(
     context,
     { ...gossip, kernel },
     restored.leases,

@@ -21,10 +21,10 @@ import { openStore } from '../adapters/store/store.ts'
 import { loadOrCreateWireguardSecret } from '../adapters/store/wireguard-secret.ts'
 import { createLogger, type Log } from '../adapters/telemetry/log.ts'
 import {
-  createLogEventFanOut,
-  createLogEventHistory,
-  type LogEventFanOut,
-  type LogEventHistory,
+  createNoteFanOut,
+  createNoteHistory,
+  type NoteFanOut,
+  type NoteHistory,
 } from '../adapters/telemetry/notes.ts'
 import { serveApi } from '../api/server.ts'
 import { listenOnSocket, removeStaleSocket } from '../api/socket.ts'
@@ -133,8 +133,8 @@ interface DaemonDeps extends CoreDeps {
 
 class Daemon {
   readonly #deps: DaemonDeps
-  readonly #history: LogEventHistory = createLogEventHistory(Date.now)
-  readonly #telemetry: LogEventFanOut
+  readonly #history: NoteHistory = createNoteHistory(Date.now)
+  readonly #telemetry: NoteFanOut
   readonly #kernel: NetlinkKernel
   readonly #inspection: KernelInspector
   readonly #firewall: Firewall
@@ -155,7 +155,7 @@ class Daemon {
   constructor(deps: DaemonDeps) {
     this.#deps = deps
     const { config, keys, store, leases, snapshot, log } = deps
-    this.#telemetry = createLogEventFanOut([log, this.#history], (thrown) =>
+    this.#telemetry = createNoteFanOut([log, this.#history], (thrown) =>
       log.warn(`a watcher failed: ${String(thrown)}`),
     )
     const netlink = netlinkOptions(config, keys.id)

@@ -5,9 +5,9 @@ import type { FeatureApi } from '../api/feature.ts'
 import type { Config } from '../config/derived.ts'
 import type { SettingFields, SettingValuesOf } from '../config/field.ts'
 import type { FeatureSettings } from '../config/schema.ts'
-import type { DisabledFeatureCheck, FeatureComponentFactory } from '../core/feature-part.ts'
+import type { DisabledFeatureCheck, FeaturePartFactory } from '../core/feature-part.ts'
 import type { NftTableDefinition } from '../core/kernel/tables/table.ts'
-import type { FeatureMessageCodeGroup, LogEventDescriber } from '../messages/catalogue.ts'
+import type { DescribeNote, FeatureMessageCodeGroup } from '../messages/catalogue.ts'
 import { catalogueOf } from '../messages/catalogue.ts'
 import type { AgentHooks } from './hooks.ts'
 
@@ -24,7 +24,7 @@ export interface DaemonFeature<FeatureFields extends SettingFields = Record<neve
   /** Loads the feature's decision logic, which runs in the core. */
   part?(
     config: SettingValuesOf<FeatureFields>,
-  ): Promise<{ readonly createPart: FeatureComponentFactory }>
+  ): Promise<{ readonly createPart: FeaturePartFactory }>
   /** Loads the feature's I/O code. */
   agent?(): Promise<AgentHooks<FeatureFields>>
   /**
@@ -35,12 +35,12 @@ export interface DaemonFeature<FeatureFields extends SettingFields = Record<neve
 }
 
 export interface LoadedFeatures {
-  readonly parts: readonly FeatureComponentFactory[]
+  readonly parts: readonly FeaturePartFactory[]
   readonly offChecks: readonly DisabledFeatureCheck[]
   readonly hooks: readonly AgentHooks[]
   readonly apis: readonly FeatureApi[]
   readonly ownTables: readonly NftTableDefinition[]
-  readonly describe: LogEventDescriber
+  readonly describe: DescribeNote
 }
 
 export async function loadFeatures(

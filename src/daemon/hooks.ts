@@ -8,7 +8,7 @@ import type { EffectiveSetting, LoadedConfig } from '../config/source.ts'
 import type { CoreConfig } from '../core/config.ts'
 import type { Event, ProblemReport } from '../core/event.ts'
 import type { Address } from '../core/ip/address.ts'
-import type { LogEventDescriber } from '../messages/catalogue.ts'
+import type { DescribeNote } from '../messages/catalogue.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 import type { Clock } from '../ports/clock.ts'
 import type { Discovery, DiscoveryOptions } from '../ports/discovery.ts'
@@ -20,7 +20,7 @@ import type { LinkCache } from '../ports/links.ts'
 import type { ClosableListener } from '../ports/listener.ts'
 import type { SharedFeatureServices } from '../ports/offers.ts'
 import type { PeerRpc } from '../ports/peer-rpc.ts'
-import type { TimestampedLogEvent } from '../ports/telemetry.ts'
+import type { TimestampedNote } from '../ports/telemetry.ts'
 import type { TrafficCounters } from '../ports/traffic.ts'
 import type * as api from '../wire/proto/starling.ts'
 
@@ -84,14 +84,14 @@ export interface DaemonContext<FeatureFields extends SettingFields = Record<neve
   readonly offers: SharedFeatureServices
   /** The metrics of all features that are on. */
   readonly metrics: readonly FeatureMetric[]
-  readonly describe: LogEventDescriber
+  readonly describe: DescribeNote
   deliver(event: Event): void
   reportProblem(report: ProblemReport): void
   /** The wall-clock time, as used for lease timestamps. */
   wallMs(): number
   /** How long the current request to the kernel has been waiting for a reply. Undefined once the agent has stopped. */
   kernelWaitMs(): number | undefined
-  recent(count: number): readonly TimestampedLogEvent[]
+  recent(count: number): readonly TimestampedNote[]
   inabilities(): Promise<readonly api.InabilityMessage[]>
   explain(address: Address): Promise<api.ExplainResponse>
 }

@@ -19,14 +19,14 @@ export interface FeatureMessageCodeGroup {
   readonly codes?: MessageCodeTable
 }
 
-export type LogEventDescriber = (note: Note) => DiagnosticMessage
+export type DescribeNote = (note: Note) => DiagnosticMessage
 
 export interface MessageCatalogue {
   /** The messages grouped by heading, in the order of the manual. */
   readonly topics: ReadonlyMap<string, ReadonlyMap<string, EventDefinition>>
   readonly messages: ReadonlyMap<string, EventDefinition>
   readonly failures: ReadonlyMap<string, FailureDefinition>
-  readonly describe: LogEventDescriber
+  readonly describe: DescribeNote
 }
 
 export function catalogueOf(features: readonly FeatureMessageCodeGroup[]): MessageCatalogue {
@@ -45,7 +45,7 @@ export function catalogueOf(features: readonly FeatureMessageCodeGroup[]): Messa
       .flatMap((table): [string, EventDefinition | FailureDefinition][] => Object.entries(table))
       .filter((entry): entry is [string, FailureDefinition] => !isMessage(entry)),
   )
-  const describe: LogEventDescriber = (note) => {
+  const describe: DescribeNote = (note) => {
     const message = messages.get(note.code)
     invariant(message !== undefined, 'every code is declared')
     return message.describe(note)
@@ -58,7 +58,7 @@ const isMessage = (
 ): entry is [string, EventDefinition] => 'describe' in entry[1]
 
 /** Returns the message for a log event. Knows only the base codes, not those that features add. */
-export const describeNonFeatureLogEvent: LogEventDescriber = catalogueOf([]).describe
+export const describeBaseNote: DescribeNote = catalogueOf([]).describe
 
 export const isProblem = (message: EventDefinition): message is ProblemDefinition =>
   'check' in message

@@ -3,7 +3,7 @@
 import type { Note } from '../core/note.ts'
 
 /** A log event with its wall-clock time, in milliseconds since the Unix epoch. */
-export interface TimestampedLogEvent {
+export interface TimestampedNote {
   readonly note: Note
   readonly timeMs: number
 }

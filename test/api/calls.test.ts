@@ -7,9 +7,9 @@ import grpc from '@grpc/grpc-js'
 import { until } from '../../simulations/lab/poll.ts'
 import { type ApiClient, type ApiError, connectApi } from '../../src/api/client.ts'
 import { buildOperatorService, serviceMethod, serviceNames } from '../../src/api/service.ts'
-import { type EventStream, streamLogEvents } from '../../src/api/watchers.ts'
+import { type EventStream, streamNotes } from '../../src/api/watchers.ts'
 import type { Note } from '../../src/core/note.ts'
-import { describeNonFeatureLogEvent } from '../../src/messages/catalogue.ts'
+import { describeBaseNote } from '../../src/messages/catalogue.ts'
 import type { EventMessage } from '../../src/wire/proto/starling.ts'
 import { type FakeAgent, healthyView, startFakeAgent, viewWithProblems } from '../cli/fake-agent.ts'
 
@@ -198,9 +198,9 @@ describe('watching', () => {
       end: () => {},
     })
     let listener: (note: Note) => void = () => {}
-    const stop = streamLogEvents(
+    const stop = streamNotes(
       {
-        describe: describeNonFeatureLogEvent,
+        describe: describeBaseNote,
         operator: {
           view: healthyView,
           command: async () => ({ ok: true, message: '' }),

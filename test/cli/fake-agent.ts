@@ -20,7 +20,7 @@ import type { Clock } from '../../src/ports/clock.ts'
 import type { HostInspector } from '../../src/ports/inspection.ts'
 import type { SharedFeatureServices } from '../../src/ports/offers.ts'
 import type { PeerRpc } from '../../src/ports/peer-rpc.ts'
-import type { TimestampedLogEvent } from '../../src/ports/telemetry.ts'
+import type { TimestampedNote } from '../../src/ports/telemetry.ts'
 import type { SettingMessage } from '../../src/wire/proto/starling.ts'
 import { catalogue } from '../product.ts'
 
@@ -56,7 +56,7 @@ export interface FakeAgent {
   result: (command: Command) => CommandResult
   note(note: Note): void
   /** The past events that the API returns to clients. */
-  recent: TimestampedLogEvent[]
+  recent: TimestampedNote[]
   /** How many clients are watching. */
   readonly watching: () => number
   readonly server: AgentApiServer

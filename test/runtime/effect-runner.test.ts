@@ -5,7 +5,7 @@ import { describe, it } from 'node:test'
 import type { Effect, OwnNodeState } from '../../src/core/effect.ts'
 import type { Event } from '../../src/core/event.ts'
 import { noNeighbourProxy, type RouteChange } from '../../src/core/kernel/route.ts'
-import { tunnelFilterTable } from '../../src/core/kernel/tables/guard.ts'
+import { tunnelGuardTable } from '../../src/core/kernel/tables/guard.ts'
 import type { Firewall } from '../../src/ports/firewall.ts'
 import type { Kernel } from '../../src/ports/kernel.ts'
 import type { LeaseStore, Store } from '../../src/ports/store.ts'
@@ -43,7 +43,7 @@ const forwarding: Effect = {
 const firewall: Effect = {
   type: 'reconcile',
   resource: 'guard',
-  table: tunnelFilterTable,
+  table: tunnelGuardTable,
   desired: undefined,
 }
 const locate: Effect = { type: 'locate-uplink', subnets: [] }

@@ -5,18 +5,18 @@
 
 import type { Note } from '../../core/note.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
-import type { Telemetry, TimestampedLogEvent } from '../../ports/telemetry.ts'
+import type { Telemetry, TimestampedNote } from '../../ports/telemetry.ts'
 
-export type LogEventFanOut = Telemetry & Pick<AgentControl, 'watch'>
+export type NoteFanOut = Telemetry & Pick<AgentControl, 'watch'>
 
 /**
  * Forwards each note to all sinks and listeners. If a listener throws, `lost` is called and the other listeners still
  * get the note.
  */
-export function createLogEventFanOut(
+export function createNoteFanOut(
   sinks: readonly Telemetry[],
   lost: (thrown: unknown) => void,
-): LogEventFanOut {
+): NoteFanOut {
   const listeners = new Set<(note: Note) => void>()
   return {
     note: (note) => {
@@ -40,13 +40,13 @@ export function createLogEventFanOut(
   }
 }
 
-export interface LogEventHistory extends Telemetry {
-  last(count: number): readonly TimestampedLogEvent[]
+export interface NoteHistory extends Telemetry {
+  last(count: number): readonly TimestampedNote[]
 }
 
-export function createLogEventHistory(wallMs: () => number, most = notesMax): LogEventHistory {
+export function createNoteHistory(wallMs: () => number, most = notesMax): NoteHistory {
   // A ring buffer. Once it is full, `next` is the oldest note.
-  const ring: TimestampedLogEvent[] = []
+  const ring: TimestampedNote[] = []
   let next = 0
   return {
     note: (note: Note) => {

@@ -16,7 +16,7 @@ interface ContainerAddressesDeps extends Omit<LostSubnetAddressTrackerDeps, 'ipa
   readonly store: OwnStateStore
 }
 
-export class ContainerAddressManager {
+export class ContainerAddresses {
   readonly ipam: Ipam
   readonly leaks: LeaseLeakDetector
   readonly unleased: UnleasedAddressScanner

@@ -4,7 +4,7 @@ import type { Family } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import { outermostPrefixes, type Prefix } from '../ip/prefix.ts'
 import type { DesiredResources } from '../kernel/resources.ts'
-import { type TunnelFilterState, tunnelFilterTable } from '../kernel/tables/guard.ts'
+import { type TunnelGuardState, tunnelGuardTable } from '../kernel/tables/guard.ts'
 import { type MasqueradeState, masqueradeTable } from '../kernel/tables/masquerade.ts'
 import type { NftTableDefinition } from '../kernel/tables/table.ts'
 import type { Context } from '../step/context.ts'
@@ -88,14 +88,14 @@ export function forwardAcceptRulesResource(
 export const relayDeviceOf = ({ config }: Context): string | undefined =>
   config.encryption?.offer.isRelay ? config.wireguardDevice : undefined
 
-export function tunnelFilterResource(
+export function tunnelGuardResource(
   context: Context,
   { router, recheck, subnets, served, extras, survey }: FirewallDeps,
 ): KernelResource {
   const { tunnel, bridge, port: probePort } = context.config
   const { paths } = router
-  const follow = createThrottledCache<TunnelFilterState>(context, recheck)
-  return nftTableResource(context, tunnelFilterTable, () => {
+  const follow = createThrottledCache<TunnelGuardState>(context, recheck)
+  return nftTableResource(context, tunnelGuardTable, () => {
     if (!tunnel || !paths.needsDevice || router.mode === 'purged') return undefined
     if (!router.knowsPaths) return 'undecided'
     const sources = subnets()
@@ -104,7 +104,7 @@ export function tunnelFilterResource(
     // Translate source addresses only if starling manages a bridge. Without a bridge, a container with a spoofed
     // address cannot be told apart from a sender outside the cluster.
     const gateways = bridge === '' ? [] : served().map(gatewayOf)
-    const compute = (): TunnelFilterState => {
+    const compute = (): TunnelGuardState => {
       const { senders } = paths
       return {
         port: tunnel.port,

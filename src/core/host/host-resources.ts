@@ -17,7 +17,7 @@ import {
   forwardAcceptRulesResource,
   masqueradeResource,
   nftTableResource,
-  tunnelFilterResource,
+  tunnelGuardResource,
 } from './firewall.ts'
 import { FirewallSurvey } from './firewall-survey.ts'
 import { IpForwardingResource } from './forwarding.ts'
@@ -90,7 +90,7 @@ export class HostResources {
       forwarding: this.#forwarding,
       masquerade: masqueradeResource(context, shared),
       opening: forwardAcceptRulesResource(context, router),
-      guard: tunnelFilterResource(context, shared),
+      guard: tunnelGuardResource(context, shared),
       tunnel: tunnelResource(context, shared),
       killSwitch: killSwitchResource(context, shared),
       wireguard: wireguardResource(context, shared),

@@ -3,7 +3,7 @@
 import { gatewayOf } from '../ip/pool.ts'
 import { contains, type Prefix } from '../ip/prefix.ts'
 import { isSameRouteTarget } from '../kernel/kernel-routes.ts'
-import { tunnelFilterTable } from '../kernel/tables/guard.ts'
+import { tunnelGuardTable } from '../kernel/tables/guard.ts'
 import { killSwitchTable } from '../kernel/tables/kill-switch.ts'
 import { isEncrypted, type PathCandidate } from '../paths/candidates.ts'
 import type { Path } from '../paths/path.ts'
@@ -59,7 +59,7 @@ function passesProbes(
     return candidate.ifindex !== 0 && hasPeer
   }
   if (reconciler.observed(killSwitchTable)?.covered.some(covers)) return false
-  const guard = reconciler.observed(tunnelFilterTable)
+  const guard = reconciler.observed(tunnelGuardTable)
   if (candidate.kind === 'direct' || !guard) return true
   return guard.senders.some(
     ({ address, prefix }) => address.text === candidate.far.text && covers(prefix),

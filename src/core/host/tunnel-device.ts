@@ -2,7 +2,7 @@
 
 import { gatewayOf } from '../ip/pool.ts'
 import type { DesiredResources, TunnelState } from '../kernel/resources.ts'
-import { tunnelFilterTable } from '../kernel/tables/guard.ts'
+import { tunnelGuardTable } from '../kernel/tables/guard.ts'
 import { mtuMin } from '../paths/candidates.ts'
 import { pathTestAddressOf } from '../paths/path.ts'
 import type { Context } from '../step/context.ts'
@@ -27,7 +27,7 @@ export function tunnelResource(
   }
   return {
     backoff: { minMs: 1_000, maxMs: 60_000 },
-    needs: [tunnelFilterTable.name],
+    needs: [tunnelGuardTable.name],
     desired() {
       if (!tunnel || router.mode === 'purged') return undefined
       if (paths.needsDevice || !paths.device) unusedSince = undefined

@@ -74,7 +74,7 @@ export function findEncryptionProblem(
   return { code: 'relay-missing', node, name, outside: here?.nat?.outside.text ?? '' }
 }
 
-export function pathChangedLogEvent(path: Path, records: RecordMap): Note {
+export function pathChangedNote(path: Path, records: RecordMap): Note {
   const { mtu } = path
   const wrapped = wrappedOf(path)
   return {

@@ -13,7 +13,7 @@ import { type Backoff, backoffMs } from '../step/backoff.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import { hasCommonPointOfFailure, isEncrypted, type PathCandidate } from './candidates.ts'
-import { pathChangedLogEvent } from './diagnosis.ts'
+import { pathChangedNote } from './diagnosis.ts'
 import type { Path } from './path.ts'
 import { PathTest, type PathTestDeps, type PathTestPlan, type PathTestResult } from './path-test.ts'
 import type { PathTestSender, PathTestSenderDeps } from './path-test-sender.ts'
@@ -150,8 +150,7 @@ export class PathTester {
       { path, candidate, purpose: 'check', isJoint: true },
       path.measuredMtu ? 'retry' : 'news',
     )
-    if (former?.id !== candidate.id)
-      this.#context.note(pathChangedLogEvent(path, this.#deps.records))
+    if (former?.id !== candidate.id) this.#context.note(pathChangedNote(path, this.#deps.records))
     this.#testSimilarPaths(path, 'retry', (other) =>
       wasSilent ? other.state === 'silent' : other.better.length > 0,
     )
@@ -240,7 +239,7 @@ export class PathTester {
     if (this.owed.delete(path) || test.isJoint || wasSilent) this.#outbox.sendStep(test, 'works')
     if (wasSilent) this.#testSimilarPaths(path, 'news', (other) => other.isSilent)
     if (mtu !== before) {
-      this.#context.note(pathChangedLogEvent(path, this.#deps.records))
+      this.#context.note(pathChangedNote(path, this.#deps.records))
       this.#testSimilarPaths(path, mtu > before ? 'retry' : 'news', (other) => other.mtu === before)
       // The MTU has changed. Start a joint test, so that the other agent measures the opposite direction too.
       this.start({ path, candidate, purpose: 'check', isJoint: true }, 'news')

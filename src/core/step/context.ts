@@ -14,7 +14,7 @@ import type { Millis, Rng } from './rng.ts'
 import { Timer, type TimerDeadlines } from './timer.ts'
 
 /** The agent's components, in the order in which they run after each event. Only those scheduled with `wake` run. */
-export const componentsInRunOrder = [
+export const partsInRunOrder = [
   'record',
   'cluster',
   'claims',
@@ -31,7 +31,7 @@ export const componentsInRunOrder = [
   'own-state',
 ] as const
 
-export type AgentComponentName = (typeof componentsInRunOrder)[number]
+export type AgentPartName = (typeof partsInRunOrder)[number]
 
 export type AgentPrecondition =
   /** The other nodes' records have been received, or there are known to be none. */
@@ -68,7 +68,7 @@ export class Context {
   isPurged = false
   readonly #deadlines: TimerDeadlines = new Map()
   readonly #problems: ProblemsByTopic
-  readonly #woken = new Set<AgentComponentName>()
+  readonly #woken = new Set<AgentPartName>()
   readonly #lacking = new Set<AgentPrecondition>(['cluster', 'kernel', 'uplink'])
   #effects: Effect[] = []
   #afterwards: Effect[] = []
@@ -123,14 +123,14 @@ export class Context {
 
   // Scheduling of components
 
-  wake(...woken: readonly AgentComponentName[]): void {
+  wake(...woken: readonly AgentPartName[]): void {
     for (const part of woken) this.#woken.add(part)
   }
 
   /** Dequeues the next component that is scheduled to run. */
-  takeWoken(): AgentComponentName | undefined {
+  takeWoken(): AgentPartName | undefined {
     if (this.#woken.size === 0) return undefined
-    const next = componentsInRunOrder.find((part) => this.#woken.has(part))
+    const next = partsInRunOrder.find((part) => this.#woken.has(part))
     if (next) this.#woken.delete(next)
     return next
   }

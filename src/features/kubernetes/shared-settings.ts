@@ -18,7 +18,7 @@ import type { Pool } from '../../core/ip/pool.ts'
 import { recordOfEntry } from '../../core/records/record.ts'
 import { backoffMs, dialBackoff } from '../../core/step/backoff.ts'
 import type { AgentExit } from '../../daemon/hooks.ts'
-import { describeNonFeatureLogEvent } from '../../messages/catalogue.ts'
+import { describeBaseNote } from '../../messages/catalogue.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import { systemClock } from '../../ports/system-clock.ts'
 import { KubernetesClient, KubernetesStatusError } from './api-server.ts'
@@ -64,7 +64,7 @@ export async function fetchClusterWideSettings(
   const log = createLogger({
     ...loaded.config.log,
     clock: systemClock,
-    describe: describeNonFeatureLogEvent,
+    describe: describeBaseNote,
   })
   try {
     if (new KubernetesClient(stop).host === '') {

@@ -10,9 +10,9 @@ import {
   counter,
   gauge,
   histogram,
-  type LogEventCode,
   type Metric,
   type MetricSample,
+  type NoteCode,
   type ScrapeData,
   samplesByLabel,
 } from './metric.ts'
@@ -40,7 +40,7 @@ const wrapReasons = allLabelValues<EncapsulationReason>({
 
 const grantors = allLabelValues<LeaseSource>({ cni: true, docker: true, grpc: true, manual: true })
 
-const repairs: Readonly<Record<string, LogEventCode>> = {
+const repairs: Readonly<Record<string, NoteCode>> = {
   route: 'route-drifted',
   forwarding: 'forwarding-restored',
   firewall: 'firewall-restored',

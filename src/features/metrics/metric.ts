@@ -3,7 +3,7 @@
 import type { Note } from '../../core/note.ts'
 import type { AgentView } from '../../core/view.ts'
 import type { FeatureMetric, MetricSample } from '../../daemon/hooks.ts'
-import type { LogEventDescriber } from '../../messages/catalogue.ts'
+import type { DescribeNote } from '../../messages/catalogue.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
 import type { DurationHistogram } from '../../ports/durations.ts'
 import type { TrafficCounters } from '../../ports/traffic.ts'
@@ -25,7 +25,7 @@ export interface ScrapeData
     AgentView,
     'claims' | 'convergence' | 'ipam' | 'kept' | 'nodes' | 'own' | 'problems' | 'root' | 'routes'
   > {
-  readonly describe: LogEventDescriber
+  readonly describe: DescribeNote
   readonly notes: Readonly<ReturnType<typeof countLogEvents>['counts']>
   readonly traffic: TrafficCounters
   readonly applied: DurationHistogram
@@ -36,7 +36,7 @@ export interface ScrapeData
   readonly convergedMs: number
 }
 
-export type LogEventCode = Note['code']
+export type NoteCode = Note['code']
 
 type Definition = Pick<Metric, 'help' | 'read'> & Partial<Pick<Metric, 'labels'>>
 

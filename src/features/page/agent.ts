@@ -2,17 +2,17 @@
 
 import { queryClusterHealth } from '../../api/cluster-health.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
-import type { WebUiSettings } from './feature.ts'
-import { serveWebUi } from './server.ts'
+import type { WebPageSettings } from './feature.ts'
+import { serveWebPage } from './server.ts'
 import { createSnapshotSource } from './snapshot.ts'
 
 export async function listen(
-  context: DaemonContext<WebUiSettings>,
+  context: DaemonContext<WebPageSettings>,
 ): Promise<RunningFeature | undefined> {
   const { config, operator, clock, log, recent, explain } = context
   const { uiListen: at, web } = config
   if (!at) return undefined
-  const page = await serveWebUi({
+  const page = await serveWebPage({
     ...(await createSnapshotSource(context)),
     clock,
     recent,

@@ -10,7 +10,7 @@ const settings = withSettingGroup('Process', {
   }),
 })
 
-export type WebUiSettings = typeof settings
+export type WebPageSettings = typeof settings
 
 export const page = defineFeature({
   title: 'The page',

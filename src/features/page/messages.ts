@@ -51,9 +51,9 @@ export type SnapshotLists = {
   readonly services: ReadonlyMap<string, ServiceRow>
 }
 
-export interface WebUiSnapshot {
+export interface WebPageSnapshot {
   readonly head: SnapshotHeader
   readonly lists: SnapshotLists
 }
 
-export type WebUiLogEvent = Omit<api.EventMessage, 'fields' | 'dropped'>
+export type WebPageLogEvent = Omit<api.EventMessage, 'fields' | 'dropped'>

@@ -13,10 +13,10 @@ import { type Address, parseAddress } from '../../core/ip/address.ts'
 import { type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
 import type { ClosableListener } from '../../ports/listener.ts'
 import { toSafeJson } from './changes.ts'
-import { type WebUiDataSource, WebUiEventStream } from './stream.ts'
+import { type WebPageDataSource, WebPageEventStream } from './stream.ts'
 import { viewersMax } from './viewers.ts'
 
-export interface WebUiOptions extends WebUiDataSource {
+export interface WebPageOptions extends WebPageDataSource {
   readonly endpoint: WebEndpoint
   readonly explainAddress: (address: Address) => Promise<object>
   readonly explainPrefix: (prefix: Prefix) => object
@@ -26,9 +26,9 @@ export interface WebUiOptions extends WebUiDataSource {
 }
 
 /** Rejects with a HttpListenError if it cannot listen or the page is not built. */
-export async function serveWebUi(options: WebUiOptions): Promise<ClosableListener> {
-  const files = readWebUiAssets(options.directory)
-  const stream = new WebUiEventStream(options)
+export async function serveWebPage(options: WebPageOptions): Promise<ClosableListener> {
+  const files = readWebPageAssets(options.directory)
+  const stream = new WebPageEventStream(options)
   const explain = explainer(options)
   const health = healthSharer(options)
   try {
@@ -85,7 +85,7 @@ function isForeign({ headers }: IncomingMessage): boolean {
   return site !== undefined && site !== 'same-origin' && site !== 'none'
 }
 
-function sendFile(request: IncomingMessage, response: ServerResponse, file: WebUiAsset): void {
+function sendFile(request: IncomingMessage, response: ServerResponse, file: WebPageAsset): void {
   const packed = /(^|[, ])gzip\b/.test(String(request.headers['accept-encoding'] ?? ''))
   const body = packed ? file.gzip : file.plain
   response.writeHead(200, {
@@ -97,7 +97,11 @@ function sendFile(request: IncomingMessage, response: ServerResponse, file: WebU
   response.end(request.method === 'HEAD' ? undefined : body)
 }
 
-function watch(stream: WebUiEventStream, request: IncomingMessage, response: ServerResponse): void {
+function watch(
+  stream: WebPageEventStream,
+  request: IncomingMessage,
+  response: ServerResponse,
+): void {
   response.writeHead(200, { 'content-type': 'text/event-stream; charset=utf-8' })
   if (request.method === 'HEAD') response.end()
   else if (stream.isFull) response.end(`event: refused\ndata: ${toSafeJson({ problem: full })}\n\n`)
@@ -112,7 +116,7 @@ const healthMs = 5_000
 function healthSharer({
   health,
   clock,
-}: WebUiOptions): (response: ServerResponse) => Promise<void> {
+}: WebPageOptions): (response: ServerResponse) => Promise<void> {
   let last: { readonly at: number; readonly result: Promise<object> } | undefined
   return async (response) => {
     if (!last || clock.now() - last.at >= healthMs) last = { at: clock.now(), result: health() }
@@ -127,7 +131,7 @@ function explainer({
   explainAddress,
   explainPrefix,
   failed,
-}: WebUiOptions): (of: string, response: ServerResponse) => Promise<void> {
+}: WebPageOptions): (of: string, response: ServerResponse) => Promise<void> {
   let pending = 0
   return async (of, response) => {
     const address = parseAddress(of)
@@ -159,14 +163,16 @@ function answer(response: ServerResponse, status: number, body: object): void {
   response.end(toSafeJson(body))
 }
 
-export interface WebUiAsset {
+export interface WebPageAsset {
   readonly type: string
   readonly plain: Buffer
   readonly gzip: Buffer
 }
 
 /** Reads the page's static files, keyed by URL path. Throws a HttpListenError if `npm run build` has not created them. */
-export function readWebUiAssets(directory: string = builtPage): ReadonlyMap<string, WebUiAsset> {
+export function readWebPageAssets(
+  directory: string = builtPage,
+): ReadonlyMap<string, WebPageAsset> {
   if (!existsSync(directory)) {
     throw new HttpListenError(
       `the page is not built: there is no ${directory}`,

@@ -19,16 +19,16 @@ import { effectiveExclusionsInPools } from '../../core/claims/subnets.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
 import type { AgentView, ClaimView, NodeView, RouteView } from '../../core/view.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
-import type { LogEventDescriber } from '../../messages/catalogue.ts'
-import type { TimestampedLogEvent } from '../../ports/telemetry.ts'
+import type { DescribeNote } from '../../messages/catalogue.ts'
+import type { TimestampedNote } from '../../ports/telemetry.ts'
 import type * as api from '../../wire/proto/starling.ts'
 import type { ContainerNamesView, ServicesView } from '../offers.ts'
 import type {
   ClaimWithCellRange,
   ExcludedPrefixMessage,
   NamedContainerRow,
-  WebUiLogEvent,
-  WebUiSnapshot,
+  WebPageLogEvent,
+  WebPageSnapshot,
 } from './messages.ts'
 import { cellRangeOf, layOutPoolMap, type PoolMapLayout } from './pool-map.ts'
 import { RowCache, tableRowsMax } from './rows.ts'
@@ -67,7 +67,7 @@ export async function createSnapshotSource({
         return snapshot(view(), host)
       }
     },
-    event: (noted: TimestampedLogEvent): WebUiLogEvent | undefined => {
+    event: (noted: TimestampedNote): WebPageLogEvent | undefined => {
       const { fields, dropped, ...event } = eventMessage(noted, describe)
       return event.level === 'debug' ? undefined : event
     },
@@ -77,8 +77,8 @@ export async function createSnapshotSource({
 
 /** Creates successive snapshots of one agent. Unchanged rows are the same objects as before. */
 export function createSnapshotBuilder(
-  describe: LogEventDescriber,
-): (live: AgentView, host: HostSide) => WebUiSnapshot {
+  describe: DescribeNote,
+): (live: AgentView, host: HostSide) => WebPageSnapshot {
   const nodes = new RowCache<NodeView, api.PeerMessage>()
   const claims = new RowCache<ClaimView, ClaimWithCellRange>()
   const routes = new RowCache<RouteView, api.RouteMessage>()

@@ -5,7 +5,7 @@
 
 import type { Note } from '../../core/note.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { TimestampedLogEvent } from '../../ports/telemetry.ts'
+import type { TimestampedNote } from '../../ports/telemetry.ts'
 import {
   type DiffableSnapshot,
   diffSnapshots,
@@ -16,15 +16,15 @@ import {
 } from './changes.ts'
 import { ConnectedViewers, type ViewerStream } from './viewers.ts'
 
-export interface WebUiDataSource {
+export interface WebPageDataSource {
   follow(): () => DiffableSnapshot
   /** Converts a log event to the form that the page shows. Returns undefined if the page omits it. */
-  event(noted: TimestampedLogEvent): object | undefined
+  event(noted: TimestampedNote): object | undefined
   /**
    * Returns up to `count` recent log events, oldest first. An event is already included when the `watch` listeners are
    * called for it.
    */
-  recent(count: number): readonly TimestampedLogEvent[]
+  recent(count: number): readonly TimestampedNote[]
   watch(listener: (note: Note) => void): () => void
   readonly clock: Clock
   readonly wallMs: () => number
@@ -36,8 +36,8 @@ export interface WebUiDataSource {
  * Streams server-sent events: `snapshot` has the full state, `change` a diff, `events` a batch of log events, and
  * `beat` is a heartbeat.
  */
-export class WebUiEventStream {
-  readonly #source: WebUiDataSource
+export class WebPageEventStream {
+  readonly #source: WebPageDataSource
   readonly #viewers: ConnectedViewers
   readonly #unwatch: () => void
   #news: object[] = []
@@ -48,7 +48,7 @@ export class WebUiEventStream {
   #beatAt = 0
   #cancel: () => void = () => undefined
 
-  constructor(source: WebUiDataSource) {
+  constructor(source: WebPageDataSource) {
     this.#source = source
     this.#viewers = new ConnectedViewers(() => this.#rest())
     this.#unwatch = source.watch((note) => this.#noted(note))

@@ -2,12 +2,12 @@
 
 import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'
-import { lanVipTable, servicesTable } from './core/table.ts'
+import { lanAddressTable, servicesTable } from './core/table.ts'
 
 export const services = defineFeature({
   title: 'Service addresses',
   codes,
-  tables: [servicesTable, lanVipTable],
+  tables: [servicesTable, lanAddressTable],
   isOn: ({ kubernetes }) => !kubernetes,
   part: () => import('./core/dormant.ts'),
   agent: () => import('./agent.ts'),

@@ -11,10 +11,10 @@ import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
 import { ServiceBridgePorts } from './bridge.ts'
 import type { ConntrackCleanupRequest } from './core/effects.ts'
-import { servicesComponentFactory } from './core/services.ts'
-import { startLanVipReachabilityChecks } from './lan/answers.ts'
-import { runLanVipElections } from './lan/elections.ts'
-import { LanVipKernelAdapter } from './lan/kernel.ts'
+import { servicesPartFactory } from './core/services.ts'
+import { startLanReachabilityChecks } from './lan/answers.ts'
+import { runLanAddressElections } from './lan/elections.ts'
+import { LanAddressKernelAdapter } from './lan/kernel.ts'
 import { startTcpReadinessChecks } from './port-checks.ts'
 
 const routineMs = 5_000
@@ -62,9 +62,9 @@ export async function startServiceAdapters(context: DaemonContext): Promise<Runn
   const closing = new AbortController()
   setMaxListeners(0, closing.signal)
   const checks = startTcpReadinessChecks(context, closing.signal)
-  const kernel = new LanVipKernelAdapter({ socket, clock, protocol: config.protocol })
-  const lan = runLanVipElections(context, { kernel, guarded })
-  const answers = startLanVipReachabilityChecks(context, closing.signal)
+  const kernel = new LanAddressKernelAdapter({ socket, clock, protocol: config.protocol })
+  const lan = runLanAddressElections(context, { kernel, guarded })
+  const answers = startLanReachabilityChecks(context, closing.signal)
   const unsubscribe = context.effects.subscribe({
     'check-ports': (effect) => checks.update(effect.checks),
     'check-lan-answers': (effect) => answers.update(effect.checks),
@@ -80,7 +80,7 @@ export async function startServiceAdapters(context: DaemonContext): Promise<Runn
   })
   deliver({
     type: 'services-loaded',
-    createPart: servicesComponentFactory({ ...facts, isolates: view.isolate !== undefined }),
+    createPart: servicesPartFactory({ ...facts, isolates: view.isolate !== undefined }),
   })
   const routine = runRepeatedly(clock, async () => {
     void sweep()

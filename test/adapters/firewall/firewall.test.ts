@@ -22,7 +22,7 @@ import {
 import { ManagedTable } from '../../../src/adapters/firewall/table.ts'
 import { NftablesListener } from '../../../src/adapters/netlink/nftables-listener.ts'
 import type { DesiredResources } from '../../../src/core/kernel/resources.ts'
-import { tunnelFilterTable } from '../../../src/core/kernel/tables/guard.ts'
+import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
 import type { MasqueradeState } from '../../../src/core/kernel/tables/masquerade.ts'
 import { masqueradeTable } from '../../../src/core/kernel/tables/masquerade.ts'
 import type { OwnNftTableStates } from '../../../src/core/kernel/tables/tables.ts'
@@ -39,7 +39,7 @@ async function configure(wanted: HostFirewall, port: Firewall = firewall) {
   const outcomes = await Promise.all([
     port.reconcile({ resource: 'masquerade', table: masqueradeTable, desired: wanted.masquerade }),
     port.reconcile({ resource: 'opening', desired: wanted.opening }),
-    port.reconcile({ resource: 'guard', table: tunnelFilterTable, desired: wanted.guard }),
+    port.reconcile({ resource: 'guard', table: tunnelGuardTable, desired: wanted.guard }),
   ])
   return {
     restored: outcomes.flatMap(({ restored = [] }) => restored),

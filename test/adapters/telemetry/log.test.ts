@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, test } from 'node:test'
 import { createLogger, type Log, type LogOptions } from '../../../src/adapters/telemetry/log.ts'
-import { createLogEventFanOut } from '../../../src/adapters/telemetry/notes.ts'
+import { createNoteFanOut } from '../../../src/adapters/telemetry/notes.ts'
 import type { Note } from '../../../src/core/note.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import type { Clock } from '../../../src/ports/clock.ts'
@@ -199,7 +199,7 @@ describe('a burst', () => {
 describe('the fan-out', () => {
   test('passes each event to every sink and watcher, until they stop', () => {
     const received: string[] = []
-    const out = createLogEventFanOut(
+    const out = createNoteFanOut(
       [{ note: ({ code }) => received.push(`log ${code}`) }],
       (thrown) => {
         throw thrown
@@ -225,7 +225,7 @@ describe('the fan-out', () => {
   test('continues if one listener throws', () => {
     const lost: unknown[] = []
     const received: string[] = []
-    const out = createLogEventFanOut([], (thrown) => lost.push(thrown))
+    const out = createNoteFanOut([], (thrown) => lost.push(thrown))
     out.watch(() => {
       throw new Error('broken')
     })

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { FirewallConfig } from '../../../src/core/config.ts'
-import { tunnelFilterTable } from '../../../src/core/kernel/tables/guard.ts'
+import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
 import { masqueradeTable } from '../../../src/core/kernel/tables/masquerade.ts'
 import {
   addressOf,
@@ -59,7 +59,7 @@ describe('a firewall that is not configured', () => {
     first.push({ type: 'firewall-changed' })
     first.command({ type: 'purge' })
     table.pass(100_000)
-    for (const table of [masqueradeTable, tunnelFilterTable])
+    for (const table of [masqueradeTable, tunnelGuardTable])
       assert.deepEqual(first.desired<unknown>(table), [undefined])
     assert.deepEqual(first.desired('opening'), [undefined])
   })

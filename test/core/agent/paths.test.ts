@@ -6,7 +6,7 @@ import { canExchangePackets } from '../../../simulations/sim/traffic.ts'
 import type { UnderlayConditions } from '../../../simulations/sim/underlay.ts'
 import type { Effect } from '../../../src/core/effect.ts'
 import { address } from '../../../src/core/ip/address.ts'
-import { tunnelFilterTable } from '../../../src/core/kernel/tables/guard.ts'
+import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
 import { type NodeRecord, recordOfEntry } from '../../../src/core/records/record.ts'
 import { describe as describeNote } from '../../product.ts'
 import { requestOf } from '../addresses/allocator-fixture.ts'
@@ -99,7 +99,7 @@ describe('a path that works', () => {
     const before = a.effects.length
     table.pass(60_000)
     assertBoth('direct 1500 works')
-    assert.deepEqual(a.desired(tunnelFilterTable).filter(Boolean), [])
+    assert.deepEqual(a.desired(tunnelGuardTable).filter(Boolean), [])
     const isOfPaths = (effect: Effect) =>
       effect.type === 'send' ? effect.message.type === 'path' : /probes|apply/.test(effect.type)
     assert.deepEqual(

@@ -6,7 +6,7 @@ import { adapterCallKinds } from '../../../simulations/sim/host-ports.ts'
 import { gatewayOf } from '../../../src/core/ip/pool.ts'
 import { outermostPrefixes } from '../../../src/core/ip/prefix.ts'
 import { formatIpRoute } from '../../../src/core/kernel/route-text.ts'
-import { tunnelFilterTable } from '../../../src/core/kernel/tables/guard.ts'
+import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
 import type { Entry, NodeRecord } from '../../../src/core/records/record.ts'
 import {
   addressOf,
@@ -138,13 +138,13 @@ describe('a host behind a router', () => {
     const { table, host } = apart()
     table.pass(5_000)
     const { writes } = host.kernel
-    const before = host.desired(tunnelFilterTable).length
+    const before = host.desired(tunnelGuardTable).length
     host.restart()
     host.receive(wordOf())
     table.pass(20_000)
     assert.equal(host.kernel.writes, writes)
     // Nobody is locked out meanwhile either.
-    for (const guard of host.desired(tunnelFilterTable).slice(before))
+    for (const guard of host.desired(tunnelGuardTable).slice(before))
       assert.equal(guard?.senders.length, 1)
   })
 

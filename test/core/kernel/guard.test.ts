@@ -2,14 +2,14 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { tunnelFilterTable } from '../../../src/core/kernel/tables/guard.ts'
+import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
 import { addressOf, prefixOf } from '../fixtures.ts'
 import { findExpensiveRules } from './costly-rules.ts'
 
 test("a packet for another port than the tunnel's costs one comparison in each chain", () => {
   const address = addressOf('10.2.0.72')
   for (const isTracked of [true, false]) {
-    const contents = tunnelFilterTable.contents({
+    const contents = tunnelGuardTable.contents({
       port: 4790,
       probePort: 7871,
       device: 'starling-x',

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { Event } from '../../../src/core/event.ts'
-import type { Base, FeatureComponentFactory } from '../../../src/core/feature-part.ts'
+import type { Base, FeaturePartFactory } from '../../../src/core/feature-part.ts'
 import { defineLineBasedList } from '../../../src/core/lists/list-kind.ts'
 import { allLines, type PagedList } from '../../../src/core/lists/pages.ts'
 import { type NodeId, recordOfEntry } from '../../../src/core/records/record.ts'
@@ -23,7 +23,7 @@ interface Feature {
 
 const features = new Map<NodeId, Feature>()
 
-const createPart: FeatureComponentFactory = ({ config }, { lists }) => {
+const createPart: FeaturePartFactory = ({ config }, { lists }) => {
   const feature: Feature = { lists, known: new Map(), sizes: [] }
   features.set(config.self, feature)
   lists.own(kind)

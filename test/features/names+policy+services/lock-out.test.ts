@@ -14,7 +14,7 @@ import { placeHostsBehindOneRouter } from '../../../simulations/sim/sites.ts'
 import { SimulatedWorld } from '../../../simulations/sim/world.ts'
 import type { Command } from '../../../src/core/event.ts'
 import { seed as firstSeed } from '../../seed.ts'
-import { featureComponentFactories, serviceBackendFixture } from './parts.ts'
+import { featureParts, serviceBackendFixture } from './parts.ts'
 
 interface Layout {
   readonly name: string
@@ -54,7 +54,7 @@ function startCluster({ arrange }: Layout, seed: number): SimulatedCluster {
     timing: {},
     isSigned: false,
     faults: { latencyMs: [1, 5], lossRate: 0, duplicateRate: 0 },
-    parts: featureComponentFactories,
+    parts: featureParts,
   })
   distributeClusterKey(swarm)
   arrange(swarm)

@@ -6,26 +6,26 @@
 import type { LeaseDetails } from '../../../src/core/addresses/lease.ts'
 import { nomadJobDnsNames } from '../../../src/core/addresses/naming.ts'
 import { nomadWorkload, type Workload } from '../../../src/core/addresses/workload.ts'
-import type { FeatureComponentFactory } from '../../../src/core/feature-part.ts'
+import type { FeaturePartFactory } from '../../../src/core/feature-part.ts'
 import { features } from '../../../src/features/features.ts'
 import { createPart as createNames } from '../../../src/features/names/core/names.ts'
 import { createPart as createProjects } from '../../../src/features/policy/core/projects.ts'
-import { servicesComponentFactory } from '../../../src/features/services/core/services.ts'
+import { servicesPartFactory } from '../../../src/features/services/core/services.ts'
 import { bridgeLinkSnapshotEvent } from '../policy/links.ts'
 
 /**
  * Creates the isolation module and sends it a fake `links-read` event. On a real host, an adapter sends this event
  * after reading the bridge's ports, but simulated hosts have no such adapter.
  */
-const withLinks: FeatureComponentFactory = (context, base) => {
+const withLinks: FeaturePartFactory = (context, base) => {
   const part = createProjects(context, base)
   context.timer('links', () => part.handle(bridgeLinkSnapshotEvent())).dueIn(1)
   return part
 }
 
-export const featureComponentFactories = [
+export const featureParts = [
   withLinks,
-  servicesComponentFactory({ mac: '', absent: [], isolates: true }),
+  servicesPartFactory({ mac: '', absent: [], isolates: true }),
   createNames,
 ]
 

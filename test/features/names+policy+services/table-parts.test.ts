@@ -15,7 +15,7 @@ import { requestOf } from '../../core/addresses/allocator-fixture.ts'
 import { TestCluster } from '../../core/agent/harness.ts'
 import { testNode } from '../../core/fixtures.ts'
 import { bridgeLinkSnapshotEvent } from '../policy/links.ts'
-import { featureComponentFactories, featureTables, serviceBackendFixture } from './parts.ts'
+import { featureParts, featureTables, serviceBackendFixture } from './parts.ts'
 
 /** Returns the commands of a script, one for each element, in any order. */
 const commandsIn = (script: string): string[] =>
@@ -43,7 +43,7 @@ test('while containers come and go, the changed parts give all changes, and most
   const cluster = new TestCluster()
   const random = new Random(1)
   const host = cluster.running(testNode(1), {
-    parts: featureComponentFactories,
+    parts: featureParts,
     tables: featureTables,
   })
   cluster.pass(5_000)

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import packet, { type Packet, type RecordType } from 'dns-packet'
 import type { LeaseSource } from '../../../src/core/addresses/lease.ts'
-import type { FeatureComponentFactory } from '../../../src/core/feature-part.ts'
+import type { FeaturePartFactory } from '../../../src/core/feature-part.ts'
 import { features } from '../../../src/features/features.ts'
 import { createPart } from '../../../src/features/names/core/names.ts'
 import { type DnsTransport, rcode, rcodeOf } from '../../../src/features/names/message.ts'
@@ -31,7 +31,7 @@ export const emptyDockerContainers: DockerContainers = {
 export function createResponderFixture(
   list: string,
   docker = emptyDockerContainers,
-  more: readonly FeatureComponentFactory[] = [],
+  more: readonly FeaturePartFactory[] = [],
 ) {
   const cluster = new TestCluster()
   const pools = [defaultPool, poolOf('fd00:10::/40', 64)]

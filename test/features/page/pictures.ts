@@ -13,7 +13,7 @@ import type { NodeHealth } from '../../../src/core/health.ts'
 import type { Liveness } from '../../../src/core/liveness/failure-reports.ts'
 import type { Note } from '../../../src/core/note.ts'
 import type { AgentView, NodeView, RouteView } from '../../../src/core/view.ts'
-import { serveWebUi } from '../../../src/features/page/server.ts'
+import { serveWebPage } from '../../../src/features/page/server.ts'
 import { createSnapshotBuilder } from '../../../src/features/page/snapshot.ts'
 import { clusterView, defaultPool, fakeNodeId } from '../../cli/cluster-view.ts'
 import { addressOf, namesView, realClock } from '../../cli/fake-agent.ts'
@@ -87,7 +87,7 @@ function healthOf({ record, liveness, self }: NodeView, view: AgentView): NodeHe
 }
 
 async function show(view: AgentView, refresh: () => Promise<void>): Promise<void> {
-  const page = await serveWebUi({
+  const page = await serveWebPage({
     endpoint: { host: '127.0.0.1', port, names: [], tls: undefined },
     follow: () => () => createSnapshotBuilder(catalogue.describe)(view, { links, inabilities: [] }),
     event: (noted) => eventMessage(noted, catalogue.describe),

@@ -5,7 +5,7 @@ import { get, type IncomingHttpHeaders, type IncomingMessage } from 'node:http'
 import { after, before, describe, test } from 'node:test'
 import { gunzipSync } from 'node:zlib'
 import { explainPrefix } from '../../../src/api/explain-node.ts'
-import { serveWebUi, type WebUiOptions } from '../../../src/features/page/server.ts'
+import { serveWebPage, type WebPageOptions } from '../../../src/features/page/server.ts'
 import { createSnapshotBuilder } from '../../../src/features/page/snapshot.ts'
 import { viewersMax } from '../../../src/features/page/viewers.ts'
 import type { ClosableListener } from '../../../src/ports/listener.ts'
@@ -22,13 +22,13 @@ const failures: unknown[] = []
 
 before(async () => {
   port = await freePort()
-  page = await serveWebUi(optionsAt(port))
+  page = await serveWebPage(optionsAt(port))
 })
 after(() => page.close())
 
 let surveys = 0
 
-const optionsAt = (at: number): WebUiOptions => ({
+const optionsAt = (at: number): WebPageOptions => ({
   endpoint: { host: '127.0.0.1', port: at, names: [], tls: undefined },
   follow: () => () =>
     createSnapshotBuilder(catalogue.describe)(view, { links: new Map(), inabilities: [] }),
@@ -96,7 +96,7 @@ describe('the files', () => {
 test('all viewers share a survey of the hosts for five seconds', async () => {
   const at = await freePort()
   const clock = new ManualClock()
-  const own = await serveWebUi({ ...optionsAt(at), clock })
+  const own = await serveWebPage({ ...optionsAt(at), clock })
   const survey = async () => (await fetch(`http://127.0.0.1:${at}/api/health`)).json()
   try {
     const first = await survey()
@@ -165,7 +165,7 @@ describe('the stream', () => {
     const at = await freePort()
     const clock = new ManualClock()
     let text = ''
-    const own = await serveWebUi({
+    const own = await serveWebPage({
       ...optionsAt(at),
       follow: () => () => ({ head: { text }, lists: {} }),
       clock,
@@ -195,7 +195,7 @@ describe('the stream', () => {
 
 test('ends on close', async () => {
   const at = await freePort()
-  const own = await serveWebUi(optionsAt(at))
+  const own = await serveWebPage(optionsAt(at))
   const stream = await open('/api/watch', {}, at)
   const ended = new Promise((resolve) => stream.once('close', resolve))
   stream.resume()
@@ -206,7 +206,7 @@ test('ends on close', async () => {
 
 test('a missing page says how to build it', async () => {
   const options = { ...optionsAt(await freePort()), directory: '/nowhere' }
-  await assert.rejects(serveWebUi(options), /there is no \/nowhere: run npm run build/)
+  await assert.rejects(serveWebPage(options), /there is no \/nowhere: run npm run build/)
 })
 
 async function seen(stream: IncomingMessage, wanted: RegExp): Promise<void> {

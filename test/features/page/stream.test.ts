@@ -8,7 +8,7 @@ import { EventEmitter } from 'node:events'
 import { beforeEach, describe, test } from 'node:test'
 import type { Note } from '../../../src/core/note.ts'
 import type { DiffableSnapshot } from '../../../src/features/page/changes.ts'
-import { WebUiEventStream } from '../../../src/features/page/stream.ts'
+import { WebPageEventStream } from '../../../src/features/page/stream.ts'
 import {
   unsentBytesMax,
   type ViewerStream,
@@ -50,7 +50,7 @@ let costMs: number
 let failures: unknown[]
 let note: (note: Note) => void
 let noted: Note[]
-let stream: WebUiEventStream
+let stream: WebPageEventStream
 
 beforeEach(() => {
   clock = new ManualClock()
@@ -59,7 +59,7 @@ beforeEach(() => {
   costMs = 0
   failures = []
   noted = []
-  stream = new WebUiEventStream({
+  stream = new WebPageEventStream({
     follow: () => () => {
       asked += 1
       clock.pass(costMs)

@@ -5,7 +5,7 @@
 
 import { measurePropagation } from '../../../simulations/sim/propagation.ts'
 import { median } from '../../../simulations/statistics.ts'
-import type { FeatureComponentFactory } from '../../../src/core/feature-part.ts'
+import type { FeaturePartFactory } from '../../../src/core/feature-part.ts'
 import { createPart } from '../../../src/features/policy/core/projects.ts'
 import { bridgeLinkSnapshotEvent } from './links.ts'
 
@@ -15,7 +15,7 @@ const nodes = Number(process.argv[2] ?? 64)
  * Creates the isolation module and sends it a fake `links-read` event, because simulated hosts have no bridge ports to
  * read.
  */
-const withLinks: FeatureComponentFactory = (context, base) => {
+const withLinks: FeaturePartFactory = (context, base) => {
   const part = createPart(context, base)
   part.handle(bridgeLinkSnapshotEvent())
   return part

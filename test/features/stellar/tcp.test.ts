@@ -13,7 +13,7 @@ import { type AgentApiServer, serveApi } from '../../../src/api/server.ts'
 import { loadService } from '../../../src/api/service.ts'
 import { SocketError } from '../../../src/api/socket.ts'
 import { service } from '../../../src/features/stellar/agent.ts'
-import { describeNonFeatureLogEvent } from '../../../src/messages/catalogue.ts'
+import { describeBaseNote } from '../../../src/messages/catalogue.ts'
 import type { AgentControl } from '../../../src/ports/agent-control.ts'
 import {
   addressOf,
@@ -109,7 +109,7 @@ function serve(
     settings: [],
     features: [],
     offers: {},
-    describe: describeNonFeatureLogEvent,
+    describe: describeBaseNote,
     recent: () => [],
     clock: realClock,
   })

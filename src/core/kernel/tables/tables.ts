@@ -1,14 +1,14 @@
 /** The nftables tables of the agent itself, without those of features. */
 
 import { trafficActivityTable } from './activity.ts'
-import { type TunnelFilterState, tunnelFilterTable } from './guard.ts'
+import { type TunnelGuardState, tunnelGuardTable } from './guard.ts'
 import { type KillSwitchState, killSwitchTable } from './kill-switch.ts'
 import { type MasqueradeState, masqueradeTable } from './masquerade.ts'
 import type { NftTableDefinition } from './table.ts'
 
 export const baseNftTables: readonly NftTableDefinition[] = [
   masqueradeTable,
-  tunnelFilterTable,
+  tunnelGuardTable,
   killSwitchTable,
   trafficActivityTable,
 ]
@@ -16,6 +16,6 @@ export const baseNftTables: readonly NftTableDefinition[] = [
 /** The tables that `starling explain` reads, as they were last written. */
 export interface OwnNftTableStates {
   readonly masquerade?: MasqueradeState | undefined
-  readonly guard?: TunnelFilterState | undefined
+  readonly guard?: TunnelGuardState | undefined
   readonly killSwitch?: KillSwitchState | undefined
 }

@@ -22,10 +22,7 @@ interface Passage {
 }
 
 /** Evaluates the tunnel's filter for a packet that arrives from another host. */
-export function traceTunnelFilter(
-  { from, back }: Passage,
-  { guard }: NftTraceContext,
-): TraceStep[] {
+export function traceTunnelGuard({ from, back }: Passage, { guard }: NftTraceContext): TraceStep[] {
   if (back.type !== 'tunnel' || !back.nextHop) return []
   if (!guard) return [traceStep('guard', 'unknown', "the agent has not written the tunnel's guard")]
   const sender = back.nextHop.text

@@ -2,7 +2,7 @@
 
 import { type ContainerLeases, containersOldestFirst } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
-import type { Base, FeatureComponent } from '../../../core/feature-part.ts'
+import type { Base, FeaturePart } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { type Pool, subnetAt, subnetIndex } from '../../../core/ip/pool.ts'
 import { containsAddress } from '../../../core/ip/prefix.ts'
@@ -35,10 +35,9 @@ const containersMax = 128
  */
 const goldenRatio = (1 + Math.sqrt(5)) / 2
 
-export const createPart = (context: Context, base: Base): FeatureComponent =>
-  new Names(context, base)
+export const createPart = (context: Context, base: Base): FeaturePart => new Names(context, base)
 
-class Names implements FeatureComponent, ContainerNamesView {
+class Names implements FeaturePart, ContainerNamesView {
   readonly view = { names: this }
   readonly #context: Context
   readonly #base: Base

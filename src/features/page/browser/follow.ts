@@ -1,7 +1,7 @@
 /** Receives the agent's event stream, and maintains the page's copy of the agent's state and the connection status. */
 
 import { computed, signal } from '@preact/signals'
-import type { WebUiLogEvent } from '../messages.ts'
+import type { WebPageLogEvent } from '../messages.ts'
 import type { PoolMapLayout } from '../pool-map.ts'
 import {
   applySnapshotChange,
@@ -33,7 +33,7 @@ export type StreamState =
   | { readonly state: 'refused'; readonly problem: string }
 export const streamState = signal<StreamState>({ state: 'connecting' })
 
-export interface NumberedLogEvent extends WebUiLogEvent {
+export interface NumberedLogEvent extends WebPageLogEvent {
   readonly number: number
 }
 /** The agent's log events, oldest first. */

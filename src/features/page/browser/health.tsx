@@ -7,7 +7,7 @@ import {
 } from '../../../messages/status/cluster.ts'
 import type { ClusterHealthResponse, HostHealthMessage } from '../../../wire/proto/starling.ts'
 import { ExplainLink } from './lists.tsx'
-import { Table, type WebUiTableColumn } from './table.tsx'
+import { Table, type WebPageTableColumn } from './table.tsx'
 
 /** The refresh interval. Each refresh queries every host, so it is skipped while the page is hidden. */
 const refreshMs = 10_000
@@ -50,7 +50,7 @@ export function HealthSection() {
   )
 }
 
-const columns: readonly WebUiTableColumn<HostHealthMessage>[] = [
+const columns: readonly WebPageTableColumn<HostHealthMessage>[] = [
   {
     title: 'Host',
     class: 'name',

@@ -36,7 +36,7 @@ import {
   formatWithThousandsSeparators,
 } from './format.ts'
 import { tintIndexForNode } from './paint.ts'
-import { Table, type WebUiTableColumn } from './table.tsx'
+import { Table, type WebPageTableColumn } from './table.tsx'
 
 /** A link that opens the explanation of an address, prefix or node. */
 export function ExplainLink({
@@ -128,7 +128,7 @@ export function FilterInput({
   )
 }
 
-const nodeColumns: readonly WebUiTableColumn<PeerMessage>[] = [
+const nodeColumns: readonly WebPageTableColumn<PeerMessage>[] = [
   {
     title: 'Node',
     class: 'name',
@@ -221,14 +221,14 @@ export function RoutesSection() {
   )
 }
 
-const ownerColumn: WebUiTableColumn<Record<'name' | 'node', string>> = {
+const ownerColumn: WebPageTableColumn<Record<'name' | 'node', string>> = {
   title: 'Node',
   class: 'name',
   cell: ({ name, node }) =>
     node === '' ? '–' : <ExplainLink of={node}>{name || node}</ExplainLink>,
 }
 
-const routeColumns: readonly WebUiTableColumn<RouteMessage>[] = [
+const routeColumns: readonly WebPageTableColumn<RouteMessage>[] = [
   { title: 'Prefix', class: 'mono', cell: ({ prefix }) => <ExplainLink of={prefix} /> },
   ownerColumn,
   { title: 'Wanted (RIB)', class: 'mono', cell: (route) => formatWantedRoute(route) || '–' },
@@ -298,7 +298,7 @@ export function NamesSection({ domain }: { readonly domain: string }) {
   )
 }
 
-const nameColumns: readonly WebUiTableColumn<NamedContainerRow>[] = [
+const nameColumns: readonly WebPageTableColumn<NamedContainerRow>[] = [
   { title: 'Names', cell: (row) => row.names.join(', ') },
   {
     title: 'Address',
@@ -339,7 +339,7 @@ export function LeasesSection() {
   )
 }
 
-const leaseColumns: readonly WebUiTableColumn<LeaseMessage>[] = [
+const leaseColumns: readonly WebPageTableColumn<LeaseMessage>[] = [
   { title: 'Address', class: 'mono', cell: ({ address }) => <ExplainLink of={address} /> },
   { title: 'Holder', cell: formatLeaseHolder },
   { title: 'Interface', class: 'wide', cell: (lease) => lease.interface },
@@ -382,7 +382,7 @@ export function ClaimsTable() {
   )
 }
 
-const claimColumns: readonly WebUiTableColumn<ClaimWithCellRange>[] = [
+const claimColumns: readonly WebPageTableColumn<ClaimWithCellRange>[] = [
   { title: 'Subnet', class: 'mono', cell: ({ prefix }) => <ExplainLink of={prefix} /> },
   ownerColumn,
   {

@@ -5,7 +5,7 @@ import type { ServiceRow } from '../messages.ts'
 import { services, snapshotHeader } from './follow.ts'
 import { formatCount } from './format.ts'
 import { compareNatural, ExplainLink, FilterInput } from './lists.tsx'
-import { Table, type WebUiTableColumn } from './table.tsx'
+import { Table, type WebPageTableColumn } from './table.tsx'
 
 const readyIn = ({ containers }: ServiceRow): number =>
   containers.filter(({ ready }) => ready).length
@@ -42,7 +42,7 @@ export function ServicesSection() {
   )
 }
 
-const columns: readonly WebUiTableColumn<ServiceRow>[] = [
+const columns: readonly WebPageTableColumn<ServiceRow>[] = [
   { title: 'Service', class: 'name', cell: ({ name }) => name },
   {
     title: 'Address',

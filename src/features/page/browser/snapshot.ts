@@ -1,6 +1,6 @@
 /** Applies messages from the agent to the page's copy of the snapshot. */
 
-import type { SnapshotHeader, SnapshotLists, WebUiLogEvent } from '../messages.ts'
+import type { SnapshotHeader, SnapshotLists, WebPageLogEvent } from '../messages.ts'
 
 export interface ClientSnapshot {
   /** Undefined until the first message. */
@@ -24,7 +24,7 @@ export interface SnapshotChange {
 type ValueOf<M> = M extends ReadonlyMap<string, infer V> ? V : never
 
 export interface EventBatch {
-  readonly events: readonly WebUiLogEvent[]
+  readonly events: readonly WebPageLogEvent[]
   readonly missed: number
 }
 

@@ -4,7 +4,7 @@ import { useSignal } from '@preact/signals'
 import type { ComponentChildren } from 'preact'
 import { formatWithThousandsSeparators } from './format.ts'
 
-export interface WebUiTableColumn<R> {
+export interface WebPageTableColumn<R> {
   readonly title: string
   readonly cell: (row: R) => ComponentChildren
   /** CSS classes: `mono` for addresses and similar values, `wide` to hide the column on narrow screens. */
@@ -24,7 +24,7 @@ export function Table<R>({
   readonly rows: readonly R[]
   /** The total number of rows, if the agent sent only some of them. */
   readonly total?: number
-  readonly columns: readonly WebUiTableColumn<R>[]
+  readonly columns: readonly WebPageTableColumn<R>[]
   readonly keyOf: (row: R) => string
   readonly none: string
   /** How many leading rows are important. The rest are hidden until the viewer expands the table. */

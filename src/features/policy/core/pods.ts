@@ -2,7 +2,7 @@
 
 import { isPlaceholderLease, type Lease } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
-import type { FeatureComponentFactory } from '../../../core/feature-part.ts'
+import type { FeaturePartFactory } from '../../../core/feature-part.ts'
 import type { Problem } from '../../../core/note.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Millis } from '../../../core/step/rng.ts'
@@ -50,7 +50,7 @@ export type KubernetesObjectChange = { readonly key: string } & (
 
 const recountChanges = 100
 
-export const createPart: FeatureComponentFactory = (context, base) =>
+export const createPart: FeaturePartFactory = (context, base) =>
   new PolicyEnforcer(
     context,
     base,

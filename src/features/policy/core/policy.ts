@@ -8,7 +8,7 @@
 
 import type { Lease } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
-import type { Base, FeatureComponent } from '../../../core/feature-part.ts'
+import type { Base, FeaturePart } from '../../../core/feature-part.ts'
 import { nftTableResource } from '../../../core/host/firewall.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import {
@@ -67,7 +67,7 @@ declare module '../../../core/view.ts' {
 }
 
 /** Where the rules come from: projects and labels, or Kubernetes. */
-export interface PolicySource extends Pick<FeatureComponent, 'touched'> {
+export interface PolicySource extends Pick<FeaturePart, 'touched'> {
   readonly mode: 'projects' | 'policies'
   readonly groups: AddressGroups
   /** True once the source has enough data to generate rules. Until then, the previous run's rules remain. */
@@ -117,8 +117,8 @@ const hasSideAddresses = memoized((containers: readonly LocalContainer[]) =>
   containers.some(({ otherNetworks }) => otherNetworks.addresses.length > 0),
 )
 
-export class PolicyEnforcer implements FeatureComponent, PolicyView {
-  readonly view: FeatureComponent['view']
+export class PolicyEnforcer implements FeaturePart, PolicyView {
+  readonly view: FeaturePart['view']
   readonly source: PolicySource
   written: readonly LocalContainer[] | undefined
   readonly #context: Context

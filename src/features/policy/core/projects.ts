@@ -1,7 +1,7 @@
 /** Isolates containers by their projects and labels, and publishes the project and names of each local container. */
 
 import { isPlaceholderLease, type Lease } from '../../../core/addresses/lease.ts'
-import type { Base, FeatureComponentFactory } from '../../../core/feature-part.ts'
+import type { Base, FeaturePartFactory } from '../../../core/feature-part.ts'
 import { hasPublishedList } from '../../../core/lists/list-kind.ts'
 import type { PublishedList } from '../../../core/lists/own-list.ts'
 import { allLines, type PagedList } from '../../../core/lists/pages.ts'
@@ -33,7 +33,7 @@ import { type AddressGroupReference, ProjectAddressGroups } from './members.ts'
 import { NameCollisionDetector } from './name-collisions.ts'
 import { PolicyEnforcer, type PolicySource } from './policy.ts'
 
-export const createPart: FeatureComponentFactory = (context, base) =>
+export const createPart: FeaturePartFactory = (context, base) =>
   new PolicyEnforcer(context, base, new Projects(context, base))
 
 interface Classified {

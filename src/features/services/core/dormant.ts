@@ -5,7 +5,7 @@
 
 import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
-import type { Base, FeatureComponent, FeatureComponentFactory } from '../../../core/feature-part.ts'
+import type { Base, FeaturePart, FeaturePartFactory } from '../../../core/feature-part.ts'
 import { nftTableResource } from '../../../core/host/firewall.ts'
 import { listVersionHeaderOf } from '../../../core/lists/replicas.ts'
 import { legacyListTextOf, recordOfEntry } from '../../../core/records/record.ts'
@@ -14,11 +14,11 @@ import type { Context } from '../../../core/step/context.ts'
 import { difference } from '../../../core/step/difference.ts'
 import { isPossibleServiceBackend } from '../../offers.ts'
 import { servicesListDefinition } from './list.ts'
-import { lanVipTable, servicesTable } from './table.ts'
+import { lanAddressTable, servicesTable } from './table.ts'
 
 declare module '../../../core/event.ts' {
   interface FeatureEvents {
-    dormant: { readonly type: 'services-loaded'; readonly createPart: FeatureComponentFactory }
+    dormant: { readonly type: 'services-loaded'; readonly createPart: FeaturePartFactory }
   }
 }
 
@@ -36,13 +36,13 @@ declare module '../../../core/view.ts' {
   }
 }
 
-export const createPart: FeatureComponentFactory = (context, base) => new Dormant(context, base)
+export const createPart: FeaturePartFactory = (context, base) => new Dormant(context, base)
 
-class Dormant implements FeatureComponent {
-  readonly view: FeatureComponent['view']
+class Dormant implements FeaturePart {
+  readonly view: FeaturePart['view']
   readonly #context: Context
   readonly #base: Base
-  #part: FeatureComponent | undefined
+  #part: FeaturePart | undefined
   #isNeeded = false
   #checked: readonly ContainerLeases[] = []
 
@@ -67,7 +67,7 @@ class Dormant implements FeatureComponent {
         all: () => loaded()?.all() ?? [],
       },
     }
-    for (const table of [servicesTable, lanVipTable])
+    for (const table of [servicesTable, lanAddressTable])
       base.kernel.keepTable(
         nftTableResource(context, table, () => (this.#isNeeded ? 'undecided' : undefined)),
       )

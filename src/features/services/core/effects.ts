@@ -5,7 +5,7 @@
 import type { Family } from '../../../core/ip/address.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { isEqual } from '../../../core/step/equal.ts'
-import type { LanVipElectionInput, LanVipManager, LanVipReachabilityCheck } from './lan/lan.ts'
+import type { LanAddressElectionInput, LanAddressPlanner, LanReachabilityCheck } from './lan/lan.ts'
 import {
   type LocalServiceContainer,
   type TcpReadinessCheck,
@@ -26,9 +26,9 @@ type ServiceEffect =
   /** Enables hairpin mode on the bridge ports of the containers with these MAC addresses. Answered by `bridge-read`. */
   | { readonly type: 'configure-bridge-ports'; readonly macs: readonly string[] }
   /** Sets the LAN addresses for which to elect a holder. Results arrive in the events `lan-read` and `lan-elected`. */
-  | { readonly type: 'run-elections'; readonly contests: readonly LanVipElectionInput[] }
+  | { readonly type: 'run-elections'; readonly contests: readonly LanAddressElectionInput[] }
   /** Checks that containers can reply to LAN clients. Results arrive in the event `lan-answers-checked`. */
-  | { readonly type: 'check-lan-answers'; readonly checks: readonly LanVipReachabilityCheck[] }
+  | { readonly type: 'check-lan-answers'; readonly checks: readonly LanReachabilityCheck[] }
   | ({ readonly type: 'remove-stale-flows' } & ConntrackCleanupRequest)
 
 export interface ConntrackCleanupRequest {
@@ -47,10 +47,10 @@ export interface ConntrackCleanupRequest {
 export class ServiceEffectEmitter {
   readonly #context: Context
   readonly #ruleset: ServiceRuleset
-  readonly #lan: LanVipManager
+  readonly #lan: LanAddressPlanner
   readonly #emitted = new Map<ServiceEffect['type'], ServiceEffect>()
 
-  constructor(context: Context, ruleset: ServiceRuleset, lan: LanVipManager) {
+  constructor(context: Context, ruleset: ServiceRuleset, lan: LanAddressPlanner) {
     this.#context = context
     this.#ruleset = ruleset
     this.#lan = lan

@@ -20,10 +20,10 @@ export interface ServiceLabels {
   readonly pinned: readonly Address[]
   /** The TCP port to check for readiness, or 0 for no check. */
   readonly check: number
-  readonly lan: readonly LanVip[]
+  readonly lan: readonly LanAddress[]
 }
 
-export interface LanVip {
+export interface LanAddress {
   readonly address: Address
   readonly ports: readonly PortRange[]
 }
@@ -122,7 +122,7 @@ function parseCheck([entry, another]: readonly string[]): number | string {
   return isOne && port.protocol === 'tcp' ? port.first : 'write one TCP port, such as 8080'
 }
 
-function parseLan(entries: readonly string[]): LanVip[] | string {
+function parseLan(entries: readonly string[]): LanAddress[] | string {
   const form = 'write an address with its ports, as in 192.168.1.200:80,443 or [fd00::200]:53/udp'
   const all: { address: Address; ports: PortRange[] }[] = []
   for (const entry of entries) {

@@ -16,8 +16,8 @@ export interface ServiceListing {
   /** The addresses claimed for the service, at most one per family. */
   readonly claims: readonly ServiceAddressClaim[]
   readonly containers: readonly ServiceContainer[]
-  readonly lan: readonly OfferToHoldLanVip[]
-  readonly requests: readonly LanVipRequest[]
+  readonly lan: readonly OfferToHoldLanAddress[]
+  readonly requests: readonly LanAddressRequest[]
   /** When this listing expires, or 0 while the service has containers on the node. */
   readonly until: number
   /**
@@ -46,17 +46,17 @@ export interface Backend {
 }
 
 /** A node's offer to hold a LAN address: the node is on that LAN and has a ready container. */
-export interface OfferToHoldLanVip {
+export interface OfferToHoldLanAddress {
   readonly address: Address
   /** Present while the node holds the address. */
-  readonly tenure?: LanVipOwnership | undefined
+  readonly tenure?: LanAddressOwnership | undefined
 }
 
 /**
  * A service's request for a LAN address. It exists while a container's label names the address, and for `emptyServiceGraceSeconds`
  * afterwards.
  */
-export interface LanVipRequest {
+export interface LanAddressRequest {
   readonly address: Address
   /** When the service first requested the address, on any node. */
   readonly since: number
@@ -74,7 +74,7 @@ export interface LanVipRequest {
   readonly stranger: string
 }
 
-export interface LanVipOwnership {
+export interface LanAddressOwnership {
   /** When a LAN client first used the address on this node, or 0 if none has yet. */
   readonly since: number
   /** The holder's own address on that LAN. */
@@ -89,7 +89,7 @@ export interface LanVipOwnership {
  * A host whose switch port is blocked sees no holder, and may take the address by mistake. An unconfirmed holder
  * therefore answers no ARP or NDP requests, and yields to any other holder.
  */
-export const isOwnershipConfirmed = ({ since }: LanVipOwnership): boolean => since > 0
+export const isOwnershipConfirmed = ({ since }: LanAddressOwnership): boolean => since > 0
 
 export const serviceIdLengthMax = 400
 
@@ -148,8 +148,8 @@ export function parseServiceLine(line: string): ServiceListing | undefined {
   const [service = '', ...words] = line.split(' ')
   if (service.length > serviceIdLengthMax || !/^[\w%/.!~*'()-]+$/.test(service)) return undefined
   const claims: ServiceAddressClaim[] = []
-  const lan: OfferToHoldLanVip[] = []
-  const requests: LanVipRequest[] = []
+  const lan: OfferToHoldLanAddress[] = []
+  const requests: LanAddressRequest[] = []
   let until = 0
   let forgets = 0
   for (const word of words) {
@@ -182,13 +182,13 @@ export function parseContainerLine(line: string): ServiceContainer {
   return { name: name.slice(0, 200), backends }
 }
 
-function requestWord(request: LanVipRequest): string {
+function requestWord(request: LanAddressRequest): string {
   const { address, since, behind, ports, mac, takenAt, stranger } = request
   const portTexts = ports.map(formatPortWithProtocol).join('+')
   return [`&${address.text}`, since, behind, portTexts, mac, takenAt, stranger].join()
 }
 
-function requestIn(word: string, address: Address): LanVipRequest {
+function requestIn(word: string, address: Address): LanAddressRequest {
   const [, since = '', behind = '', ports = '', mac = '', takenAt = '', stranger = ''] = word.split(
     ',',
     7,

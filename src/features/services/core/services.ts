@@ -5,7 +5,7 @@
 
 import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
-import type { Base, FeatureComponent, FeatureComponentFactory } from '../../../core/feature-part.ts'
+import type { Base, FeaturePart, FeaturePartFactory } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { ReplicatedListChange } from '../../../core/lists/lists.ts'
@@ -21,7 +21,7 @@ import { type BridgeFacts, ContainerObservations } from './container-observation
 import { ServiceDirectory } from './directory.ts'
 import { ServiceEffectEmitter } from './effects.ts'
 import { serviceDisplayName } from './labels.ts'
-import { type LanEvent, LanVipManager } from './lan/lan.ts'
+import { LanAddressPlanner, type LanEvent } from './lan/lan.ts'
 import { servicesListDefinition } from './list.ts'
 import type { ServiceListing } from './listing.ts'
 import { LocalBackendRules } from './local-calls.ts'
@@ -63,8 +63,8 @@ interface LocalServices {
   readonly lanAddresses: readonly Address[]
 }
 
-export const servicesComponentFactory =
-  (facts: BridgeFacts & { readonly isolates: boolean }): FeatureComponentFactory =>
+export const servicesPartFactory =
+  (facts: BridgeFacts & { readonly isolates: boolean }): FeaturePartFactory =>
   (context, base) =>
     new Services(context, base, facts)
 
@@ -78,8 +78,8 @@ const spacingMs = 10
  */
 const reviewMs = 30_000
 
-class Services implements FeatureComponent {
-  readonly view: FeatureComponent['view']
+class Services implements FeaturePart {
+  readonly view: FeaturePart['view']
   readonly #context: Context
   readonly #base: Base
   readonly #ownContainers: LocalServiceContainers
@@ -88,7 +88,7 @@ class Services implements FeatureComponent {
   readonly #backends: ServiceBackends
   readonly #own: LocalServicePublisher
   readonly #calls: LocalBackendRules
-  readonly #lan: LanVipManager
+  readonly #lan: LanAddressPlanner
   readonly #ruleset: ServiceRuleset
   readonly #views: ServiceViewBuilder
   readonly #names: ServiceNameResolver
@@ -110,7 +110,7 @@ class Services implements FeatureComponent {
   #ownDueAt: Millis = 0
   #expiryAt: Millis = Number.POSITIVE_INFINITY
 
-  constructor(context: Context, base: Base, facts: Parameters<typeof servicesComponentFactory>[0]) {
+  constructor(context: Context, base: Base, facts: Parameters<typeof servicesPartFactory>[0]) {
     const { self } = context.config
     this.#context = context
     this.#base = base
@@ -129,7 +129,7 @@ class Services implements FeatureComponent {
     this.#directory = directory
     this.#backends = new ServiceBackends(context, base, directory)
     this.#calls = new LocalBackendRules(base, directory)
-    this.#lan = new LanVipManager(context, base, directory)
+    this.#lan = new LanAddressPlanner(context, base, directory)
     this.#views = new ServiceViewBuilder({
       base,
       directory,

@@ -23,7 +23,7 @@ export const servicesTable: NftTableDefinition<RevisionedTableState> = {
   contents: ({ contents }) => contents,
 }
 
-export const lanVipTable: NftTableDefinition<RevisionedTableState> = {
+export const lanAddressTable: NftTableDefinition<RevisionedTableState> = {
   name: 'lan',
   suffix: '-lan',
   part: 'LAN addresses',

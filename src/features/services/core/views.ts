@@ -11,8 +11,8 @@ import type { ServiceView } from '../../offers.ts'
 import type { ServiceBackends } from './backends.ts'
 import type { Service, ServiceDirectory } from './directory.ts'
 import { serviceDisplayName } from './labels.ts'
-import type { LanVipRequestIndex } from './lan/requests.ts'
-import { type Backend, isOwnershipConfirmed, type OfferToHoldLanVip } from './listing.ts'
+import type { LanAddressRequestIndex } from './lan/requests.ts'
+import { type Backend, isOwnershipConfirmed, type OfferToHoldLanAddress } from './listing.ts'
 import { readyAddresses } from './own-containers.ts'
 
 const reasons = new Map([
@@ -33,7 +33,7 @@ interface ServiceViewBuilderDeps {
   readonly base: Base
   readonly directory: ServiceDirectory
   readonly backends: ServiceBackends
-  readonly requests: LanVipRequestIndex
+  readonly requests: LanAddressRequestIndex
 }
 
 export class ServiceViewBuilder {
@@ -108,7 +108,7 @@ export class ServiceViewBuilder {
    * Returns the nodes that most likely hold a LAN address. Prefers live nodes on which a LAN client has used the
    * address, because other nodes' claims to hold it are probably outdated.
    */
-  #holdersAmong(offers: readonly (OfferToHoldLanVip & { readonly node: NodeId })[]): NodeId[] {
+  #holdersAmong(offers: readonly (OfferToHoldLanAddress & { readonly node: NodeId })[]): NodeId[] {
     const { base, requests } = this.#sources
     const all = offers.filter(({ node, tenure }) => tenure && !requests.isAway(node))
     const alive = all.filter(({ node }) => base.liveness.of(node) === 'alive')

@@ -7,16 +7,16 @@ import type { Address } from '../../../core/ip/address.ts'
 import { isEqual } from '../../../core/step/equal.ts'
 import type { DaemonContext } from '../../../daemon/hooks.ts'
 import { runRepeatedly } from '../../../ports/clock.ts'
-import type { LanVipReachabilityCheck } from '../core/lan/lan.ts'
+import type { LanReachabilityCheck } from '../core/lan/lan.ts'
 import { probeTcpPort } from '../tcp-probe.ts'
 
 const pauseMs = 5_000
 
-export function startLanVipReachabilityChecks(
+export function startLanReachabilityChecks(
   { clock, deliver }: Pick<DaemonContext, 'clock' | 'deliver'>,
   closing: AbortSignal,
-): { update(checks: readonly LanVipReachabilityCheck[]): void; stop(): Promise<void> } {
-  let wanted: readonly LanVipReachabilityCheck[] = []
+): { update(checks: readonly LanReachabilityCheck[]): void; stop(): Promise<void> } {
+  let wanted: readonly LanReachabilityCheck[] = []
   let reported: readonly Address[] = []
   const { stop } = runRepeatedly(clock, async () => {
     const dropped = await findUnanswering(wanted, closing)
@@ -34,7 +34,7 @@ export function startLanVipReachabilityChecks(
 }
 
 async function findUnanswering(
-  checks: readonly LanVipReachabilityCheck[],
+  checks: readonly LanReachabilityCheck[],
   closing: AbortSignal,
 ): Promise<Address[]> {
   const found = checks.map(async (check) => {

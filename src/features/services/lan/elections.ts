@@ -5,21 +5,21 @@ import { isEqual } from '../../../core/step/equal.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { DaemonContext } from '../../../daemon/hooks.ts'
 import { runRepeatedly } from '../../../ports/clock.ts'
-import { type LanVipCandidacy, LanVipElection } from '../core/lan/election.ts'
-import type { LanVipElectionInput } from '../core/lan/lan.ts'
+import { type LanAddressCandidacy, LanAddressElection } from '../core/lan/election.ts'
+import type { LanAddressElectionInput } from '../core/lan/lan.ts'
 import { isOwnershipConfirmed } from '../core/listing.ts'
-import type { LanVipKernelAdapter } from './kernel.ts'
+import type { LanAddressKernelAdapter } from './kernel.ts'
 
 interface ElectionDeps {
-  readonly kernel: LanVipKernelAdapter
+  readonly kernel: LanAddressKernelAdapter
   guarded(subject: string, task: () => Promise<void>): () => Promise<void>
 }
 
 interface Running {
   readonly address: Address
-  readonly election: LanVipElection
+  readonly election: LanAddressElection
   /** The candidacy that was passed to the election's last step. */
-  candidacy: LanVipCandidacy | undefined
+  candidacy: LanAddressCandidacy | undefined
   observedAt: Millis
   /**
    * True if the last step's actions failed. A probe may then not have been sent, so a lack of answers does not show
@@ -32,12 +32,12 @@ const stepMs = 25
 /** How often to poll the host's route gateways and interface MAC addresses, whose changes trigger no event. */
 const readMs = 30_000
 
-export function runLanVipElections(
+export function runLanAddressElections(
   { operator, clock, deliver, wallMs, log }: DaemonContext,
   { kernel, guarded }: ElectionDeps,
-): { update(contests: readonly LanVipElectionInput[]): void; close(): Promise<void> } {
+): { update(contests: readonly LanAddressElectionInput[]): void; close(): Promise<void> } {
   const running = new Map<string, Running>()
-  let contests: readonly LanVipElectionInput[] = []
+  let contests: readonly LanAddressElectionInput[] = []
   let reported: unknown
   let read = { places: '', at: 0 }
   let stepping: ReturnType<typeof runRepeatedly> | undefined
@@ -56,7 +56,10 @@ export function runLanVipElections(
     deliver({ type: 'lan-read', ...(await kernel.read(addresses)) })
   })
 
-  const advance = async (one: Running, candidacy: LanVipCandidacy | undefined): Promise<void> => {
+  const advance = async (
+    one: Running,
+    candidacy: LanAddressCandidacy | undefined,
+  ): Promise<void> => {
     const { address, election, observedAt } = one
     const now = clock.now()
     if (now < election.dueAt && isEqual(candidacy, one.candidacy)) return
@@ -80,7 +83,7 @@ export function runLanVipElections(
     const all = contests
     const now = clock.now()
     for (const { address, earlier } of all.filter((each) => !running.has(each.address.text))) {
-      const election = new LanVipElection({ ...earlier, wallMs: wallMs() }, now)
+      const election = new LanAddressElection({ ...earlier, wallMs: wallMs() }, now)
       running.set(address.text, {
         address,
         election,

@@ -26,9 +26,9 @@ import { firewallTableName } from '../../../core/text/device-names.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import { errorCodeOf } from '../../../ports/errors.ts'
 import {
-  type LanVipElectionAction,
-  type LanVipObservation,
-  lanVipLifetimeMs,
+  type LanAddressElectionAction,
+  type LanAddressObservation,
+  lanAddressLifetimeMs,
 } from '../core/lan/election.ts'
 import type { LanFacts } from '../core/lan/lan.ts'
 import {
@@ -37,7 +37,7 @@ import {
   macSetTimeoutMs,
   probePlaceholderAddressOf,
 } from '../core/lan/probe-rules.ts'
-import { lanVipTable } from '../core/table.ts'
+import { lanAddressTable } from '../core/table.ts'
 
 interface LanKernelDeps {
   readonly socket: RequestSocket
@@ -58,7 +58,7 @@ const useWord = 1 << 16
 /** The tolerance when comparing the ages of nftables set elements, which the kernel measures in clock ticks. */
 const tickMs = 10
 
-export class LanVipKernelAdapter {
+export class LanAddressKernelAdapter {
   readonly #deps: LanKernelDeps
   #netfilter: RequestSocket | undefined
 
@@ -91,9 +91,9 @@ export class LanVipKernelAdapter {
   async observe(
     address: Address,
     { since, isMuted }: { since: Millis; isMuted: boolean },
-  ): Promise<LanVipObservation | undefined> {
+  ): Promise<LanAddressObservation | undefined> {
     const { clock, protocol } = this.#deps
-    const table = firewallTableName(protocol) + lanVipTable.suffix
+    const table = firewallTableName(protocol) + lanAddressTable.suffix
     const macsIn = async (family: 'arp' | 'inet', kind: MacAddressSetKind): Promise<string[]> => {
       this.#netfilter ??= new RequestSocket(32_768, { protocol: rt.netlinkNetfilterProtocol })
       const all = await dumpSetElements(this.#netfilter, {
@@ -118,7 +118,7 @@ export class LanVipKernelAdapter {
     }
   }
 
-  async perform(move: LanVipElectionAction, { address, ifindex }: Neighbour): Promise<void> {
+  async perform(move: LanAddressElectionAction, { address, ifindex }: Neighbour): Promise<void> {
     const { socket, protocol } = this.#deps
     if (move === 'probe' || move === 'announce')
       return this.#solicit({ address: probePlaceholderAddressOf(address, move), ifindex })
@@ -129,7 +129,7 @@ export class LanVipKernelAdapter {
       length,
       protocol,
       role: 'floating',
-      lifetimeMs: lanVipLifetimeMs,
+      lifetimeMs: lanAddressLifetimeMs,
     } as const
     if (move === 'release')
       return socket.request((writer) => encodeAddressChange(writer, 'remove', own))

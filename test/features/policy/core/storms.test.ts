@@ -8,7 +8,7 @@ import type { SimulatedHost } from '../../../../simulations/sim/host.ts'
 import { simulate } from '../../../../simulations/sim/simulate.ts'
 import { leasesOf } from '../../../../simulations/sim/stored.ts'
 import { type FaultStormHooks, faultStormScenario } from '../../../../simulations/sim/storm.ts'
-import type { FeatureComponentFactory } from '../../../../src/core/feature-part.ts'
+import type { FeaturePartFactory } from '../../../../src/core/feature-part.ts'
 import type { Address } from '../../../../src/core/ip/address.ts'
 import { rulesAllowing } from '../../../../src/features/policy/core/isolation.ts'
 import { createPart } from '../../../../src/features/policy/core/projects.ts'
@@ -19,7 +19,7 @@ import { describeNomadJob } from './hosts.ts'
 const rolloutMs = 60_000
 
 /** The simulator has no adapter that reads the bridge's ports. */
-const withLinks: FeatureComponentFactory = (context, base) => {
+const withLinks: FeaturePartFactory = (context, base) => {
   const part = createPart(context, base)
   context.timer('links', () => part.handle(bridgeLinkSnapshotEvent())).dueIn(1)
   return part

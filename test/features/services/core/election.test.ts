@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
-  type LanVipCandidacy,
-  LanVipElection,
-  type LanVipElectionAction,
-  lanVipLifetimeMs,
+  type LanAddressCandidacy,
+  LanAddressElection,
+  type LanAddressElectionAction,
+  lanAddressLifetimeMs,
 } from '../../../../src/features/services/core/lan/election.ts'
 import { isOwnershipConfirmed } from '../../../../src/features/services/core/listing.ts'
 import { addressOf } from '../../../core/fixtures.ts'
@@ -19,7 +19,7 @@ const fresh = { tenure: undefined, takenAt: 0, stranger: undefined, ifindex: 0, 
 class Member {
   readonly host
   readonly mac
-  election = new LanVipElection(fresh, 0)
+  election = new LanAddressElection(fresh, 0)
   /** Members with the same number reach each other on the LAN, or by gossip. Clients are in part 0. */
   lan = 0
   gossip = 0
@@ -31,7 +31,10 @@ class Member {
   arrived = { claims: [] as string[], isCalled: false }
   candidacy = ''
   /** The last record that has arrived from each of the others. */
-  readonly records = new Map<Member, ReturnType<LanVipElection['outcome']> & { isReady: boolean }>()
+  readonly records = new Map<
+    Member,
+    ReturnType<LanAddressElection['outcome']> & { isReady: boolean }
+  >()
 
   constructor(number: number) {
     this.host = addressOf(`10.0.0.${number}`)
@@ -91,10 +94,10 @@ class Lan {
       this.#perform(member, move)
   }
 
-  #perform(member: Member, move: LanVipElectionAction): void {
+  #perform(member: Member, move: LanAddressElectionAction): void {
     const near = this.members.filter((each) => each !== member && each.lan === member.lan)
     if (move === 'hold' && member.expiresAt <= this.now) this.takes += 1
-    if (move === 'hold') member.expiresAt = this.now + lanVipLifetimeMs
+    if (move === 'hold') member.expiresAt = this.now + lanAddressLifetimeMs
     if (move === 'release') member.expiresAt = 0
     if (move === 'probe') {
       for (const other of near) other.arrived.isCalled = true
@@ -111,7 +114,7 @@ class Lan {
     this.heard.add(member)
   }
 
-  #candidacyOf({ host, mac, gossip, records, hasSuccessor }: Member): LanVipCandidacy {
+  #candidacyOf({ host, mac, gossip, records, hasSuccessor }: Member): LanAddressCandidacy {
     const rivals = [...records].map(([other, record]) => ({
       ...record,
       mac: other.mac,

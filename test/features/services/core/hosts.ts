@@ -5,8 +5,8 @@ import type { Workload } from '../../../../src/core/addresses/workload.ts'
 import { flattenTableParts } from '../../../../src/core/kernel/tables/parts.ts'
 import type { Problem } from '../../../../src/core/note.ts'
 import { fnv1aWithFinalizer } from '../../../../src/core/text/fnv1a.ts'
-import { servicesComponentFactory } from '../../../../src/features/services/core/services.ts'
-import { lanVipTable, servicesTable } from '../../../../src/features/services/core/table.ts'
+import { servicesPartFactory } from '../../../../src/features/services/core/services.ts'
+import { lanAddressTable, servicesTable } from '../../../../src/features/services/core/table.ts'
 import {
   attachmentOf,
   formatAllocationResult,
@@ -15,12 +15,12 @@ import {
 import { TestCluster, type TestHost, type TestHostOptions } from '../../../core/agent/harness.ts'
 import { addressOf, nodesInIdOrder } from '../../../core/fixtures.ts'
 
-export const createPart = servicesComponentFactory({
+export const createPart = servicesPartFactory({
   mac: '02:00:00:00:00:01',
   absent: [],
   isolates: false,
 })
-export const serviceHostOptions = { parts: [createPart], tables: [servicesTable, lanVipTable] }
+export const serviceHostOptions = { parts: [createPart], tables: [servicesTable, lanAddressTable] }
 
 export function startCluster(
   count: number,

@@ -10,23 +10,23 @@
  * that can serve more of the address's services.
  *
  * A host never takes an address for which it sees answers, and each part of a split LAN can have its own holder. If the
- * agent stops, the kernel removes the address after `lanVipLifetimeMs`.
+ * agent stops, the kernel removes the address after `lanAddressLifetimeMs`.
  */
 
 import { type Address, compareAddresses } from '../../../../core/ip/address.ts'
 import type { Millis } from '../../../../core/step/rng.ts'
-import { isOwnershipConfirmed, type LanVipOwnership } from '../listing.ts'
-import { type ForeignVipHolder, ForeignVipHolderTracker } from './foreign-machines.ts'
+import { isOwnershipConfirmed, type LanAddressOwnership } from '../listing.ts'
+import { type ForeignAddressHolder, ForeignAddressHolderTracker } from './foreign-machines.ts'
 
 /** This host's candidacy for a LAN address. It exists while the host is on that LAN and has a ready container. */
-export interface LanVipCandidacy {
+export interface LanAddressCandidacy {
   readonly ifindex: number
   /** This host's own IP address on that LAN. `mac` is its MAC address there. */
   readonly host: Address
   readonly mac: string
   /** How many other hosts would take the address before this one. */
   readonly rank: number
-  readonly rivals: readonly RivalVipCandidate[]
+  readonly rivals: readonly RivalLanAddressCandidate[]
   /** True if another node could serve more of the services that share the address, and should take it over. */
   readonly hasSuccessor: boolean
   /**
@@ -38,10 +38,10 @@ export interface LanVipCandidacy {
 }
 
 /** Another node that wants to hold the LAN address, according to the last record that it published. */
-export interface RivalVipCandidate {
+export interface RivalLanAddressCandidate {
   /** The node's MAC address on the LAN. Empty for an agent of version 0.2.0. */
   readonly mac: string
-  readonly tenure: LanVipOwnership | undefined
+  readonly tenure: LanAddressOwnership | undefined
   readonly takenAt: number
   /** The services for which the node has a ready container. */
   readonly served: readonly string[]
@@ -50,24 +50,24 @@ export interface RivalVipCandidate {
 }
 
 /** What this host has seen on the LAN since the election's last step. */
-export interface LanVipObservation {
+export interface LanAddressObservation {
   /** The MAC addresses of the machines that have answered for the address, or announced it. */
   readonly claims: readonly string[]
   /** True if a client on the LAN has used the address. Tracked only until the first use. */
   readonly isCalled: boolean
 }
 
-export interface LanVipElectionOutcome {
-  readonly tenure: LanVipOwnership | undefined
+export interface LanAddressElectionOutcome {
+  readonly tenure: LanAddressOwnership | undefined
   /** When this host last took the address, in seconds since 1970, or 0. */
   readonly takenAt: number
-  readonly stranger: ForeignVipHolder | undefined
+  readonly stranger: ForeignAddressHolder | undefined
 }
 
-export type LanVipElectionAction = 'probe' | 'announce' | 'hold' | 'release'
+export type LanAddressElectionAction = 'probe' | 'announce' | 'hold' | 'release'
 
 /** The address's lifetime. The kernel removes the address unless the agent renews it in time. */
-export const lanVipLifetimeMs = 20_000
+export const lanAddressLifetimeMs = 20_000
 
 const renewMs = 5_000
 const observeMs = 250
@@ -107,14 +107,14 @@ const rejoinedMs = 10_000
 const handoverMs = 15_000
 const never = Number.NEGATIVE_INFINITY
 
-export class LanVipElection {
+export class LanAddressElection {
   /** The interface on which the host has the address, or last had it. */
   ifindex: number
   /** When `step` must next be called. A change to this host's candidacy needs an earlier call. */
   dueAt: Millis = never
-  readonly #foreignMachines: ForeignVipHolderTracker
+  readonly #foreignMachines: ForeignAddressHolderTracker
   readonly #wallOffsetMs: number
-  #tenure: LanVipOwnership | undefined
+  #tenure: LanAddressOwnership | undefined
   #takenAt: number
   #probedAt: Millis = never
   /** When the first of the unanswered probes was sent. */
@@ -135,17 +135,20 @@ export class LanVipElection {
    * `earlier` is the election's outcome from before the agent restarted. Its `tenure` is set only if the host still has
    * the address.
    */
-  constructor(earlier: LanVipElectionOutcome & Record<'ifindex' | 'wallMs', number>, now: Millis) {
+  constructor(
+    earlier: LanAddressElectionOutcome & Record<'ifindex' | 'wallMs', number>,
+    now: Millis,
+  ) {
     this.ifindex = earlier.ifindex
     this.#tenure = earlier.tenure
     this.#takenAt = earlier.takenAt
     this.#wallOffsetMs = earlier.wallMs - now
-    this.#foreignMachines = new ForeignVipHolderTracker(earlier.stranger?.mac, now)
+    this.#foreignMachines = new ForeignAddressHolderTracker(earlier.stranger?.mac, now)
     this.#cutOffAt = now
     this.#renewedAt = now - renewMs
   }
 
-  outcome(now: Millis): LanVipElectionOutcome {
+  outcome(now: Millis): LanAddressElectionOutcome {
     return {
       tenure: this.#tenure,
       takenAt: this.#takenAt,
@@ -158,17 +161,18 @@ export class LanVipElection {
    * installed.
    */
   step(
-    candidacy: LanVipCandidacy | undefined,
-    observation: LanVipObservation | undefined,
+    candidacy: LanAddressCandidacy | undefined,
+    observation: LanAddressObservation | undefined,
     now: Millis,
-  ): LanVipElectionAction[] {
+  ): LanAddressElectionAction[] {
     this.dueAt = now + observeMs
     if (!candidacy || !observation || now > this.#probedAt + burst.validMs) this.#burstProbes = 0
     if (!candidacy || !observation) this.#silentSince = undefined
     if (this.#tenure && !candidacy) this.#heldAt = now
     // Give up the address if we are no longer a candidate on this interface, or did not renew it in time. If the agent
     // was paused for that long, another host may have taken it.
-    const isLost = candidacy?.ifindex !== this.ifindex || now >= this.#renewedAt + lanVipLifetimeMs
+    const isLost =
+      candidacy?.ifindex !== this.ifindex || now >= this.#renewedAt + lanAddressLifetimeMs
     if (this.#tenure && isLost) return this.#release()
     if (!candidacy) return []
     this.#follow(candidacy, now)
@@ -176,7 +180,7 @@ export class LanVipElection {
     return observation ? this.#standBy(candidacy, observation, now) : []
   }
 
-  #follow(candidacy: LanVipCandidacy, now: Millis): void {
+  #follow(candidacy: LanAddressCandidacy, now: Millis): void {
     const rivals = candidacy.rivals
       .map(
         ({ tenure, takenAt, served, isAway }) => `${tenure?.since} ${takenAt} ${served} ${isAway}`,
@@ -194,10 +198,10 @@ export class LanVipElection {
   }
 
   #standBy(
-    candidacy: LanVipCandidacy,
-    { claims }: LanVipObservation,
+    candidacy: LanAddressCandidacy,
+    { claims }: LanAddressObservation,
     now: Millis,
-  ): LanVipElectionAction[] {
+  ): LanAddressElectionAction[] {
     const stranger = this.#foreignMachines.among(claims, candidacy, now)
     if (stranger) this.#foreignMachines.heard(stranger, now)
     const isBarred = !candidacy.mayTake || this.#foreignMachines.hasOne(now)
@@ -220,14 +224,14 @@ export class LanVipElection {
     return this.#afterBurst(() => this.#take(candidacy, now), now)
   }
 
-  #stateOf(candidacy: LanVipCandidacy, now: Millis): 'held' | 'vacated' | 'unheld' | 'new' {
+  #stateOf(candidacy: LanAddressCandidacy, now: Millis): 'held' | 'vacated' | 'unheld' | 'new' {
     if (holdersOf(candidacy).length > 0) return 'held'
     if (now < this.#heldAt + vacatedMs) return 'vacated'
     const wasTaken = this.#takenAt > 0 || candidacy.rivals.some(({ takenAt }) => takenAt > 0)
     return wasTaken ? 'unheld' : 'new'
   }
 
-  #take(candidacy: LanVipCandidacy, now: Millis): LanVipElectionAction[] {
+  #take(candidacy: LanAddressCandidacy, now: Millis): LanAddressElectionAction[] {
     const { host, rivals } = candidacy
     const isGivenUp =
       this.#stateOf(candidacy, now) === 'vacated' && rivals.every(({ tenure }) => !tenure)
@@ -239,20 +243,20 @@ export class LanVipElection {
     return ['hold', this.#announce(now)]
   }
 
-  #confirm({ host, rivals, isCutOff }: LanVipCandidacy, now: Millis): void {
+  #confirm({ host, rivals, isCutOff }: LanAddressCandidacy, now: Millis): void {
     const after = rivals.map(({ tenure }) => (tenure?.since ?? 0) + 1)
     this.#tenure = { since: Math.max(1, this.#secondsAt(now), ...after), host, wasCutOff: isCutOff }
     this.#isCalled = false
   }
 
   #hold(
-    candidacy: LanVipCandidacy,
+    candidacy: LanAddressCandidacy,
     {
       tenure: before,
       observation,
-    }: { tenure: LanVipOwnership; observation: LanVipObservation | undefined },
+    }: { tenure: LanAddressOwnership; observation: LanAddressObservation | undefined },
     now: Millis,
-  ): LanVipElectionAction[] {
+  ): LanAddressElectionAction[] {
     const { host, isCutOff, hasSuccessor } = candidacy
     const wasCutOff =
       isCutOff ||
@@ -276,8 +280,8 @@ export class LanVipElection {
    * the LAN is split, each part keeps its own holder.
    */
   #mustYield(
-    candidacy: LanVipCandidacy,
-    { tenure, observation }: { tenure: LanVipOwnership; observation: LanVipObservation },
+    candidacy: LanAddressCandidacy,
+    { tenure, observation }: { tenure: LanAddressOwnership; observation: LanAddressObservation },
     now: Millis,
   ): boolean {
     // Ignore our own MAC address, because some switches send a host's broadcasts back to it.
@@ -300,7 +304,7 @@ export class LanVipElection {
     return true
   }
 
-  #defend(candidacy: LanVipCandidacy, now: Millis): LanVipElectionAction[] {
+  #defend(candidacy: LanAddressCandidacy, now: Millis): LanAddressElectionAction[] {
     const isContested = this.#conflictSince !== undefined || holdersOf(candidacy).length > 0
     if (now < this.#announceAt)
       return this.#probeAfter(isContested ? probeMs.answered : probeMs.holding, now)
@@ -310,14 +314,14 @@ export class LanVipElection {
     }, now)
   }
 
-  #afterBurst(then: () => LanVipElectionAction[], now: Millis): LanVipElectionAction[] {
+  #afterBurst(then: () => LanAddressElectionAction[], now: Millis): LanAddressElectionAction[] {
     if (this.#burstProbes >= burst.probes && now >= this.#probedAt + burst.pauseMs) return then()
     const moves = this.#probeAfter(burst.pauseMs, now)
     this.#burstProbes += moves.length
     return moves
   }
 
-  #probeAfter(pauseMs: Millis, now: Millis): LanVipElectionAction[] {
+  #probeAfter(pauseMs: Millis, now: Millis): LanAddressElectionAction[] {
     const isDue = now >= this.#probedAt + pauseMs
     if (isDue) {
       this.#probedAt = now
@@ -327,7 +331,7 @@ export class LanVipElection {
     return isDue ? ['probe'] : []
   }
 
-  #announce(now: Millis): LanVipElectionAction {
+  #announce(now: Millis): LanAddressElectionAction {
     this.#announceAt = now + announceMs[this.#announcements === 0 ? 'second' : 'later']
     this.#announcements += 1
     this.#burstProbes = 0
@@ -335,7 +339,7 @@ export class LanVipElection {
     return 'announce'
   }
 
-  #release(): LanVipElectionAction[] {
+  #release(): LanAddressElectionAction[] {
     this.#tenure = undefined
     this.#silentSince = undefined
     this.#burstProbes = 0
@@ -348,14 +352,14 @@ export class LanVipElection {
   }
 }
 
-const holdersOf = ({ rivals }: LanVipCandidacy): LanVipOwnership[] =>
+const holdersOf = ({ rivals }: LanAddressCandidacy): LanAddressOwnership[] =>
   rivals.flatMap(({ tenure, isAway }) => (tenure && !isAway ? tenure : []))
 
 /**
  * Decides between two hosts that hold the same address, in favour of the host that clients most likely use. That is a
  * host that never lost contact with the cluster, or else the more recent holder. Returns true if `a` wins.
  */
-const isBetter = (a: LanVipOwnership, b: LanVipOwnership): boolean =>
+const isBetter = (a: LanAddressOwnership, b: LanAddressOwnership): boolean =>
   (Number(a.wasCutOff) - Number(b.wasCutOff) ||
     b.since - a.since ||
     compareAddresses(a.host, b.host)) < 0

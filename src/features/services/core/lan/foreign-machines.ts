@@ -1,9 +1,9 @@
 /** Detects and remembers a machine outside the cluster that answers for a LAN address. */
 
 import type { Millis } from '../../../../core/step/rng.ts'
-import { isOwnershipConfirmed, type LanVipOwnership } from '../listing.ts'
+import { isOwnershipConfirmed, type LanAddressOwnership } from '../listing.ts'
 
-export interface ForeignVipHolder {
+export interface ForeignAddressHolder {
   readonly mac: string
   /** When the LAN address will count as free. Undefined while the machine still answers. */
   readonly freeAt: Millis | undefined
@@ -13,7 +13,7 @@ interface Nodes {
   readonly mac: string
   readonly rivals: readonly {
     mac: string
-    tenure: LanVipOwnership | undefined
+    tenure: LanAddressOwnership | undefined
     isAway: boolean
   }[]
 }
@@ -32,7 +32,7 @@ const strayMs = 300
 /** How long a former node's MAC address is remembered. A node may still answer after its record is removed. */
 const formerNodeMs = 60_000
 
-export class ForeignVipHolderTracker {
+export class ForeignAddressHolderTracker {
   /** When each MAC address was last known to belong to a node. */
   readonly #nodes = new Map<string, Millis>()
   #last: { readonly mac: string; readonly since: Millis; readonly heardAt: Millis } | undefined
@@ -78,7 +78,7 @@ export class ForeignVipHolderTracker {
     return this.#last !== undefined
   }
 
-  reported(now: Millis): ForeignVipHolder | undefined {
+  reported(now: Millis): ForeignAddressHolder | undefined {
     if (!this.hasOne(now) || !this.#last || now < this.#last.since + unreportedMs) return undefined
     const { mac, heardAt } = this.#last
     return { mac, freeAt: now < heardAt + silentMs ? undefined : heardAt + rememberedMs }

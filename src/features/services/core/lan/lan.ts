@@ -1,5 +1,5 @@
 /**
- * Manages the floating LAN addresses (virtual IPs, or VIPs) that this host's containers request. Plans how to handle
+ * Manages the floating LAN addresses (virtual IPs) that this host's containers request. Plans how to handle
  * each, and maintains the nftables table used to probe them.
  */
 
@@ -15,16 +15,19 @@ import type { ServiceDirectory } from '../directory.ts'
 import { compareByLastUse, isOwnershipConfirmed, type ServiceListing } from '../listing.ts'
 import type { LocalServiceContainer } from '../own-containers.ts'
 import type { ServiceRuleInputs } from '../rules.ts'
-import { lanVipTable, type RevisionedTableState } from '../table.ts'
-import type { LanVipCandidacy, LanVipElectionOutcome } from './election.ts'
-import { findHostAddressOnLan, whyLanVipIsReserved } from './place.ts'
-import { type LanVipPlan, lanVipRefusedProblem, planLanVip } from './plan.ts'
-import { buildLanVipProbeRules, type ProbedLanVip } from './probe-rules.ts'
-import { LanVipRequestIndex, type PublishedLanVipRequest } from './requests.ts'
+import { lanAddressTable, type RevisionedTableState } from '../table.ts'
+import type { LanAddressCandidacy, LanAddressElectionOutcome } from './election.ts'
+import { findHostAddressOnLan, whyLanAddressIsReserved } from './place.ts'
+import { type LanAddressPlan, lanAddressRefusedProblem, planLanAddress } from './plan.ts'
+import { buildLanAddressProbeRules, type ProbedLanAddress } from './probe-rules.ts'
+import { LanAddressRequestIndex, type PublishedLanAddressRequest } from './requests.ts'
 
 export type LanEvent =
   /** The election outcomes, indexed by LAN address. */
-  | { readonly type: 'lan-elected'; readonly outcomes: ReadonlyMap<string, LanVipElectionOutcome> }
+  | {
+      readonly type: 'lan-elected'
+      readonly outcomes: ReadonlyMap<string, LanAddressElectionOutcome>
+    }
   | ({ readonly type: 'lan-read' } & LanFacts)
   /** Lists the containers whose replies to LAN clients are dropped. */
   | { readonly type: 'lan-answers-checked'; readonly dropped: readonly Address[] }
@@ -37,15 +40,15 @@ export interface LanFacts {
 }
 
 /** The input for electing the host that holds one LAN address. */
-export interface LanVipElectionInput {
+export interface LanAddressElectionInput {
   readonly address: Address
-  readonly candidacy: LanVipCandidacy | undefined
+  readonly candidacy: LanAddressCandidacy | undefined
   /** The state from which a new election starts, as left by the previous run. */
-  readonly earlier: LanVipElectionOutcome & { readonly ifindex: number }
+  readonly earlier: LanAddressElectionOutcome & { readonly ifindex: number }
 }
 
 /** A test connection that takes the same path as a connection from a LAN client. */
-export interface LanVipReachabilityCheck {
+export interface LanReachabilityCheck {
   readonly address: Address
   readonly port: number
   readonly from: Address
@@ -57,8 +60,8 @@ export interface LanVipReachabilityCheck {
  */
 const discardPort = 9
 
-export class LanVipManager {
-  readonly requests: LanVipRequestIndex
+export class LanAddressPlanner {
+  readonly requests: LanAddressRequestIndex
   readonly #context: Context
   readonly #base: Base
   readonly #directory: ServiceDirectory
@@ -67,27 +70,27 @@ export class LanVipManager {
    * address.
    */
   readonly #added = new Map<string, Address>()
-  #outcomes: ReadonlyMap<string, LanVipElectionOutcome>
+  #outcomes: ReadonlyMap<string, LanAddressElectionOutcome>
   #facts: LanFacts = { macs: new Map(), gateways: [] }
   #dropped: readonly Address[] = []
   #containers: readonly LocalServiceContainer[] = []
-  #plans: readonly LanVipPlan[] = []
+  #plans: readonly LanAddressPlan[] = []
   /** The desired nftables table for probing LAN addresses. Undefined until `review` first runs. */
   #table:
-    | { readonly probed: readonly ProbedLanVip[]; readonly state: RevisionedTableState }
+    | { readonly probed: readonly ProbedLanAddress[]; readonly state: RevisionedTableState }
     | undefined
 
   constructor(context: Context, base: Base, directory: ServiceDirectory) {
     this.#context = context
     this.#base = base
     this.#directory = directory
-    this.requests = new LanVipRequestIndex(context, base, directory)
+    this.requests = new LanAddressRequestIndex(context, base, directory)
     const stored = directory.listingsOf(context.config.self)
     this.#outcomes = outcomesIn(stored)
     for (const { address, tenure } of stored.flatMap(({ lan }) => lan))
       if (tenure) this.#added.set(address.text, address)
     base.kernel.keepTable({
-      ...nftTableResource(context, lanVipTable, () => {
+      ...nftTableResource(context, lanAddressTable, () => {
         if (base.kernel.isPurged || this.#table?.probed.length === 0) return undefined
         return this.#table?.state ?? 'undecided'
       }),
@@ -127,7 +130,7 @@ export class LanVipManager {
     }))
   }
 
-  get answerChecks(): LanVipReachabilityCheck[] {
+  get answerChecks(): LanReachabilityCheck[] {
     return this.#plans.flatMap(({ forwards, candidacy }) => {
       const from = candidacy?.host
       // Skip IPv6. The check looks for replies dropped by rp_filter, which exists only for IPv4.
@@ -154,7 +157,7 @@ export class LanVipManager {
    *
    * `guarded` lists the addresses whose firewall rules are installed. It is undefined if no rules can be installed.
    */
-  contests(guarded: readonly Address[] | undefined): LanVipElectionInput[] {
+  contests(guarded: readonly Address[] | undefined): LanAddressElectionInput[] {
     const { liveness, cluster } = this.#base
     const isCutOff = 2 * liveness.missed.size >= cluster.records.size && liveness.missed.size > 0
     const { held } = this
@@ -205,18 +208,18 @@ export class LanVipManager {
     return !isEqual(before, listed())
   }
 
-  #planFor(address: Address, published: readonly PublishedLanVipRequest[]): LanVipPlan {
+  #planFor(address: Address, published: readonly PublishedLanAddressRequest[]): LanAddressPlan {
     const containers = this.#containers.filter((each) =>
       includesAddress(addressesOf(each), address),
     )
     const cause = this.#whyNever(address)
     if (cause) {
-      const problems = [lanVipRefusedProblem(address, containers, cause)]
+      const problems = [lanAddressRefusedProblem(address, containers, cause)]
       return { address, requests: new Map(), forwards: [], candidacy: undefined, problems }
     }
     const place = findHostAddressOnLan(this.#base, address)
     const mac = place && this.#facts.macs.get(place.ifindex)
-    return planLanVip(
+    return planLanAddress(
       { address, containers, published, place, mac, outcome: this.#outcomes.get(address.text) },
       { context: this.#context, base: this.#base, requests: this.requests },
     )
@@ -226,11 +229,11 @@ export class LanVipManager {
     if (this.#isHostAddress(address)) return 'this host has it for another purpose'
     if (!this.#context.config.pools.some(({ prefix }) => prefix.family === address.family))
       return `the cluster has no IPv${address.family} pool`
-    return whyLanVipIsReserved(this.#base, address, this.#facts.gateways)
+    return whyLanAddressIsReserved(this.#base, address, this.#facts.gateways)
   }
 
   #updateTable(): void {
-    const probed = this.#plans.flatMap(({ address, candidacy }): ProbedLanVip | [] => {
+    const probed = this.#plans.flatMap(({ address, candidacy }): ProbedLanAddress | [] => {
       if (!candidacy) return []
       const { ifindex, host } = candidacy
       const { tenure } = this.#outcomes.get(address.text) ?? {}
@@ -239,10 +242,10 @@ export class LanVipManager {
     })
     if (isEqual(probed, this.#table?.probed)) return
     const revision = (this.#table?.state.revision ?? 0) + 1
-    this.#table = { probed, state: { revision, contents: buildLanVipProbeRules(probed) } }
+    this.#table = { probed, state: { revision, contents: buildLanAddressProbeRules(probed) } }
   }
 
-  #planAt({ text }: Address): LanVipPlan | undefined {
+  #planAt({ text }: Address): LanAddressPlan | undefined {
     return this.#plans.find(({ address }) => address.text === text)
   }
 
@@ -265,8 +268,8 @@ const distinct = (all: readonly Address[]): Address[] => [
   ...new Map(all.map((address) => [address.text, address])).values(),
 ]
 
-function outcomesIn(listings: readonly ServiceListing[]): Map<string, LanVipElectionOutcome> {
-  const outcomes = new Map<string, LanVipElectionOutcome>()
+function outcomesIn(listings: readonly ServiceListing[]): Map<string, LanAddressElectionOutcome> {
+  const outcomes = new Map<string, LanAddressElectionOutcome>()
   // If several services request the same address, take its state from the service that had containers most recently.
   for (const { address, takenAt, stranger: mac } of listings
     .toSorted(compareByLastUse)

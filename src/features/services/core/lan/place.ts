@@ -23,7 +23,7 @@ export function findHostAddressOnLan({ kernel }: Base, address: Address): HostAd
  * Returns why the LAN address must never be taken, even if nobody answers for it. The text is worded to follow
  * "because" in a message.
  */
-export function whyLanVipIsReserved(
+export function whyLanAddressIsReserved(
   base: Base,
   address: Address,
   gateways: readonly Address[],

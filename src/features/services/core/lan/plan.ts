@@ -11,25 +11,29 @@ import type { NodeId } from '../../../../core/records/record.ts'
 import type { Context } from '../../../../core/step/context.ts'
 import { compareStrings } from '../../../../core/text/order.ts'
 import { describeAddressReservation, serviceDisplayName } from '../labels.ts'
-import type { LanVipRequest } from '../listing.ts'
+import type { LanAddressRequest } from '../listing.ts'
 import { type LocalServiceContainer, readyAddresses } from '../own-containers.ts'
-import type { LanVipCandidacy, LanVipElectionOutcome, RivalVipCandidate } from './election.ts'
-import type { LanVipRequestIndex, PublishedLanVipRequest } from './requests.ts'
+import type {
+  LanAddressCandidacy,
+  LanAddressElectionOutcome,
+  RivalLanAddressCandidate,
+} from './election.ts'
+import type { LanAddressRequestIndex, PublishedLanAddressRequest } from './requests.ts'
 import {
-  allocateLanVipPorts,
-  compareVipHolderCandidates,
-  type LanVipPortAllocation,
-  type LanVipRequester,
-  vipRequestTimestampsOf,
+  allocateLanAddressPorts,
+  compareElectionCandidates,
+  type LanAddressPortAllocation,
+  type LanAddressRequester,
+  lanAddressRequestTimestampsOf,
 } from './sharing.ts'
 
-export interface LanVipPlan {
+export interface LanAddressPlan {
   readonly address: Address
   /** This node's requests for the address, indexed by service. */
-  readonly requests: ReadonlyMap<string, LanVipRequest>
+  readonly requests: ReadonlyMap<string, LanAddressRequest>
   /** The services that this host serves while it holds the address. */
   readonly forwards: readonly LanPortForward[]
-  readonly candidacy: Omit<LanVipCandidacy, 'isCutOff'> | undefined
+  readonly candidacy: Omit<LanAddressCandidacy, 'isCutOff'> | undefined
   readonly problems: readonly Problem[]
 }
 
@@ -39,29 +43,29 @@ export interface LanPortForward {
   readonly targets: readonly Address[]
 }
 
-export interface LanVipPlanInput {
+export interface LanAddressPlanInput {
   readonly address: Address
   /** This host's containers whose labels name the address, the oldest first. */
   readonly containers: readonly LocalServiceContainer[]
-  readonly published: readonly PublishedLanVipRequest[]
+  readonly published: readonly PublishedLanAddressRequest[]
   readonly place: HostAddress | undefined
   /** This host's MAC address on the LAN. Undefined until the interface has been read. */
   readonly mac: string | undefined
-  readonly outcome: LanVipElectionOutcome | undefined
+  readonly outcome: LanAddressElectionOutcome | undefined
 }
 
 interface PlanDeps {
   readonly context: Context
   readonly base: Base
-  readonly requests: LanVipRequestIndex
+  readonly requests: LanAddressRequestIndex
 }
 
-interface Contender extends RivalVipCandidate {
+interface Contender extends RivalLanAddressCandidate {
   readonly node: NodeId
   readonly isAlive: boolean
 }
 
-export function planLanVip(situation: LanVipPlanInput, deps: PlanDeps): LanVipPlan {
+export function planLanAddress(situation: LanAddressPlanInput, deps: PlanDeps): LanAddressPlan {
   const { address, containers, published, place } = situation
   const { self } = deps.context.config
   const byService = Map.groupBy(containers, ({ service }) => service)
@@ -70,7 +74,7 @@ export function planLanVip(situation: LanVipPlanInput, deps: PlanDeps): LanVipPl
   const withOwner = new Set(
     published.flatMap(({ node, service }) => (service === owner?.service ? node : [])),
   )
-  const isBesideOwner = ({ service }: LanVipRequester) =>
+  const isBesideOwner = ({ service }: LanAddressRequester) =>
     requests.has(owner?.service ?? '') ||
     withOwner.has(self) ||
     published.some((each) => each.service === service && withOwner.has(each.node))
@@ -86,7 +90,7 @@ export function planLanVip(situation: LanVipPlanInput, deps: PlanDeps): LanVipPl
   // node that is best suited to.
   const [best = []] = (holders.length > 0 ? holders : [...present, { served }])
     .map((each) => each.served)
-    .sort((a, b) => compareVipHolderCandidates(sharing, { a, b }))
+    .sort((a, b) => compareElectionCandidates(sharing, { a, b }))
   const stranger = strangerCause(situation, deps)
   const causeFor = (service: string, own: readonly LocalServiceContainer[]): string | undefined => {
     const clash = sharing.clashes.get(service)
@@ -100,7 +104,7 @@ export function planLanVip(situation: LanVipPlanInput, deps: PlanDeps): LanVipPl
   }
   const problems = [...byService].flatMap(([service, own]) => {
     const cause = causeFor(service, own)
-    return cause ? lanVipRefusedProblem(address, own, cause) : []
+    return cause ? lanAddressRefusedProblem(address, own, cause) : []
   })
   const candidacy =
     place && forwards.length > 0
@@ -116,7 +120,7 @@ export function planLanVip(situation: LanVipPlanInput, deps: PlanDeps): LanVipPl
   return { address, requests, forwards, candidacy, problems }
 }
 
-export const lanVipRefusedProblem = (
+export const lanAddressRefusedProblem = (
   address: Address,
   [container]: readonly LocalServiceContainer[],
   cause: string,
@@ -128,14 +132,14 @@ export const lanVipRefusedProblem = (
 })
 
 function ownRequests(
-  { address, containers, published, place, mac, outcome }: LanVipPlanInput,
+  { address, containers, published, place, mac, outcome }: LanAddressPlanInput,
   { context, requests: all }: PlanDeps,
-): Pick<LanVipPlan, 'requests'> & { sharing: LanVipPortAllocation } {
+): Pick<LanAddressPlan, 'requests'> & { sharing: LanAddressPortAllocation } {
   const { self } = context.config
-  const requests = new Map<string, LanVipRequest>()
+  const requests = new Map<string, LanAddressRequest>()
   // Treat this node's published requests as not running, because they may be out of date. The loop below adds a current
   // request for each service that runs here.
-  const applicants: LanVipRequester[] = published
+  const applicants: LanAddressRequester[] = published
     .filter(({ node }) => all.keepsPlace(node))
     .map((each) => (each.node === self ? { ...each, isRunning: false } : each))
   for (const [service, own] of Map.groupBy(containers, (each) => each.service)) {
@@ -148,7 +152,7 @@ function ownRequests(
       .flatMap((each) => (each.address.text === address.text ? each.ports : []))
     const request = {
       address,
-      ...vipRequestTimestampsOf(service, applicants, Math.floor(context.wallMs / 1_000)),
+      ...lanAddressRequestTimestampsOf(service, applicants, Math.floor(context.wallMs / 1_000)),
       ports: [...new Map(ports.map((port) => [formatPortWithProtocol(port), port])).values()],
       mac: mac ?? old?.mac ?? '',
       takenAt: outcome?.takenAt ?? 0,
@@ -157,11 +161,11 @@ function ownRequests(
     requests.set(service, request)
     applicants.push({ ...request, service, isRunning: true })
   }
-  return { requests, sharing: allocateLanVipPorts(applicants) }
+  return { requests, sharing: allocateLanAddressPorts(applicants) }
 }
 
 function contendersIn(
-  published: readonly PublishedLanVipRequest[],
+  published: readonly PublishedLanAddressRequest[],
   { context, base, requests }: PlanDeps,
 ): Contender[] {
   const others = published.filter(({ node }) => node !== context.config.self)
@@ -179,24 +183,24 @@ function contendersIn(
 function turnOf(
   { self, served }: { self: NodeId; served: readonly string[] },
   contenders: readonly Contender[],
-  sharing: LanVipPortAllocation,
-): Pick<LanVipCandidacy, 'rank' | 'hasSuccessor'> {
+  sharing: LanAddressPortAllocation,
+): Pick<LanAddressCandidacy, 'rank' | 'hasSuccessor'> {
   const waiting = contenders.filter(({ isAlive, tenure }) => isAlive && !tenure)
   const compared = (other: Contender) =>
-    compareVipHolderCandidates(sharing, { a: other.served, b: served })
+    compareElectionCandidates(sharing, { a: other.served, b: served })
   return {
     rank: waiting.filter((each) => (compared(each) || compareStrings(each.node, self)) < 0).length,
     hasSuccessor: waiting.some((each) => compared(each) < 0),
   }
 }
 
-const ownerCause = ({ service, isRunning }: LanVipRequester, where: string): string =>
+const ownerCause = ({ service, isRunning }: LanAddressRequester, where: string): string =>
   isRunning
     ? `the service ${serviceDisplayName(service)} has it ${where}`
     : describeAddressReservation(service)
 
 function strangerCause(
-  { outcome, published }: LanVipPlanInput,
+  { outcome, published }: LanAddressPlanInput,
   { context, base }: PlanDeps,
 ): string | undefined {
   if (outcome?.stranger) {

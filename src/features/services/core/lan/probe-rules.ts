@@ -13,7 +13,7 @@ import {
   nftFamilyKeyword,
 } from '../../../../core/kernel/tables/table.ts'
 
-export interface ProbedLanVip {
+export interface ProbedLanAddress {
   readonly address: Address
   /** This host's own address on that LAN. */
   readonly host: Address
@@ -49,7 +49,7 @@ export function probePlaceholderAddressOf(
   return addressOf(6, draft | (balance << 32n))
 }
 
-export function buildLanVipProbeRules(all: readonly ProbedLanVip[]): NftTableContents {
+export function buildLanAddressProbeRules(all: readonly ProbedLanAddress[]): NftTableContents {
   const four = all.filter(({ address }) => address.family === 4)
   const six = all.filter(({ address }) => address.family === 6)
   const calls = all.map((each) => {
@@ -74,7 +74,7 @@ export function buildLanVipProbeRules(all: readonly ProbedLanVip[]): NftTableCon
   }
 }
 
-function arpInput(probed: ProbedLanVip): string[] {
+function arpInput(probed: ProbedLanAddress): string[] {
   const { address, isMuted } = probed
   const request = `arp daddr ip ${address.text} arp operation request`
   return [
@@ -90,7 +90,7 @@ function arpInput(probed: ProbedLanVip): string[] {
  * Rewrites ARP requests into probes and announcements. Probes use the host's address as sender, because 0.0.0.0 would
  * look like a conflict to a machine that is probing the address too (RFC 5227).
  */
-function arpOutput(probed: ProbedLanVip): string[] {
+function arpOutput(probed: ProbedLanAddress): string[] {
   const { address, host } = probed
   const rewrite = (use: 'probe' | 'announce', sender: Address) =>
     `${on('oif', probed)} arp daddr ip ${probePlaceholderAddressOf(address, use).text} arp saddr ip set ${sender.text} arp daddr ip set ${address.text}`
@@ -101,7 +101,7 @@ function arpOutput(probed: ProbedLanVip): string[] {
 const target = '@th,64,128'
 const hexOf = ({ value }: Address): string => `0x${value.toString(16).padStart(32, '0')}`
 
-function discoveryInput(probed: ProbedLanVip): string[] {
+function discoveryInput(probed: ProbedLanAddress): string[] {
   const about = (type: string) =>
     `icmpv6 type nd-neighbor-${type} ${on('iif', probed)} ${target} ${hexOf(probed.address)}`
   return [
@@ -111,7 +111,7 @@ function discoveryInput(probed: ProbedLanVip): string[] {
   ]
 }
 
-function discoveryOutput(probed: ProbedLanVip): string[] {
+function discoveryOutput(probed: ProbedLanAddress): string[] {
   const { address } = probed
   const rewrite = (use: 'probe' | 'announce') =>
     `icmpv6 type nd-neighbor-solicit ${on('oif', probed)} ${target} ${hexOf(probePlaceholderAddressOf(address, use))} ${target} set ${hexOf(address)}`
@@ -125,13 +125,19 @@ function discoveryOutput(probed: ProbedLanVip): string[] {
  * Matches the interface by name if possible. A saved ruleset that uses an index cannot be loaded before the interface
  * exists.
  */
-const on = (side: 'iif' | 'oif', { link, ifindex }: ProbedLanVip): string =>
+const on = (side: 'iif' | 'oif', { link, ifindex }: ProbedLanAddress): string =>
   isInterfaceNameUsableInRules(link) ? `${side}name "${link}"` : `${side} ${ifindex}`
 
-const collect = (kind: MacAddressSetKind, { address }: ProbedLanVip, mac = 'ether saddr'): string =>
-  `update @${macSetName(kind, address)} { ${mac} }`
+const collect = (
+  kind: MacAddressSetKind,
+  { address }: ProbedLanAddress,
+  mac = 'ether saddr',
+): string => `update @${macSetName(kind, address)} { ${mac} }`
 
-const setsOf = (kind: MacAddressSetKind, all: readonly ProbedLanVip[]): NftTableObjects['sets'] =>
+const setsOf = (
+  kind: MacAddressSetKind,
+  all: readonly ProbedLanAddress[],
+): NftTableObjects['sets'] =>
   all.map(({ address }) => ({
     name: macSetName(kind, address),
     type: `type ether_addr; size 1024; flags dynamic, timeout; timeout ${macSetTimeoutMs / 1_000}s`,

@@ -12,23 +12,23 @@ import type { Millis } from '../../../../core/step/rng.ts'
 import type { ServiceDirectory } from '../directory.ts'
 import {
   emptyServiceGraceSeconds,
-  type LanVipRequest,
-  type OfferToHoldLanVip,
+  type LanAddressRequest,
+  type OfferToHoldLanAddress,
   type ServiceListing,
 } from '../listing.ts'
-import { lanVipLifetimeMs } from './election.ts'
-import type { LanVipRequester } from './sharing.ts'
+import { lanAddressLifetimeMs } from './election.ts'
+import type { LanAddressRequester } from './sharing.ts'
 
-export interface PublishedLanVipRequest extends LanVipRequest, LanVipRequester {
+export interface PublishedLanAddressRequest extends LanAddressRequest, LanAddressRequester {
   readonly node: NodeId
-  readonly offer: OfferToHoldLanVip | undefined
+  readonly offer: OfferToHoldLanAddress | undefined
 }
 
 const allPorts = (['tcp', 'udp', 'sctp'] as const).map(
   (protocol): PortRange => ({ kind: 'range', protocol, first: 1, last: 65_535 }),
 )
 
-export class LanVipRequestIndex {
+export class LanAddressRequestIndex {
   readonly #context: Context
   readonly #base: Base
   readonly #directory: ServiceDirectory
@@ -44,7 +44,7 @@ export class LanVipRequestIndex {
   /** The next time at which a LAN address held by a stopped agent expires. */
   get expiryAt(): Millis {
     const missed = this.#services.size > 0 ? [...this.#base.liveness.missed.values()] : []
-    const ends = missed.map(({ since }) => since + lanVipLifetimeMs)
+    const ends = missed.map(({ since }) => since + lanAddressLifetimeMs)
     return Math.min(...ends.filter((at) => at > this.#context.now))
   }
 
@@ -59,7 +59,7 @@ export class LanVipRequestIndex {
    * Groups the requests by address. Nodes at other sites (separated from this host by NAT) are left out, because their
    * LANs may use the same addresses.
    */
-  byAddress(): Map<string, PublishedLanVipRequest[]> {
+  byAddress(): Map<string, PublishedLanAddressRequest[]> {
     const { cluster, own } = this.#base
     const isHere = (node: NodeId) =>
       node === this.#context.config.self ||
@@ -75,7 +75,7 @@ export class LanVipRequestIndex {
    * been down long enough for the address to expire.
    */
   isAway(node: NodeId): boolean {
-    return isHostGone(this.#base.liveness.of(node)) || this.#isDownFor(node, lanVipLifetimeMs)
+    return isHostGone(this.#base.liveness.of(node)) || this.#isDownFor(node, lanAddressLifetimeMs)
   }
 
   /** False once the node has been down for so long that its services' requests lose their priority. */
@@ -91,7 +91,7 @@ export class LanVipRequestIndex {
   #publishedIn(
     node: NodeId,
     { service, containers, lan, requests }: ServiceListing,
-  ): PublishedLanVipRequest[] {
+  ): PublishedLanAddressRequest[] {
     const isRunning = containers.length > 0 && !this.isAway(node)
     return (requests.length > 0 ? requests : lan.map(impliedRequest)).map((request) => ({
       ...request,
@@ -107,7 +107,7 @@ export class LanVipRequestIndex {
  * Builds a LAN address request on behalf of a version 0.2.0 agent, which publishes none. The request covers all ports,
  * because that version never shares an address. It has top priority if that agent holds the address.
  */
-const impliedRequest = ({ address, tenure }: OfferToHoldLanVip): LanVipRequest => ({
+const impliedRequest = ({ address, tenure }: OfferToHoldLanAddress): LanAddressRequest => ({
   address,
   since: tenure ? 1 : 2 ** 32,
   behind: 2 ** 32,

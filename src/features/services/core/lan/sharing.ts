@@ -5,20 +5,20 @@
 
 import type { PortRange } from '../../../../core/addresses/label-text.ts'
 import { compareStrings } from '../../../../core/text/order.ts'
-import type { LanVipRequest } from '../listing.ts'
+import type { LanAddressRequest } from '../listing.ts'
 
 /** One service's request for a LAN address, from one node or merged across all nodes. */
-export interface LanVipRequester extends Pick<LanVipRequest, 'since' | 'ports' | 'behind'> {
+export interface LanAddressRequester extends Pick<LanAddressRequest, 'since' | 'ports' | 'behind'> {
   readonly service: string
   /** True if the service has a container, ready or not, on a node whose agent is running. */
   readonly isRunning: boolean
 }
 
-export interface LanVipPortAllocation {
+export interface LanAddressPortAllocation {
   /** The services that may use the address, starting with its owner. */
-  readonly admitted: readonly LanVipRequester[]
+  readonly admitted: readonly LanAddressRequester[]
   /** Maps each rejected service to an older service that uses one of its ports. */
-  readonly clashes: ReadonlyMap<string, LanVipRequester>
+  readonly clashes: ReadonlyMap<string, LanAddressRequester>
 }
 
 /**
@@ -26,15 +26,17 @@ export interface LanVipPortAllocation {
  * restarting, so it keeps its ports. Only a brand-new service can take them, since that is probably the same service
  * renamed.
  */
-export function allocateLanVipPorts(requests: readonly LanVipRequester[]): LanVipPortAllocation {
+export function allocateLanAddressPorts(
+  requests: readonly LanAddressRequester[],
+): LanAddressPortAllocation {
   const all = byAge(requests)
-  const isAwaited = ({ since, ports }: LanVipRequester, at: number): boolean => {
+  const isAwaited = ({ since, ports }: LanAddressRequester, at: number): boolean => {
     const younger = all.slice(at + 1).filter(({ isRunning }) => isRunning)
     const isReplaced = younger.some((each) => each.behind > since && sharePort(ports, each.ports))
     return !isReplaced && younger.some(({ behind }) => behind <= since)
   }
-  const admitted: LanVipRequester[] = []
-  const clashes = new Map<string, LanVipRequester>()
+  const admitted: LanAddressRequester[] = []
+  const clashes = new Map<string, LanAddressRequester>()
   for (const each of all.filter((one, at) => one.isRunning || isAwaited(one, at))) {
     const older = admitted.find(({ ports }) => sharePort(ports, each.ports))
     if (older) clashes.set(each.service, older)
@@ -47,11 +49,11 @@ export function allocateLanVipPorts(requests: readonly LanVipRequester[]): LanVi
  * Returns the timestamps that rank a service's request for a LAN address, where older wins. A new request is dated
  * after all others, even if clocks are skewed.
  */
-export function vipRequestTimestampsOf(
+export function lanAddressRequestTimestampsOf(
   service: string,
-  requests: readonly LanVipRequester[],
+  requests: readonly LanAddressRequester[],
   seconds: number,
-): Pick<LanVipRequester, 'since' | 'behind'> {
+): Pick<LanAddressRequester, 'since' | 'behind'> {
   const all = byAge(requests)
   const own = all.find((each) => each.service === service)
   const since = own?.since ?? Math.max(seconds, ...all.map((each) => each.since + 1))
@@ -63,8 +65,8 @@ export function vipRequestTimestampsOf(
  * Decides which of two hosts should hold a LAN address, given the services that each runs. The oldest service that runs
  * on only one of them decides in favour of that host. The result is negative if `a` wins.
  */
-export function compareVipHolderCandidates(
-  { admitted }: LanVipPortAllocation,
+export function compareElectionCandidates(
+  { admitted }: LanAddressPortAllocation,
   { a, b }: Record<'a' | 'b', readonly string[]>,
 ): number {
   const differing = admitted.find(({ service }) => a.includes(service) !== b.includes(service))
@@ -72,7 +74,7 @@ export function compareVipHolderCandidates(
   return a.includes(differing.service) ? -1 : 1
 }
 
-const byAge = (requests: readonly LanVipRequester[]): LanVipRequester[] =>
+const byAge = (requests: readonly LanAddressRequester[]): LanAddressRequester[] =>
   [...Map.groupBy(requests, ({ service }) => service)]
     .map(([service, all]) => {
       const running = all.filter(({ isRunning }) => isRunning)
