@@ -254,8 +254,9 @@ function evaluateRoute(
   if (!hop) return { refusal: 'no-next-hop' }
   const isGone = policy.isGone(record.origin)
   const isTranslated = record.nat || record.paths?.publicAddresses.length
-  // Refuse a next hop that is this host's own address. A node that is down is exempt: it is probably this same host
-  // under an earlier identity, and gets an `unreachable` route like any other dead node.
+  // Refuse a next hop that is this host's own address, with two exceptions. A node behind NAT may have the same private
+  // address at another site. A node that is down is probably this host under an earlier identity, and gets an
+  // `unreachable` route like any other dead node.
   if (!isGone && !isTranslated && policy.isOwnAddress(hop.address))
     return { refusal: 'same-address' }
   return { hop, isGone, record }
