@@ -179,8 +179,8 @@ export type Effect =
   /** Brings a kernel resource into its desired state, one request at a time per resource. Answered by `reconciled`. */
   | ({ readonly type: 'reconcile' } & ResourceReconcileRequest)
   /**
-   * Sends path probes, and starts echoing other hosts' probes at the address `from`. Answered by `probe-echoed` for
-   * each probe that returns, or by `probes-blocked`.
+   * Sends probes that test the path to another host. The sending socket stays open, and also answers other hosts'
+   * probes. Each reply causes a `probe-echoed` event, and a failure to send causes `probes-blocked`.
    */
   | ({ readonly type: 'send-probes' } & ProbeBatch)
   /** Reads which prefixes have had traffic recently. Answered by `activity-read`. */

@@ -106,10 +106,12 @@ export class LostSubnetAddressIndex {
   }
 
   /**
-   * Returns the node that owns the single address `prefix` in a subnet that has changed hands.
-   * - Normally, the subnet's current or last holder chooses the owner.
-   * - If there is no holder, or its host is gone, the lowest id wins among the nodes that use the address.
-   * - Until the holder has chosen, a node that uses the address keeps it locally, but other nodes do not route to it.
+   * Decides where to route a single address after its subnet has passed to another node. Containers on several nodes
+   * may still be using the address. The first rule that applies wins:
+   * 1. The subnet's holder has awarded the address to one of those nodes. If the holder has left the cluster, its last
+   *    award still counts.
+   * 2. There is no live holder to decide, so the node with the lowest id gets the address.
+   * 3. The holder has not decided yet, so each of those nodes routes the address to itself.
    */
   keeper(
     prefix: Prefix,

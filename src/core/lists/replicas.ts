@@ -29,8 +29,8 @@ import {
 } from './pages.ts'
 
 /**
- * A node whose lists total at most this many characters is exempt from the size limit on all nodes' lists. Small lists
- * are thus accepted even when large lists have used up that limit.
+ * All nodes' lists share one total size limit. A node whose own lists stay below this many characters is exempt from
+ * it, so that large lists cannot crowd out small ones.
  */
 const smallSize = 36_864
 /** Rate limit on the characters fetched for a single node's lists. */
