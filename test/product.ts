@@ -1,11 +1,11 @@
 /** The complete settings schema, message catalogue and list of nftables tables, with all features included. */
 
-import { ownTablesOf } from '../src/adapters/firewall/own-tables.ts'
+import { listOwnNftTables } from '../src/adapters/firewall/own-tables.ts'
 import { settingsSchemaOf } from '../src/config/schema.ts'
 import { features } from '../src/features/features.ts'
-import { catalogueOf } from '../src/messages/catalogue.ts'
+import { buildMessageCatalogue } from '../src/messages/catalogue.ts'
 
 export const schema = settingsSchemaOf(features)
-export const catalogue = catalogueOf(features)
+export const catalogue = buildMessageCatalogue(features)
 export const { topics, messages, failures, describe } = catalogue
-export const ownTables = ownTablesOf(features)
+export const ownTables = listOwnNftTables(features)

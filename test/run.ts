@@ -14,12 +14,12 @@ import { runTestFile, type TestFileResult } from './file-run.ts'
 import { runJobsInParallel } from './lanes.ts'
 import {
   isCpuIntensiveTest,
+  listTestFiles,
   projectRoot,
   selectTests,
   sortSlowestTestsFirst,
   systemTestGroupOf,
   type Tier,
-  testsIn,
   tierOf,
 } from './tiers.ts'
 import { untriggeredProblemCodes } from './uncaused.ts'
@@ -48,7 +48,9 @@ async function main(args: readonly string[]): Promise<number> {
   const files = new Set(paths.flatMap((path) => selectTests(path, tier)))
   const tiers = new Set(files.values().map(tierOf))
   const hindrances = [
-    ...paths.filter((path) => testsIn(path).length === 0).map((path) => `no tests in ${path}`),
+    ...paths
+      .filter((path) => listTestFiles(path).length === 0)
+      .map((path) => `no tests in ${path}`),
     ...([...tiers].some((each) => each !== 'quick' && each !== 'long') ? unmetNeeds() : []),
     ...(tiers.has('runtimes') ? [installRuntimes() ?? []].flat() : []),
   ]
@@ -66,7 +68,7 @@ async function main(args: readonly string[]): Promise<number> {
   const uncaused = isWhole ? untriggeredProblemCodes(seen()) : []
   for (const code of uncaused)
     console.log(`✖ no test has caused the problem ${code} on a real agent`)
-  printLeft(new Set(paths.flatMap(testsIn).filter((file) => !files.has(file))))
+  printLeft(new Set(paths.flatMap(listTestFiles).filter((file) => !files.has(file))))
   return uncaused.length > 0 || results.some(({ failure }) => failure) ? 1 : 0
 }
 

@@ -8,13 +8,13 @@ import { after, describe, it } from 'node:test'
 import { runTestFile, type TestFileResult } from './file-run.ts'
 import {
   cpuIntensiveTests,
+  listTestFiles,
   longTests,
   projectRoot,
   selectTests,
   slowestTests,
   sortSlowestTestsFirst,
   systemTests,
-  testsIn,
   tierOf,
 } from './tiers.ts'
 
@@ -24,7 +24,7 @@ const read = (file: string): string => readFileSync(join(projectRoot, file), 'ut
 describe('the tiers', () => {
   it('together hold each file once', () => {
     const tiers = ['quick', 'long', 'system', 'runtimes', 'release'] as const
-    assert.deepEqual(tiers.flatMap((tier) => selectTests(tests, tier)).sort(), testsIn(tests))
+    assert.deepEqual(tiers.flatMap((tier) => selectTests(tests, tier)).sort(), listTestFiles(tests))
   })
 
   it('take in new files', () => {
@@ -39,12 +39,12 @@ describe('the tiers', () => {
       slowestTests,
       cpuIntensiveTests,
     ].flat()) {
-      assert.notDeepEqual(testsIn(join(projectRoot, glob)), [], glob)
+      assert.notDeepEqual(listTestFiles(join(projectRoot, glob)), [], glob)
     }
   })
 
   it('start their long files first, and lose none', () => {
-    const all = testsIn(tests)
+    const all = listTestFiles(tests)
     assert.match(sortSlowestTestsFirst(all)[0] ?? '', /underlays/)
     assert.deepEqual(sortSlowestTestsFirst(all).sort(), all)
   })
@@ -58,7 +58,7 @@ describe('the tiers', () => {
   })
 
   it("have no two files whose labs would remove each other's namespaces", () => {
-    const labs = testsIn(tests).flatMap((file) =>
+    const labs = listTestFiles(tests).flatMap((file) =>
       [...read(file).matchAll(/with(?:Lab|Pair)\(\s*'([\w-]+)'/g)].map(([, name]) => ({
         file,
         prefix: `${name}-`,

@@ -118,7 +118,7 @@ export const systemTestGroupOf = (file: string): string | undefined =>
   [...systemTests].find(([, globs]) => globs.some((glob) => matchesGlob(file, glob)))?.[0]
 
 /** Returns the tests of a file, folder or glob, relative to the project. */
-export function testsIn(path: string): string[] {
+export function listTestFiles(path: string): string[] {
   const isFolder = statSync(path, { throwIfNoEntry: false })?.isDirectory() === true
   const files = globSync(isFolder ? join(path, '**/*.test.ts') : path)
   return files.map((file) => relative(projectRoot, file)).sort()
@@ -129,7 +129,7 @@ export function testsIn(path: string): string[] {
  * must mean another tier.
  */
 export function selectTests(path: string, tier: Tier): string[] {
-  const all = testsIn(path)
+  const all = listTestFiles(path)
   const own = all.filter((file) => tierOf(file) === tier)
   return own.length > 0 ? own : all
 }

@@ -87,7 +87,7 @@ export class ComposeCluster {
 }
 
 /** Returns the host at the zero-based `index`. Rejects if there is no such host. */
-export async function hostAt(cluster: ComposeCluster, index: number): Promise<ComposeHost> {
+export async function hostByIndex(cluster: ComposeCluster, index: number): Promise<ComposeHost> {
   const host = (await cluster.hosts())[index]
   if (host) return host
   throw new Error(`${cluster.project} has no host number ${index + 1}`)

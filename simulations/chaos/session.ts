@@ -14,7 +14,7 @@ import { diffSnapshots, type MachineSnapshot, snapshotMachine } from './footprin
 import { buildImage, createImageFromPrograms } from './image.ts'
 import { buildOrReuseImage } from './kept-image.ts'
 import { faultDefinitionOf } from './plan/catalogue.ts'
-import { type ChaosSchedule, faultsOf } from './plan/schedule.ts'
+import { allScheduledFaults, type ChaosSchedule } from './plan/schedule.ts'
 import { ResourceUsageSampler } from './sampler.ts'
 import { ScheduleRunner } from './schedule-runner.ts'
 import { ChaosCluster } from './site.ts'
@@ -76,7 +76,7 @@ export class ChaosSession {
     } = {},
   ): Promise<void> {
     report({ type: 'run', schedule })
-    const faults = faultsOf(schedule)
+    const faults = allScheduledFaults(schedule)
     const site = new ChaosCluster({
       daemon: this.#daemon,
       project: {

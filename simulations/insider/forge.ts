@@ -9,7 +9,7 @@ import type {
   SubnetClaim,
   Tombstone,
 } from '../../src/core/records/record.ts'
-import { tombstoneOf } from '../../src/core/records/record.ts'
+import { createTombstoneFor } from '../../src/core/records/record.ts'
 import { encodeEntryBody, encodeEnvelope } from '../../src/wire/body.ts'
 import { createEntrySigner, type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
 import { addressOf, prefixOf } from '../literal.ts'
@@ -76,7 +76,7 @@ export class EntryForger {
   /** Creates a tombstone for a record, signed with `keys`. */
   end(keys: KeyPair, record: Entry<NodeRecord>, reason: Tombstone['reason'] = 'evicted'): Entry {
     return createEntrySigner(keys)(
-      tombstoneOf(record, { reason, author: keys.id, ...this.#certificateOf(keys) }),
+      createTombstoneFor(record, { reason, author: keys.id, ...this.#certificateOf(keys) }),
     )
   }
 

@@ -15,7 +15,7 @@ import type { Clock } from '../../src/ports/clock.ts'
 import type { EffectRunnerDeps } from '../../src/runtime/effect-runner.ts'
 import { EffectRunner } from '../../src/runtime/effect-runner.ts'
 import { EventLoop } from '../../src/runtime/event-loop.ts'
-import { keyringOf } from '../../src/wire/cluster-key.ts'
+import { createKeyring } from '../../src/wire/cluster-key.ts'
 import type { KeyHistory } from '../../src/wire/key-history.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
 import { legacyEntrySigner, stepAsLegacyAgent, toLegacyState } from './earlier-version.ts'
@@ -327,7 +327,7 @@ export class SimulatedHost {
     const config: AgentConfig = {
       ...this.config,
       ...this.nextStart,
-      ...(this.keyFiles && { keyring: keyringOf(this.keyFiles.key, this.keyFiles.changes) }),
+      ...(this.keyFiles && { keyring: createKeyring(this.keyFiles.key, this.keyFiles.changes) }),
       ...(this.encryption && { encryption: this.encryption }),
       ...(this.location.publicAddress && { publicAddresses: [this.location.publicAddress] }),
       ...(operator && this.#certificate && { admission: operator.admission(this.#certificate) }),

@@ -1,7 +1,7 @@
 /** Simulates the `starling key` commands. */
 
 import { invariant } from '../../src/core/step/invariant.ts'
-import { clusterKeyOf, type KeyChange, keyringOf } from '../../src/wire/cluster-key.ts'
+import { createClusterKey, createKeyring, type KeyChange } from '../../src/wire/cluster-key.ts'
 import {
   applyKeyChange,
   classifyKeyChange,
@@ -52,9 +52,9 @@ export function switchClusterKey(host: SimulatedHost, line: KeyChange): KeyChang
   // Use the agent's key ids only if it has loaded the current key files. The real `starling key` command waits until it
   // has.
   const keyIds = agent?.view().keyIds
-  const isCurrent = keyIds?.[0] === clusterKeyOf(keyFiles.key).id
+  const isCurrent = keyIds?.[0] === createClusterKey(keyFiles.key).id
   const { key, changes } = applyKeyChange(keyFiles, line, isCurrent ? keyIds : undefined)
   host.keyFiles = { key, changes }
-  host.command({ type: 'switch-key', keyring: keyringOf(key, changes) })
+  host.command({ type: 'switch-key', keyring: createKeyring(key, changes) })
   return standing
 }

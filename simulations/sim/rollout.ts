@@ -4,7 +4,7 @@
  */
 
 import type { NodeId } from '../../src/core/records/record.ts'
-import { clusterKeyOf, type KeyChange } from '../../src/wire/cluster-key.ts'
+import { createClusterKey, type KeyChange } from '../../src/wire/cluster-key.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import { startStoppedHosts } from './faults.ts'
 import type { SimulatedHost } from './host.ts'
@@ -154,7 +154,7 @@ class Rollout implements FaultStormHooks {
   #check(): void {
     const swarm = this.#swarm
     if (!this.#thief) return
-    const newest = this.#lockOut && clusterKeyOf(this.#lockOut.key).id
+    const newest = this.#lockOut && createClusterKey(this.#lockOut.key).id
     for (const host of swarm.running) {
       const view = host.agent?.view()
       if (!view) continue
@@ -172,7 +172,7 @@ class Rollout implements FaultStormHooks {
 
   #expectOneKey(): void {
     const swarm = this.#swarm
-    const [newest] = this.#lines.slice(-1).map(({ key }) => clusterKeyOf(key).id)
+    const [newest] = this.#lines.slice(-1).map(({ key }) => createClusterKey(key).id)
     for (const { name, agent } of swarm.hosts) {
       const keyIds = agent?.view().keyIds.join()
       swarm.expect(keyIds === newest, `it accepts ${keyIds}, not only ${newest}`, name)

@@ -9,7 +9,7 @@ import type { AgentView, ClaimView, NodeView } from '../core/view.ts'
 import type * as api from '../wire/proto/starling.ts'
 import { CallRefusedError } from './grpc-handlers.ts'
 import { formatTimestamp } from './lease-views.ts'
-import { claimMessage, type LinkNamesByIndex, peerMessage, routeMessage } from './views.ts'
+import { type LinkNamesByIndex, toClaimMessage, toPeerMessage, toRouteMessage } from './views.ts'
 
 /**
  * The maximum length of each list in a response. A broad prefix could otherwise match every subnet and route in the
@@ -38,9 +38,9 @@ export function explainPrefix(
   const routes = view.routes.filter((route) => overlaps(route.prefix, prefix))
   return {
     prefix: prefix.text,
-    claims: claims.slice(0, listedMax).map(claimMessage),
+    claims: claims.slice(0, listedMax).map(toClaimMessage),
     announcers: announcers.slice(0, listedMax),
-    routes: routes.slice(0, listedMax).map((route) => routeMessage(route, view.phase, links)),
+    routes: routes.slice(0, listedMax).map((route) => toRouteMessage(route, view.phase, links)),
     excludedBy: excludedBy.slice(0, listedMax),
     leftOut: [claims, announcers, routes, excludedBy].reduce(
       (sum, { length }) => sum + Math.max(0, length - listedMax),
@@ -58,12 +58,12 @@ export function explainNode(
   const node = nodeNamed(view, named)
   const { record } = node
   return {
-    peer: peerMessage(node),
-    claims: view.claims.filter(({ origin }) => origin === record.origin).map(claimMessage),
+    peer: toPeerMessage(node),
+    claims: view.claims.filter(({ origin }) => origin === record.origin).map(toClaimMessage),
     routes: view.routes
       .filter(({ origin }) => origin === record.origin)
       .slice(0, listedMax)
-      .map((route) => routeMessage(route, view.phase, links)),
+      .map((route) => toRouteMessage(route, view.phase, links)),
     incarnation: record.version.incarnation,
     started: formatTimestamp(record.bootedAtMs),
     pools: record.pools.map(poolText),

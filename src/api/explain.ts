@@ -4,7 +4,11 @@ import type { Lease } from '../core/addresses/lease.ts'
 import type { Address } from '../core/ip/address.ts'
 import { gatewayOf } from '../core/ip/pool.ts'
 import { containsAddress, type Prefix } from '../core/ip/prefix.ts'
-import { allNodeRecords, findAddressOwner, routeTo } from '../core/paths/explain/owner.ts'
+import {
+  allNodeRecords,
+  findAddressOwner,
+  longestMatchingRoute,
+} from '../core/paths/explain/owner.ts'
 import type { NodeId, NodeRecord } from '../core/records/record.ts'
 import type { AgentView, ClaimView } from '../core/view.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
@@ -15,7 +19,7 @@ import { compareClaimsWinnerFirst } from './explain-node.ts'
 import { describeKernelRouteLookup } from './inspect.ts'
 import { formatTimestamp, leaseMessages } from './lease-views.ts'
 import { readLinkNames } from './link-names.ts'
-import { claimMessage, peerMessage, routeMessage } from './views.ts'
+import { toClaimMessage, toPeerMessage, toRouteMessage } from './views.ts'
 
 /**
  * Asks another node which container has leased one of that node's addresses. Rejects with a message that can be shown
@@ -40,7 +44,7 @@ export async function explainAddress(
     .filter(({ claim }) => containsAddress(claim.prefix, address))
     .sort(compareClaimsWinnerFirst)
   const [winner] = claims
-  const route = routeTo(view.routes, address)
+  const route = longestMatchingRoute(view.routes, address)
   const held = await findLeaseState(view, {
     address,
     winner,
@@ -64,17 +68,17 @@ export async function explainAddress(
       : null
   return {
     address: address.text,
-    claims: claims.map(claimMessage),
+    claims: claims.map(toClaimMessage),
     announcers: allNodeRecords(view).flatMap(({ origin: node, name, extras }) =>
       extras
         .filter((prefix) => containsAddress(prefix, address))
         .map(({ text: prefix }) => ({ prefix, name, node })),
     ),
-    route: route ? routeMessage(route, view.phase, links) : null,
+    route: route ? toRouteMessage(route, view.phase, links) : null,
     ...held,
     ...(translation && { state: 'translated' }),
     translation,
-    owner: owner ? peerMessage(owner) : null,
+    owner: owner ? toPeerMessage(owner) : null,
     kernel,
   }
 }

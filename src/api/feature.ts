@@ -10,11 +10,11 @@ import type { FeatureProtoDefinition } from './service.ts'
 export interface FeatureApi {
   /** The feature's part of starling.proto: its calls, messages and status fields. */
   readonly proto: FeatureProtoDefinition
-  calls(agent: {
+  rpcHandlers(agent: {
     readonly operator: AgentControl
     readonly offers: SharedFeatureServices
   }): Partial<CallHandlers<Calls>>
   /** The calls that change state. The read-only socket refuses them. */
   readonly mutatingCalls?: readonly (keyof Calls)[]
-  status(view: AgentView): Partial<StatusResponse>
+  statusFields(view: AgentView): Partial<StatusResponse>
 }

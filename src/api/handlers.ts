@@ -4,7 +4,7 @@ import grpc, { type ServerWritableStream, type UntypedServiceImplementation } fr
 import type { Keyring } from '../core/admission/keyring.ts'
 import type { Command } from '../core/event.ts'
 import { type Prefix, parseInterfaceAddress, parsePrefix } from '../core/ip/prefix.ts'
-import type { DescribeNote } from '../messages/catalogue.ts'
+import type { NoteFormatter } from '../messages/catalogue.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 import type { Clock } from '../ports/clock.ts'
 import type { HostInspector } from '../ports/inspection.ts'
@@ -29,13 +29,13 @@ import { traceFlowOnThisHost } from './inspect.ts'
 import { leaseHandlers, parseRequestAddress } from './leases.ts'
 import { readLinkNames } from './link-names.ts'
 import {
-  claimMessage,
-  eventMessage,
   type LinkNamesByIndex,
-  peerMessage,
-  routeMessage,
   snapshotForStatus,
   statusMessage,
+  toClaimMessage,
+  toEventMessage,
+  toPeerMessage,
+  toRouteMessage,
 } from './views.ts'
 import { createConvergenceWaiter } from './wait.ts'
 import { streamNotes } from './watchers.ts'
@@ -52,7 +52,7 @@ export interface HandlerDeps {
   readonly recent: (count: number) => readonly TimestampedNote[]
   /** Reloads the cluster key file. Returns an error message on failure. */
   readonly readKeyring: () => Keyring | string
-  readonly describe: DescribeNote
+  readonly describe: NoteFormatter
   readonly features: readonly FeatureApi[]
   readonly offers: SharedFeatureServices
 }
@@ -81,7 +81,7 @@ export function operatorServiceHandlers(
       ...statusMessage(view, process.uptime() * 1_000, links, describe),
       inabilities: lacks,
     }
-    return Object.assign(base, ...features.map((feature) => feature.status(view)))
+    return Object.assign(base, ...features.map((feature) => feature.statusFields(view)))
   }
   const command = async (wanted: Command): Promise<api.CommandResponse> => {
     const { message, isUnconfirmed = false } = unwrapCommandResult(await operator.command(wanted))
@@ -101,13 +101,13 @@ export function operatorServiceHandlers(
     ...explainHandlers(deps),
     Status: status,
     ClusterHealth: () => queryClusterHealth(operator),
-    Claims: async () => ({ claims: operator.view().claims.map(claimMessage) }),
+    Claims: async () => ({ claims: operator.view().claims.map(toClaimMessage) }),
     Routes: async () => {
       const links = await readLinkNames()
       const { routes, phase } = operator.view()
-      return { routes: routes.map((route) => routeMessage(route, phase, links)) }
+      return { routes: routes.map((route) => toRouteMessage(route, phase, links)) }
     },
-    Peers: async () => ({ peers: operator.view().nodes.map(peerMessage) }),
+    Peers: async () => ({ peers: operator.view().nodes.map(toPeerMessage) }),
     Announce: async (request) => command({ type: 'announce', prefix: parseRequestPrefix(request) }),
     Withdraw: async (request) => command({ type: 'withdraw', prefix: parseRequestPrefix(request) }),
     Leave: ({ force }) => command({ type: 'leave', force }),
@@ -126,7 +126,7 @@ export function operatorServiceHandlers(
     Resync: () => command({ type: 'resync' }),
     Events: async ({ last }) => ({
       events: recent(last || Number.POSITIVE_INFINITY).map((noted) =>
-        eventMessage(noted, describe),
+        toEventMessage(noted, describe),
       ),
     }),
     Settings: async () => ({ settings }),
@@ -135,8 +135,8 @@ export function operatorServiceHandlers(
     name,
     access === 'all' || readOnlyCalls.has(name) ? handle : refuse,
   ])
-  const added = features.flatMap(({ calls, mutatingCalls = [] }) =>
-    Object.entries(calls(deps)).map(([name, handle]) => [
+  const added = features.flatMap(({ rpcHandlers, mutatingCalls = [] }) =>
+    Object.entries(rpcHandlers(deps)).map(([name, handle]) => [
       name,
       access === 'all' || !mutatingCalls.some((each) => each === name) ? handle : refuse,
     ]),

@@ -14,7 +14,7 @@ import {
   isRouteUsable,
   type NeighbourState,
 } from '../core/paths/explain/lookup.ts'
-import { findAddressOwner, routeTo } from '../core/paths/explain/owner.ts'
+import { findAddressOwner, longestMatchingRoute } from '../core/paths/explain/owner.ts'
 import type { TraceStep } from '../core/paths/explain/step.ts'
 import {
   type ContainerProbeResult,
@@ -26,7 +26,7 @@ import type { AgentView } from '../core/view.ts'
 import { describeBaseNote } from '../messages/catalogue.ts'
 import type { HostInspector, InspectedFlow } from '../ports/inspection.ts'
 import { readLinkNames } from './link-names.ts'
-import { routeMessage } from './views.ts'
+import { toRouteMessage } from './views.ts'
 
 type Ends = Pick<InspectedFlow, 'from' | 'to'>
 
@@ -61,7 +61,8 @@ function arrivingSource(view: AgentView, { from, to }: Ends): Address {
   const sender = findAddressOwner(view, from)
   if (!sender || sender.origin === view.self) return from
   const subnet = sender.claims.find(({ prefix }) => prefix.family === from.family)?.prefix
-  if (!subnet || !isEncapsulating(routeTo(view.routes, gatewayOf(subnet))?.wanted)) return from
+  if (!subnet || !isEncapsulating(longestMatchingRoute(view.routes, gatewayOf(subnet))?.wanted))
+    return from
   const hops = sender.nextHops.filter(({ family }) => family === from.family)
   if (view.own.nextHops.some(({ text }) => text === to.text)) {
     return containsAddress(subnet, from) ? (hops[0] ?? from) : from
@@ -79,7 +80,7 @@ async function inspectDirection(
   const ends = { from: sender?.origin === view.self, to: owner?.origin === view.self }
   // To find the interface on which the packet arrives, look up the route to the sending host's own address. The route
   // to the packet's source address is no guide, because it may itself be misconfigured.
-  const isWrapped = isEncapsulating(routeTo(view.routes, from)?.wanted)
+  const isWrapped = isEncapsulating(longestMatchingRoute(view.routes, from)?.wanted)
   const hop =
     ends.from || isWrapped
       ? undefined
@@ -101,7 +102,7 @@ async function inspectDirection(
     subnet: view.ipam.subnets.find(({ prefix }) => containsAddress(prefix, to))?.prefix.text ?? '',
     isRouted: owner !== undefined && !owner.nextHops.some(({ text }) => text === to.text),
     lease: leaseText(view, to),
-    isPathSilent: routeTo(view.routes, to)?.path?.state === 'silent',
+    isPathSilent: longestMatchingRoute(view.routes, to)?.path?.state === 'silent',
     tables: {
       ...inspection.tables?.(),
       isReply,
@@ -179,7 +180,7 @@ function leaseText(view: AgentView, address: Address): string {
  * `unreachable`, this describes the cause, such as a host that is down.
  */
 async function routingOf(view: AgentView, to: Address): Promise<PacketTraceContext['routing']> {
-  const route = routeTo(view.routes, to)
+  const route = longestMatchingRoute(view.routes, to)
   if (!route) return { reason: '', mend: '' }
   const cause =
     route.wanted?.type === 'unreachable' &&
@@ -188,7 +189,7 @@ async function routingOf(view: AgentView, to: Address): Promise<PacketTraceConte
     const { message: reason, fix } = describeBaseNote(cause)
     return { reason, mend: fix }
   }
-  const { reason, mend: fix } = routeMessage(route, view.phase, await readLinkNames())
+  const { reason, mend: fix } = toRouteMessage(route, view.phase, await readLinkNames())
   return { reason, mend: fix }
 }
 

@@ -10,7 +10,7 @@ import type { PathView } from '../core/paths/findings.ts'
 import type { NodeRecord } from '../core/records/record.ts'
 import { unreachable } from '../core/step/invariant.ts'
 import type { AgentView, ClaimView, NodeView, RouteState, RouteView } from '../core/view.ts'
-import { type DescribeNote, describeBaseNote } from '../messages/catalogue.ts'
+import { describeBaseNote, type NoteFormatter } from '../messages/catalogue.ts'
 import type { TimestampedNote } from '../ports/telemetry.ts'
 import type * as api from '../wire/proto/starling.ts'
 import { collectInBatches } from './collect-in-batches.ts'
@@ -41,7 +41,7 @@ export function statusMessage(
   view: AgentView,
   uptimeMs: number,
   links: LinkNamesByIndex,
-  describe: DescribeNote,
+  describe: NoteFormatter,
 ): Omit<api.StatusResponse, 'inabilities'> {
   // Read once, because each property is computed when it is read and there may be thousands of nodes.
   const { own, nodes, problems, routes, convergence } = view
@@ -84,7 +84,7 @@ export function statusMessage(
       : routes
           .filter(({ state }) => state !== 'installed' && state !== 'refused')
           .slice(0, openRoutesMax)
-          .map((route) => routeMessage(route, view.phase, links)),
+          .map((route) => toRouteMessage(route, view.phase, links)),
     versions: versionCounts(own.software, nodes),
     encryption: encryptionMessage(own, nodes),
     natAddress: own.nat?.outside.text ?? '',
@@ -154,7 +154,7 @@ function missedMessage(nodes: readonly NodeView[]): api.MissedMessage {
   }
 }
 
-export const claimMessage = ({ claim, origin, lost, ...view }: ClaimView): api.ClaimMessage => ({
+export const toClaimMessage = ({ claim, origin, lost, ...view }: ClaimView): api.ClaimMessage => ({
   prefix: claim.prefix.text,
   name: view.name,
   node: origin,
@@ -168,7 +168,7 @@ export const claimMessage = ({ claim, origin, lost, ...view }: ClaimView): api.C
   lostBy: lost?.by ?? '',
 })
 
-export function routeMessage(
+export function toRouteMessage(
   route: RouteView,
   phase: AgentView['phase'],
   links: LinkNamesByIndex,
@@ -213,7 +213,7 @@ function pathCounts(nodes: readonly NodeView[]): api.PathCountsMessage {
   return counts
 }
 
-export const peerMessage = ({ record, self, liveness, ...view }: NodeView): api.PeerMessage => ({
+export const toPeerMessage = ({ record, self, liveness, ...view }: NodeView): api.PeerMessage => ({
   name: record.name,
   node: record.origin,
   self,
@@ -232,9 +232,9 @@ export const peerMessage = ({ record, self, liveness, ...view }: NodeView): api.
   seedAddresses: record.nat ? [] : record.addresses.flatMap((each) => each.split('/')[2] ?? []),
 })
 
-export function eventMessage(
+export function toEventMessage(
   { note, timeMs }: TimestampedNote,
-  describe: DescribeNote,
+  describe: NoteFormatter,
   dropped = 0,
 ): api.EventMessage {
   const { code, ...facts } = note
@@ -256,7 +256,7 @@ export function eventMessage(
  */
 function problemMessages(
   { problems: unordered, nodes }: Pick<AgentView, 'problems' | 'nodes'>,
-  describe: DescribeNote,
+  describe: NoteFormatter,
 ): api.ProblemMessage[] {
   const problems = unordered
     .map((problem) => ({ problem, text: describe(problem) }))

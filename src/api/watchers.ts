@@ -1,11 +1,11 @@
 /** Streams the agent's log events ("notes") to API clients. Each client has its own bounded queue. */
 
 import type { EventEmitter } from 'node:events'
-import type { DescribeNote } from '../messages/catalogue.ts'
+import type { NoteFormatter } from '../messages/catalogue.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 import type { TimestampedNote } from '../ports/telemetry.ts'
 import type { EventMessage } from '../wire/proto/starling.ts'
-import { eventMessage } from './views.ts'
+import { toEventMessage } from './views.ts'
 
 export interface EventStream extends EventEmitter {
   write(message: EventMessage): boolean
@@ -16,7 +16,7 @@ export interface EventStream extends EventEmitter {
  * Writes the past events in `earlier` to the stream, and then every new event, until the returned function is called.
  */
 export function streamNotes(
-  { operator, describe }: { readonly operator: AgentControl; readonly describe: DescribeNote },
+  { operator, describe }: { readonly operator: AgentControl; readonly describe: NoteFormatter },
   stream: EventStream,
   earlier: readonly TimestampedNote[] = [],
 ): () => void {
@@ -30,7 +30,7 @@ export function streamNotes(
     while (writable) {
       const next = queue.shift()
       if (!next) return
-      writable = stream.write(eventMessage(next, describe, dropped))
+      writable = stream.write(toEventMessage(next, describe, dropped))
       dropped = 0
     }
   }

@@ -45,19 +45,19 @@ interface Signing extends Offline {
   readonly out?: string
 }
 
-export interface InitOptions extends Offline {
+export interface InitOperatorKeyOptions extends Offline {
   readonly dir: string
   readonly cluster: string
 }
 
-export interface AdmitOptions extends Signing {
+export interface AdmitNodeOptions extends Signing {
   readonly name: string
   readonly prefix?: readonly string[]
   readonly announce?: readonly string[]
   readonly until?: string
 }
 
-export interface TokenOptions extends Signing {
+export interface JoinTokenOptions extends Signing {
   readonly count: number
   readonly until?: string
   readonly namePattern: string
@@ -65,7 +65,7 @@ export interface TokenOptions extends Signing {
 
 const namePattern = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/
 
-export async function initOperatorKey(options: InitOptions): Promise<number> {
+export async function initOperatorKey(options: InitOperatorKeyOptions): Promise<number> {
   const { dir, cluster } = options
   if (!namePattern.test(cluster)) throw usage(`${cluster} is not a cluster name`)
   const seed = randomBytes(32)
@@ -108,7 +108,7 @@ const printKey = (of: { cluster: string; key: string; seed: Uint8Array }): strin
     '',
   ].join('\n')
 
-export async function admitNode(node: string, options: AdmitOptions): Promise<number> {
+export async function admitNode(node: string, options: AdmitNodeOptions): Promise<number> {
   if (!isNodeId(node)) throw usage(`${node} is not a node id`)
   const { name } = options
   if (!namePattern.test(name)) throw usage(`${name} is not a node name`)
@@ -166,7 +166,7 @@ export async function revokeCredential(id: string, options: Signing): Promise<nu
   })
 }
 
-export async function createJoinTokens(options: TokenOptions): Promise<number> {
+export async function createJoinTokens(options: JoinTokenOptions): Promise<number> {
   const { count, namePattern: names } = options
   if (!/^[A-Za-z0-9._*-]{1,64}$/.test(names))
     throw usage(`${names} is not a name pattern: use letters, digits, . _ - and *`)

@@ -1,11 +1,11 @@
 /** Implements `starling help`, which explains a command, or a message code such as `route-alien`. */
 
 import type { Command } from 'commander'
-import { closestName } from '../config/names.ts'
+import { findMostSimilarName } from '../config/names.ts'
 import type { EventDefinition, SeverityLevel } from '../core/codes/code.ts'
 import { toPrintable } from '../core/text/printable.ts'
 import {
-  catalogueOf,
+  buildMessageCatalogue,
   fieldNamesOf,
   isProblem,
   logLevelsOf,
@@ -23,7 +23,7 @@ export function helpCommand(
   { program, features }: Pick<CommandRegistrationContext, 'program' | 'features'>,
   topic: readonly string[],
 ): number {
-  const catalogue = catalogueOf(features)
+  const catalogue = buildMessageCatalogue(features)
   const command = commandNamed(program, topic)
   if (command) {
     command.outputHelp()
@@ -60,7 +60,7 @@ function unknown(program: Command, topic: readonly string[], catalogue: MessageC
   const requested = topic.join(' ')
   console.error(`starling: there is no command and no code ${toPrintable(requested)}`)
   const commands = program.commands.filter(isVisibleCommand).map((each) => each.name())
-  const near = closestName(requested, [...commands, ...allMessageCodes(catalogue)])
+  const near = findMostSimilarName(requested, [...commands, ...allMessageCodes(catalogue)])
   if (near !== undefined) console.error(`(Did you mean ${near}?)`)
   return exitCode.usage
 }

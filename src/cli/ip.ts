@@ -13,12 +13,12 @@ import {
   reportFailure,
 } from './session.ts'
 
-export interface AllocateOptions extends CommonOptions {
+export interface AllocateLeaseOptions extends CommonOptions {
   readonly address?: readonly string[]
   readonly name?: string
 }
 
-export interface AdoptOptions extends CommonOptions {
+export interface AdoptCniLeasesOptions extends CommonOptions {
   readonly from: string
 }
 
@@ -30,7 +30,7 @@ export const listLeases = (shared: CommonOptions): Promise<number> =>
     return [...lines, '', ...subnets.map(formatSubnetUsage)].join('\n').trimEnd()
   })
 
-export async function allocateLease(id: string, options: AllocateOptions): Promise<number> {
+export async function allocateLease(id: string, options: AllocateLeaseOptions): Promise<number> {
   const addresses = options.address ?? []
   const wrong = addresses.find((text) => !parseAddress(text))
   if (wrong !== undefined)
@@ -47,7 +47,7 @@ export function releaseLease(what: string, shared: CommonOptions): Promise<numbe
 }
 
 /** Reads the cache of CNI runtimes and reports to the agent which addresses are in use. */
-export async function adoptCniLeases(options: AdoptOptions): Promise<number> {
+export async function adoptCniLeases(options: AdoptCniLeasesOptions): Promise<number> {
   const found = await readCniResults(options.from)
   if (typeof found === 'string') return reportFailure(options, 'unreadable', found)
   const leases = found.map((each) => ({ ...unknownFields, ...each }))

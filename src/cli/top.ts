@@ -8,7 +8,7 @@ import { type CommonOptions, exitCode, fetchStatus, withAgentClient } from './se
 import { formatStatus } from './status-text.ts'
 import { formatEventAsLines } from './watch.ts'
 
-export interface TopOptions extends Omit<CommonOptions, 'json'> {
+export interface TopCommandOptions extends Omit<CommonOptions, 'json'> {
   readonly once?: true
 }
 
@@ -18,7 +18,7 @@ const drawMsMax = 2_000
 /** How many event lines are kept, which is more than any terminal can show. */
 const eventsMax = 200
 
-export const topCommand = (options: TopOptions): Promise<number> =>
+export const topCommand = (options: TopCommandOptions): Promise<number> =>
   withAgentClient(options, async (agent) => {
     const commands = await loadFeatureCommands(options.features)
     const read = async () => formatStatus(await fetchStatus(agent), commands)

@@ -5,11 +5,11 @@ import type { EventMessage } from '../wire/proto/starling.ts'
 import { colourize, wrapText } from './layout.ts'
 import { type CommonOptions, exitCode, withAgentClient } from './session.ts'
 
-export interface WatchOptions extends CommonOptions {
+export interface WatchCommandOptions extends CommonOptions {
   readonly last: number
 }
 
-export const watchCommand = (shared: WatchOptions): Promise<number> =>
+export const watchCommand = (shared: WatchCommandOptions): Promise<number> =>
   withAgentClient(shared, async (agent) => {
     const stopped = new AbortController()
     for (const signal of ['SIGINT', 'SIGTERM'] as const) {

@@ -11,7 +11,7 @@ import {
   type ListenEndpoint,
   makeParseError,
   type ParseError,
-  type ParserHelp,
+  type SettingHelpText,
   type SettingParser,
 } from './parsers.ts'
 
@@ -35,7 +35,7 @@ export const settingGroups = [
 ] as const
 type Group = (typeof settingGroups)[number]
 
-interface Ungrouped<Value> extends Omit<Spec, keyof ParserHelp>, Required<ParserHelp> {
+interface Ungrouped<Value> extends Omit<Spec, keyof SettingHelpText>, Required<SettingHelpText> {
   readonly list: boolean
   parse(written: readonly string[]): { readonly value: Value } | readonly PlacedMistake[]
 }
@@ -45,7 +45,7 @@ interface PlacedMistake extends ParseError {
   readonly at?: number
 }
 
-interface Spec extends ParserHelp {
+interface Spec extends SettingHelpText {
   /** The unit of a number that is given without a suffix. */
   readonly unit?: string
   /** The default, as a user would write it. */
@@ -106,7 +106,7 @@ export function withSettingGroup<Declared extends Record<string, Ungrouped<unkno
   return Object.fromEntries(all) as ReturnType<typeof withSettingGroup<Declared>>
 }
 
-export const listSetting = <T>(
+export const defineListSetting = <T>(
   parser: SettingParser<T>,
   most: number,
   spec: Spec,
@@ -128,10 +128,13 @@ export const listSetting = <T>(
 
 const otherEncoding = makeParseError('is not valid UTF-8', 'save it as UTF-8')
 
-export function optionalSetting<T>(parser: SettingParser<T>, spec: Spec): Ungrouped<T | undefined> {
+export function defineOptionalSetting<T>(
+  parser: SettingParser<T>,
+  spec: Spec,
+): Ungrouped<T | undefined> {
   // Parse the value as a list and take its first item. The list needs no length limit, because a second value is
   // already rejected when the settings are read.
-  const list = listSetting(parser, Number.POSITIVE_INFINITY, spec)
+  const list = defineListSetting(parser, Number.POSITIVE_INFINITY, spec)
   return {
     ...list,
     bounds: spec.bounds ?? parser.bounds ?? '',
@@ -143,25 +146,25 @@ export function optionalSetting<T>(parser: SettingParser<T>, spec: Spec): Ungrou
   }
 }
 
-export const scalarSetting = <T>(
+export const defineScalarSetting = <T>(
   parser: SettingParser<T>,
   spec: Spec & Required<Pick<Spec, 'default'>>,
-): Ungrouped<T> => optionalSetting(parser, spec) as Ungrouped<T>
+): Ungrouped<T> => defineOptionalSetting(parser, spec) as Ungrouped<T>
 
 /** A setting with the path of a file. */
-export const pathSetting = (spec: Spec): Ungrouped<string | undefined> =>
-  optionalSetting(absolutePathParser(4_095), spec)
+export const definePathSetting = (spec: Spec): Ungrouped<string | undefined> =>
+  defineOptionalSetting(absolutePathParser(4_095), spec)
 
 /** Declares a duration setting. `usual` is the default, and numbers are milliseconds. */
-export const durationSetting = (
+export const defineDurationSetting = (
   [min, max]: readonly [number, number],
   usual: number | string,
   spec: Spec,
 ): Ungrouped<number> =>
-  scalarSetting(durationParser(min, max), { unit: 'ms', default: [`${usual}`], ...spec })
+  defineScalarSetting(durationParser(min, max), { unit: 'ms', default: [`${usual}`], ...spec })
 
-export const booleanSetting = (spec: Spec): Ungrouped<boolean> =>
-  scalarSetting(booleanParser, {
+export const defineBooleanSetting = (spec: Spec): Ungrouped<boolean> =>
+  defineScalarSetting(booleanParser, {
     value: 'true|false',
     default: ['false'],
     bounds: 'true or false',
@@ -169,10 +172,10 @@ export const booleanSetting = (spec: Spec): Ungrouped<boolean> =>
     ...spec,
   })
 
-export const webListenerSetting = (
+export const defineHttpListenerSetting = (
   spec: Pick<Spec, 'about' | 'trade'>,
 ): Ungrouped<ListenEndpoint | undefined> =>
-  optionalSetting(endpointParser, {
+  defineOptionalSetting(endpointParser, {
     value: 'address:port',
     isWeb: true,
     ...spec,

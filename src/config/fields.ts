@@ -3,13 +3,13 @@
 import { defaultLimits, defaultTiming } from '../core/config.ts'
 import { recordLimits } from '../core/records/record.ts'
 import {
-  booleanSetting,
-  durationSetting,
-  listSetting,
-  optionalSetting,
-  pathSetting,
+  defineBooleanSetting,
+  defineDurationSetting,
+  defineListSetting,
+  defineOptionalSetting,
+  definePathSetting,
+  defineScalarSetting,
   type SettingValuesOf,
-  scalarSetting,
   withSettingGroup,
 } from './field.ts'
 import {
@@ -36,33 +36,33 @@ const hour = 3_600_000
 const day = 24 * hour
 
 const cluster = withSettingGroup('Cluster', {
-  cluster: scalarSetting(safeNameParser(64), {
+  cluster: defineScalarSetting(safeNameParser(64), {
     value: 'name',
     default: ['starling'],
     about: 'Name of the cluster. Nodes ignore other clusters.',
     bounds: '1 to 64 letters, digits, dots, dashes, underscores',
     shared: 'essential',
   }),
-  name: scalarSetting(nodeNameParser, {
+  name: defineScalarSetting(nodeNameParser, {
     value: 'name',
     default: ({ hostname }) => [hostname],
     defaultText: 'host name',
     about: 'Name of this node in commands and messages. Give each node its own.',
     bounds: 'as cluster, but up to 253; a name over 64 is cut, and ends in a hash',
   }),
-  seed: listSetting(seedParser, 64, {
+  seed: defineListSetting(seedParser, 64, {
     value: 'host[:port]',
     about:
       'Hosts to contact first: host, host:port, [v6]:port or a multiaddr. All hosts may have the same list.',
     trade:
       'Without seeds and discover, this node claims a subnet at once, and others must connect to it.',
   }),
-  kubernetes: booleanSetting({
+  kubernetes: defineBooleanSetting({
     about:
       'Takes seeds, key and pool from the Kubernetes cluster in which the agent runs (docs/guides/kubernetes.md).',
     trade: "Needs the manifest's service account, and the setting name must be the Node's name.",
   }),
-  dialNetworks: listSetting(prefixParser, 64, {
+  dialNetworks: defineListSetting(prefixParser, 64, {
     defaultText:
       'private, shared (100.64.0.0/10) and link-local networks, the /24 or /64 of each seed, and the Nodes of Kubernetes; with publicAddress, all',
     about: 'Networks in which this node connects to addresses that others name.',
@@ -70,7 +70,7 @@ const cluster = withSettingGroup('Cluster', {
     bounds: 'up to 64; seeds may be anywhere',
     shared: 'optional',
   }),
-  clusterKey: optionalSetting(hexKeyParser, {
+  clusterKey: defineOptionalSetting(hexKeyParser, {
     value: 'hex',
     secret: true,
     about: 'Key that all nodes must have.',
@@ -78,41 +78,41 @@ const cluster = withSettingGroup('Cluster', {
     bounds: '64 hex digits; not together with clusterKeyFile',
     shared: 'essential',
   }),
-  clusterKeyFile: pathSetting({
+  clusterKeyFile: definePathSetting({
     about: 'File that holds the cluster key.',
     bounds: 'not together with clusterKey',
     namesSecret: true,
   }),
-  clusterKeyAccept: listSetting(hexKeyParser, 4, {
+  clusterKeyAccept: defineListSetting(hexKeyParser, 4, {
     value: 'hex',
     secret: true,
     about: 'Further keys to accept while you change the cluster key.',
     trade: 'clusterKeyAcceptFile is safer.',
     bounds: 'up to 4, 64 hex digits each; with clusterKey or clusterKeyFile only',
   }),
-  clusterKeyAcceptFile: pathSetting({
+  clusterKeyAcceptFile: definePathSetting({
     about: 'File with further keys to accept, one per line.',
     bounds: 'not together with clusterKeyAccept',
     namesSecret: true,
   }),
-  operatorKey: listSetting(operatorKeyParser, 4, {
+  operatorKey: defineListSetting(operatorKeyParser, 4, {
     value: 'key',
     about: 'Public key of the operator. Only nodes with its certificate may join.',
     trade: 'Give two while you change it.',
     shared: 'optional',
   }),
-  certificateFile: pathSetting({
+  certificateFile: definePathSetting({
     about: "File with this node's certificate, unless you run `starling admin install`.",
     trade: 'It may be missing.',
   }),
-  joinToken: optionalSetting(joinTokenParser, {
+  joinToken: defineOptionalSetting(joinTokenParser, {
     value: 'token',
     secret: true,
     about: 'Token with which this node joins at its first start.',
     trade: 'joinTokenFile is safer.',
     bounds: 'not together with joinTokenFile',
   }),
-  joinTokenFile: pathSetting({
+  joinTokenFile: definePathSetting({
     about: 'File with the join token, needed only until the node has joined.',
     trade: 'It may be missing.',
     bounds: 'not together with joinToken',
@@ -121,14 +121,14 @@ const cluster = withSettingGroup('Cluster', {
 })
 
 const subnets = withSettingGroup('Subnets', {
-  pool: listSetting(boundedPrefixParser({ 4: [8, 29], 6: [16, 125] }), 2, {
+  pool: defineListSetting(boundedPrefixParser({ 4: [8, 29], 6: [16, 125] }), 2, {
     value: 'prefix',
     default: ['172.16.0.0/12'],
     about: 'Prefix that hosts take their subnets from, the same everywhere.',
     bounds: 'one per family, IPv4 /8 to /29, IPv6 /16 to /125',
     shared: 'essential',
   }),
-  prefixLength: listSetting(integerParser(9, 126), 2, {
+  prefixLength: defineListSetting(integerParser(9, 126), 2, {
     value: 'bits',
     defaultText:
       "as in this host's last run, if the pool is the same or wider and the host has had containers or knows other nodes; otherwise pool length + 10, at most 30 (IPv4) or 64 (IPv6, 126 in a pool from /64 on)",
@@ -137,18 +137,22 @@ const subnets = withSettingGroup('Subnets', {
     bounds: 'above the length of its pool; IPv4 at most 30, IPv6 at most 126',
     shared: 'essential',
   }),
-  announce: listSetting(boundedPrefixParser({ 4: [8, 32], 6: [16, 128] }), recordLimits.extras, {
-    value: 'prefix',
-    about: 'Further prefixes that other hosts reach through this one.',
-    bounds: `up to ${recordLimits.extras}, none broader than /8 (IPv4) or /16 (IPv6)`,
-  }),
-  acceptPrefixes: listSetting(prefixParser, 256, {
+  announce: defineListSetting(
+    boundedPrefixParser({ 4: [8, 32], 6: [16, 128] }),
+    recordLimits.extras,
+    {
+      value: 'prefix',
+      about: 'Further prefixes that other hosts reach through this one.',
+      bounds: `up to ${recordLimits.extras}, none broader than /8 (IPv4) or /16 (IPv6)`,
+    },
+  ),
+  acceptPrefixes: defineListSetting(prefixParser, 256, {
     defaultText: 'the pools, 10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16, fc00::/7',
     about: 'Ranges in which this node accepts the prefixes that others announce.',
     trade: "Broader: a misconfigured node can draw more of this host's traffic.",
     shared: 'optional',
   }),
-  reserve: listSetting(reservedRangeParser, 64, {
+  reserve: defineListSetting(reservedRangeParser, 64, {
     value: 'range',
     about:
       "Addresses that only explicit requests get: an address, a prefix, a range first-last, or one counted from the subnet's first address, such as +10-+20.",
@@ -156,7 +160,7 @@ const subnets = withSettingGroup('Subnets', {
 })
 
 const hostNetwork = withSettingGroup('Host network', {
-  bridge: scalarSetting(orNoneParser(interfaceNameParser), {
+  bridge: defineScalarSetting(orNoneParser(interfaceNameParser), {
     value: 'name',
     default: ['starling0'],
     about:
@@ -164,43 +168,43 @@ const hostNetwork = withSettingGroup('Host network', {
     bounds: 'an interface name that differs from the setting interface',
     isPlace: true,
   }),
-  masquerade: booleanSetting({
+  masquerade: defineBooleanSetting({
     about:
       "Sends containers' packets to the outside with the host's address (docs/guides/firewall.md).",
     trade: 'Needs nft. If this is off, outsiders need a route to the containers.',
     suggested: 'true',
   }),
-  noMasquerade: listSetting(prefixParser, 256, {
+  noMasquerade: defineListSetting(prefixParser, 256, {
     about:
       "A list of destinations that see the containers' own addresses in spite of `masquerade`.",
     trade: 'They need a route to the containers.',
     shared: 'optional',
   }),
-  refuseUnclaimed: booleanSetting({
+  refuseUnclaimed: defineBooleanSetting({
     about:
       'Makes the unclaimed part of the pools unreachable, instead of leaving its packets to the default gateway.',
     trade: 'Other networks inside the pools then need their own routes.',
     shared: 'optional',
   }),
-  openForward: booleanSetting({
+  openForward: defineBooleanSetting({
     about: 'Lets packets to and from the bridge pass where other firewall rules drop them.',
     trade: 'Needs iptables and nft. Packets that somebody drops on purpose pass, too.',
     suggested: 'true',
   }),
-  tunnel: scalarSetting(oneOf('cross-subnet', 'never', 'always'), {
+  tunnel: defineScalarSetting(oneOf('cross-subnet', 'never', 'always'), {
     default: ['cross-subnet'],
     about:
       'Wraps packets to hosts behind routers, and to hosts that direct packets do not reach. always: to all hosts.',
     trade: 'Needs nft, and UDP port tunnelPort open between the hosts.',
     shared: 'optional',
   }),
-  tunnelPort: scalarSetting(integerParser(1, 65_535), {
+  tunnelPort: defineScalarSetting(integerParser(1, 65_535), {
     unit: 'UDP port',
     default: ['4790'],
     about: 'UDP port for wrapped packets, the same on all hosts.',
     shared: 'optional',
   }),
-  encrypt: scalarSetting(oneOf('off', 'on', 'required'), {
+  encrypt: defineScalarSetting(oneOf('off', 'on', 'required'), {
     default: ['off'],
     about:
       'Encrypts packets with WireGuard, which also reaches hosts behind NAT. on: to every host that offers it. required: no plaintext, in or out.',
@@ -209,65 +213,65 @@ const hostNetwork = withSettingGroup('Host network', {
     stagedValue: 'required',
     shared: 'optional',
   }),
-  staged: listSetting(safeNameParser(64), recordLimits.staged, {
+  staged: defineListSetting(safeNameParser(64), recordLimits.staged, {
     value: 'setting',
     about:
       'Settings whose full effect waits until all hosts can follow: encrypt for required, and isolate for projects. `starling set` writes this list.',
     trade: 'It applies only to values from the same source: the file, the variables or the flags.',
     shared: 'optional',
   }),
-  wireguardPort: scalarSetting(integerParser(1, 65_535), {
+  wireguardPort: defineScalarSetting(integerParser(1, 65_535), {
     unit: 'UDP port',
     default: ['7873'],
     about: 'UDP port at which this host receives encrypted packets.',
     bounds: '1 to 65535, not port or tunnelPort',
     shared: 'optional',
   }),
-  refuseRelay: booleanSetting({
+  refuseRelay: defineBooleanSetting({
     about:
       'Keeps this host from relaying between hosts behind NAT. A relay sees their packets in plaintext.',
     trade: 'Hosts at different sites need at least one relay.',
   }),
-  interface: optionalSetting(interfaceNameParser, {
+  interface: defineOptionalSetting(interfaceNameParser, {
     value: 'name',
     defaultText: 'the interface that reaches the seeds',
     about: 'Interface whose addresses other hosts use as next hop.',
     bounds: 'an interface name that differs from the setting bridge',
   }),
-  nextHop: listSetting(nextHopParser, 2, {
+  nextHop: defineListSetting(nextHopParser, 2, {
     value: 'address',
     defaultText: 'addresses of the interface',
     about: 'Address that other hosts route to.',
     trade: 'It does not follow when the interface gets another address.',
     bounds: 'one per family',
   }),
-  publicAddress: listSetting(nextHopParser, 2, {
+  publicAddress: defineListSetting(nextHopParser, 2, {
     value: 'address',
     defaultText: 'none',
     about: 'Address that 1:1 NAT gives this host, such as its public address in a cloud.',
     trade: 'Tunnels prefer it to the private address. It widens the default of dialNetworks.',
     bounds: 'one per family',
   }),
-  mtu: optionalSetting(integerParser(576, 65_000), {
+  mtu: defineOptionalSetting(integerParser(576, 65_000), {
     unit: 'bytes',
     defaultText: 'measured for each host',
     about: 'Largest packet that containers send to other hosts, without the headers of a tunnel.',
     trade: 'Routes get no more than the interfaces allow, and for IPv6 at least 1280.',
     shared: 'optional',
   }),
-  table: scalarSetting(integerParser(1, 0xffff_ffff), {
+  table: defineScalarSetting(integerParser(1, 0xffff_ffff), {
     default: ['254'],
     about: 'Kernel routing table for the routes; 254 is main.',
     trade: 'Another table needs an `ip rule` of yours.',
     bounds: '1 to 4294967295, not 255 (local)',
     isPlace: true,
   }),
-  metric: scalarSetting(integerParser(0, 0xffff_ffff), {
+  metric: defineScalarSetting(integerParser(0, 0xffff_ffff), {
     default: ['0'],
     about: 'Kernel priority of the routes; IPv6 has no 0 and uses 1024 for it.',
     trade: "Higher: other programs' routes to the same prefix win.",
   }),
-  protocol: scalarSetting(integerParser(1, 255), {
+  protocol: defineScalarSetting(integerParser(1, 255), {
     default: ['83'],
     about: 'Route protocol number of our routes. The agent may remove any route that has it.',
     trade: 'Before a change, run starling purge: routes with the old number stay.',
@@ -278,86 +282,86 @@ const hostNetwork = withSettingGroup('Host network', {
 })
 
 const processes = withSettingGroup('Process', {
-  listen: listSetting(listenAddressParser, 16, {
+  listen: defineListSetting(listenAddressParser, 16, {
     value: 'address',
     default: ['0.0.0.0', '::'],
     about: 'Addresses for connections from other nodes.',
     bounds: '1 to 16',
   }),
-  port: scalarSetting(integerParser(1, 65_535), {
+  port: defineScalarSetting(integerParser(1, 65_535), {
     unit: 'TCP port',
     default: ['7871'],
     about: 'TCP port for other agents.',
     shared: 'essential',
   }),
-  stateDir: scalarSetting(absolutePathParser(4_000), {
+  stateDir: defineScalarSetting(absolutePathParser(4_000), {
     default: ['/var/lib/starling'],
     about: 'Directory for everything that must survive a restart.',
     trade: 'Never share it, or copy it to another host.',
     isPlace: true,
   }),
-  socket: scalarSetting(absolutePathParser(107), {
+  socket: defineScalarSetting(absolutePathParser(107), {
     default: [defaultSocket],
     about: 'Unix socket of the operator API.',
     bounds: 'absolute path of at most 107 bytes',
   }),
-  socketGroup: optionalSetting(safeNameParser(32), {
+  socketGroup: defineOptionalSetting(safeNameParser(32), {
     value: 'group',
     about: 'Group that may use the unix socket.',
     defaultText: 'the group that the agent runs as',
     trade: 'Its members can do all that starling can do.',
     bounds: 'a group of /etc/group, or a number',
   }),
-  socketReadGroup: optionalSetting(safeNameParser(32), {
+  socketReadGroup: defineOptionalSetting(safeNameParser(32), {
     value: 'group',
     about: 'Group that may only read, through a second socket, such as starling-read.sock.',
     defaultText: 'no second socket',
     trade: 'Its members see names, addresses and leases of the whole cluster.',
     bounds: 'as socketGroup, but another group',
   }),
-  webName: listSetting(safeNameParser(253), 16, {
+  webName: defineListSetting(safeNameParser(253), 16, {
     value: 'name',
     about:
       'Host names in URLs that metricsListen and uiListen answer to, besides localhost and addresses.',
     trade: 'Other names are refused: a malicious page could point them to this host.',
   }),
-  webCertFile: pathSetting({
+  webCertFile: definePathSetting({
     about: 'Certificate of this agent for metricsListen and uiListen, PEM.',
     bounds: 'together with webKeyFile',
   }),
-  webKeyFile: pathSetting({
+  webKeyFile: definePathSetting({
     about: 'Private key of webCertFile, PEM.',
     bounds: 'together with webCertFile',
     namesSecret: true,
   }),
-  webClientCaFile: pathSetting({
+  webClientCaFile: definePathSetting({
     about:
       'Certificate authority for clients of metricsListen and uiListen, PEM. Others are refused.',
     defaultText: 'none: anyone who reaches them may read',
     bounds: 'with webCertFile and webKeyFile only',
   }),
-  insecure: booleanSetting({
+  insecure: defineBooleanSetting({
     about: 'Allows plaintext for grpcListen, metricsListen and uiListen on any address.',
     trade: 'Anyone on the path can read and change the traffic.',
   }),
-  logLevel: scalarSetting(oneOf('trace', 'debug', 'info', 'warn', 'error'), {
+  logLevel: defineScalarSetting(oneOf('trace', 'debug', 'info', 'warn', 'error'), {
     default: ['info'],
     about: 'Lowest level to log.',
   }),
-  logFormat: scalarSetting(oneOf('auto', 'json', 'pretty'), {
+  logFormat: defineScalarSetting(oneOf('auto', 'json', 'pretty'), {
     default: ['auto'],
     about: 'JSON lines, or lines for people; auto is pretty on a terminal.',
   }),
 })
 
 const limits = withSettingGroup('Limits', {
-  nodesMax: scalarSetting(integerParser(16, 16_384), {
+  nodesMax: defineScalarSetting(integerParser(16, 16_384), {
     default: [`${defaultLimits.nodes}`],
     about: 'Maximum number of nodes that this one knows. It remembers twice as many that are gone.',
     trade: 'Higher: strangers in an open cluster can take more memory.',
     shared: 'optional',
   }),
-  routesMax: scalarSetting(integerParser(0, 65_536), {
+  routesMax: defineScalarSetting(integerParser(0, 65_536), {
     default: [`${defaultLimits.routes}`],
     about:
       'Maximum number of prefixes that other nodes announce, besides their subnets. The agent refuses the newest beyond that.',
@@ -366,63 +370,63 @@ const limits = withSettingGroup('Limits', {
 })
 
 const timing = withSettingGroup('Timing', {
-  settleMs: durationSetting([10, hour], defaultTiming.settleMs, {
+  settleMs: defineDurationSetting([10, hour], defaultTiming.settleMs, {
     about:
       'How long a claim must stand without objection before this node uses it, unless all agree sooner.',
     trade: 'Shorter: a node is ready sooner, but more often loses a subnet that it already uses.',
     bounds: '10ms to 1h; below joinTimeoutMs',
     shared: 'optional',
   }),
-  tenureMs: durationSetting([100, hour], defaultTiming.tenureMs, {
+  tenureMs: defineDurationSetting([100, hour], defaultTiming.tenureMs, {
     about:
       'How long a node must hold its subnet before a rival claim alone cannot take it, and how long nodes wait for witnesses.',
     trade: 'Shorter: joined clusters settle sooner, and new nodes are protected sooner.',
     shared: 'optional',
   }),
-  joinTimeoutMs: durationSetting([100, hour], defaultTiming.joinTimeoutMs, {
+  joinTimeoutMs: defineDurationSetting([100, hour], defaultTiming.joinTimeoutMs, {
     about: 'How long a node waits for its seeds before it claims a subnet alone.',
     trade: 'Shorter: a node whose seeds are slow may claim a subnet that it must give back.',
     bounds: '100ms to 1h; above settleMs',
     shared: 'optional',
   }),
-  antiEntropyMs: durationSetting([100, hour], defaultTiming.antiEntropyMs, {
+  antiEntropyMs: defineDurationSetting([100, hour], defaultTiming.antiEntropyMs, {
     about: 'Time between two comparisons with a random neighbour.',
     trade: 'Shorter: lost gossip is repaired sooner, at more traffic.',
     bounds: '100ms to 1h; at most a tenth of tombstoneMs',
     shared: 'optional',
   }),
-  watchMs: durationSetting([50, 60_000], defaultTiming.watchMs, {
+  watchMs: defineDurationSetting([50, 60_000], defaultTiming.watchMs, {
     about:
       'How often this node checks each neighbour. It notices a silent host within four times this.',
     trade: 'Shorter: more work for every host.',
     bounds: '50ms to 1min',
     shared: 'optional',
   }),
-  displacedAfter: durationSetting([1_000, 365 * day], '60s', {
+  displacedAfter: defineDurationSetting([1_000, 365 * day], '60s', {
     about: 'How long a node is gone, while another answers at its address, before it is evicted.',
     trade: 'Too short: a host that moved has no time to say so.',
     bounds: '1s to 365d; not above reclaimAfter',
     shared: 'optional',
   }),
-  reclaimAfter: durationSetting([1_000, 365 * day], '24h', {
+  reclaimAfter: defineDurationSetting([1_000, 365 * day], '24h', {
     about:
       'How long a host is gone, while most nodes are alive, before others may take its subnet.',
     trade: 'Hosts that come back later get another.',
     bounds: '1s to 365d; not below displacedAfter',
     shared: 'optional',
   }),
-  tombstoneMs: durationSetting([1_000, 365 * day], defaultTiming.tombstoneMs, {
+  tombstoneMs: defineDurationSetting([1_000, 365 * day], defaultTiming.tombstoneMs, {
     about: 'How long nodes remember that a node has ended.',
     trade:
       'Shorter: less memory, but a node that was cut off for longer may bring ended nodes back.',
     bounds: '1s to 365d; at least ten times antiEntropyMs',
     shared: 'optional',
   }),
-  resyncMs: durationSetting([1_000, day], defaultTiming.resyncMs, {
+  resyncMs: defineDurationSetting([1_000, day], defaultTiming.resyncMs, {
     about: "Time between two full reads of the kernel's routes, in case a notification was missed.",
     trade: 'Shorter: more work for the kernel.',
   }),
-  leakMs: durationSetting([1_000, hour], defaultTiming.leakMs, {
+  leakMs: defineDurationSetting([1_000, hour], defaultTiming.leakMs, {
     about:
       'How long a container is gone without a release before its address is free; also how often the agent looks.',
     trade: 'Shorter: more work for the host.',

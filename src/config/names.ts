@@ -16,7 +16,7 @@ export const configFileVariable = 'STARLING_CONFIG'
 export const invitationVariable = 'STARLING_JOIN'
 
 /** Returns the known name closest to `word`, or undefined if none is similar. */
-export function closestName(word: string, known: readonly string[]): string | undefined {
+export function findMostSimilarName(word: string, known: readonly string[]): string | undefined {
   const candidate = closest(word.toLowerCase(), known.map(lower))
   const index = known.map(lower).indexOf(candidate)
   const letters = Math.max(word.length, candidate.length)
@@ -27,7 +27,7 @@ export function closestName(word: string, known: readonly string[]): string | un
 
 /** Returns the fix for a mistyped name, or undefined if no known one is similar. */
 export function didYouMean(word: string, known: readonly string[]): string | undefined {
-  const near = closestName(word, known)
+  const near = findMostSimilarName(word, known)
   return near && `did you mean ${near}?`
 }
 

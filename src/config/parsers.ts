@@ -13,16 +13,16 @@ import { shortenNodeName } from '../core/records/node-name.ts'
 import { parseSeedEndpoint } from '../wire/seed.ts'
 
 /** A parse function, with default help strings for the settings that use it. */
-export type SettingParser<T> = ((written: string) => ParseResult<T>) & ParserHelp
+export type SettingParser<T> = ((written: string) => ParseResult<T>) & SettingHelpText
 
-export interface ParserHelp {
+export interface SettingHelpText {
   /** The value's placeholder in the help, such as `path`. */
   readonly value?: string
   /** A description of the valid values, including limits that depend on other settings. */
   readonly bounds?: string
 }
 
-const accepting = <T>(accepted: ParserHelp, parse: SettingParser<T>): SettingParser<T> =>
+const accepting = <T>(accepted: SettingHelpText, parse: SettingParser<T>): SettingParser<T> =>
   Object.assign(parse, accepted)
 
 export type ParseResult<T> = { readonly value: T } | ParseError

@@ -5,7 +5,7 @@ import { formatPrefixOwner, validateAnnouncedPrefix } from './claims/extras.ts'
 import { earliestValidClockMs } from './claims/ownership.ts'
 import type { Problem } from './note.ts'
 import type { AgentComponents } from './parts.ts'
-import { pathView } from './paths/diagnosis.ts'
+import { toPathView } from './paths/diagnosis.ts'
 import type { NodeId } from './records/record.ts'
 import { type Context, flattenProblems, type ProblemsByTopic } from './step/context.ts'
 import type { AgentView, ClaimView, ConvergenceStatus, NodeView } from './view.ts'
@@ -118,7 +118,9 @@ function* nodes(
       liveness: state,
       sinceMs: since === undefined ? 0 : wallMs - (now - since),
       missedBy: state === 'alive' ? [] : liveness.reportersOf(node),
-      paths: finder.paths.to(node).flatMap((path) => pathView(path, state, config, records) ?? []),
+      paths: finder.paths
+        .to(node)
+        .flatMap((path) => toPathView(path, state, config, records) ?? []),
     }
   }
 }

@@ -27,8 +27,8 @@ import { isNodeDown } from './liveness/failure-reports.ts'
 import type { LivenessTracker } from './liveness/liveness.ts'
 import { shortenNodeName } from './records/node-name.ts'
 import type { OwnStateStore } from './records/own-state.ts'
-import type { Peers } from './records/peers.ts'
-import { isRecord, type NodeRecord, tombstoneOf } from './records/record.ts'
+import type { ConnectedPeers } from './records/peers.ts'
+import { createTombstoneFor, isRecord, type NodeRecord } from './records/record.ts'
 import type { Context } from './step/context.ts'
 import { unreachable } from './step/invariant.ts'
 import type { Timer } from './step/timer.ts'
@@ -38,7 +38,7 @@ const leaveMs = 5_000
 
 export interface CommandHandlerDeps {
   readonly cluster: ClusterState
-  readonly peers: Peers
+  readonly peers: ConnectedPeers
   readonly trust: TrustStore
   readonly admission: AdmissionControl
   readonly rotation: KeyRotation
@@ -293,7 +293,7 @@ export class CommandHandler {
     }
     const delayMs = endings.delayFor(origin)
     rotation.stopAwaiting(origin)
-    endings.evict(tombstoneOf(ended, { reason: 'evicted', author: self, ...trust.shown }))
+    endings.evict(createTombstoneFor(ended, { reason: 'evicted', author: self, ...trust.shown }))
     return successResult(
       delayMs > 0
         ? `${name} is evicted in ${Math.ceil(delayMs / 1000)} s, unless it answers first`

@@ -1,11 +1,11 @@
 /** The types of notes (log events), problems and failures, derived from the declarations of their codes. */
 
-import type { failureCodes } from './codes/failures.ts'
-import type { baseCodesByTopic } from './codes/topics.ts'
+import type { failureDefinitions } from './codes/failures.ts'
+import type { eventDefinitionsByTopic } from './codes/topics.ts'
 
 /** Each feature's `codes.ts` extends this interface with its own table of message codes. */
 // biome-ignore lint/suspicious/noEmptyInterface: only an interface can be extended from another file
-export interface FeatureCodes {}
+export interface FeatureEventDefinitions {}
 
 /** An event that the agent reports to its operator, for example in the log. */
 export type Note = NotesOf<Table, unknown>
@@ -16,11 +16,11 @@ export type Problem = NotesOf<Table, { readonly check: string }>
 export type ProblemCode = Problem['code']
 
 /** Why a command, an API call or a start failed. */
-export type FailureCode = keyof typeof failureCodes | Exclude<CodesOf<Table>, Note['code']>
+export type FailureCode = keyof typeof failureDefinitions | Exclude<CodesOf<Table>, Note['code']>
 
-type Table = (typeof baseCodesByTopic & FeatureCodes)[
-  | keyof typeof baseCodesByTopic
-  | keyof FeatureCodes]
+type Table = (typeof eventDefinitionsByTopic & FeatureEventDefinitions)[
+  | keyof typeof eventDefinitionsByTopic
+  | keyof FeatureEventDefinitions]
 
 type CodesOf<T> = T extends unknown ? keyof T : never
 

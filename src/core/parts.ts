@@ -36,7 +36,7 @@ import { registerStagedEncryption } from './paths/encryption/stage.ts'
 import { PathFinder } from './paths/path-finder.ts'
 import { OwnRecord, type OwnRecordFields } from './records/own-record.ts'
 import { OwnStateStore } from './records/own-state.ts'
-import { Peers } from './records/peers.ts'
+import { ConnectedPeers } from './records/peers.ts'
 import { recordOfEntry } from './records/record.ts'
 import { RecordCache } from './records/record-cache.ts'
 import { type RecordChange, RecordMap, type RecordMapLimits } from './records/record-map.ts'
@@ -74,7 +74,7 @@ export function createAgentComponents(
   order: AgentCallbacks,
 ) {
   const former = recordOfEntry(restored.own.entry)
-  const peers = new Peers()
+  const peers = new ConnectedPeers()
   const host = new HostInterfaces()
   const trust = new TrustStore(config, restored.own)
   const own = new OwnRecord(config, trust, restored.own, context.now)

@@ -36,7 +36,7 @@ import type { OwnNodeState } from '../core/effect.ts'
 import type { Event, ProblemReport } from '../core/event.ts'
 import { firewallTableName } from '../core/text/device-names.ts'
 import type { Discovery } from '../ports/discovery.ts'
-import { addDuration, emptyHistogram } from '../ports/durations.ts'
+import { emptyHistogram, recordDuration } from '../ports/durations.ts'
 import { errorMessageOf } from '../ports/errors.ts'
 import type { Firewall } from '../ports/firewall.ts'
 import type { SharedFeatureServices } from '../ports/offers.ts'
@@ -196,7 +196,7 @@ class Daemon {
       deliver: this.#deliver,
       reply: this.#operator.reply,
       stop: (exitCode) => this.#end(exitCode),
-      applied: (tookMs) => addDuration(this.#applied, tookMs),
+      applied: (tookMs) => recordDuration(this.#applied, tookMs),
     })
     this.#loop = new EventLoop({
       machine: agent,

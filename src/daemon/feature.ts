@@ -1,14 +1,14 @@
 /** The hooks through which a feature extends the daemon, and the loading of enabled features. */
 
-import { type FeatureWithNftTables, ownTablesOf } from '../adapters/firewall/own-tables.ts'
+import { type FeatureWithNftTables, listOwnNftTables } from '../adapters/firewall/own-tables.ts'
 import type { FeatureApi } from '../api/feature.ts'
 import type { Config } from '../config/derived.ts'
 import type { SettingFields, SettingValuesOf } from '../config/field.ts'
 import type { FeatureSettings } from '../config/schema.ts'
 import type { DisabledFeatureCheck, FeaturePartFactory } from '../core/feature-part.ts'
 import type { NftTableDefinition } from '../core/kernel/tables/table.ts'
-import type { DescribeNote, FeatureMessageCodeGroup } from '../messages/catalogue.ts'
-import { catalogueOf } from '../messages/catalogue.ts'
+import type { FeatureMessageCodeGroup, NoteFormatter } from '../messages/catalogue.ts'
+import { buildMessageCatalogue } from '../messages/catalogue.ts'
 import type { AgentHooks } from './hooks.ts'
 
 export interface DaemonFeature<FeatureFields extends SettingFields = Record<never, never>>
@@ -40,7 +40,7 @@ export interface LoadedFeatures {
   readonly hooks: readonly AgentHooks[]
   readonly apis: readonly FeatureApi[]
   readonly ownTables: readonly NftTableDefinition[]
-  readonly describe: DescribeNote
+  readonly describe: NoteFormatter
 }
 
 export async function loadFeatures(
@@ -55,7 +55,7 @@ export async function loadFeatures(
     offChecks: off.flatMap(({ checkWhileOff }) => checkWhileOff ?? []),
     hooks: await Promise.all(on.flatMap((feature) => feature.agent?.() ?? [])),
     apis: await Promise.all(features.flatMap((feature) => feature.api?.() ?? [])),
-    ownTables: ownTablesOf(features),
-    describe: catalogueOf(features).describe,
+    ownTables: listOwnNftTables(features),
+    describe: buildMessageCatalogue(features).describe,
   }
 }

@@ -8,7 +8,7 @@ import type { EffectiveSetting, LoadedConfig } from '../config/source.ts'
 import type { CoreConfig } from '../core/config.ts'
 import type { Event, ProblemReport } from '../core/event.ts'
 import type { Address } from '../core/ip/address.ts'
-import type { DescribeNote } from '../messages/catalogue.ts'
+import type { NoteFormatter } from '../messages/catalogue.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 import type { Clock } from '../ports/clock.ts'
 import type { Discovery, DiscoveryOptions } from '../ports/discovery.ts'
@@ -84,7 +84,7 @@ export interface DaemonContext<FeatureFields extends SettingFields = Record<neve
   readonly offers: SharedFeatureServices
   /** The metrics of all features that are on. */
   readonly metrics: readonly FeatureMetric[]
-  readonly describe: DescribeNote
+  readonly describe: NoteFormatter
   deliver(event: Event): void
   reportProblem(report: ProblemReport): void
   /** The wall-clock time, as used for lease timestamps. */

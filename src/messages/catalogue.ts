@@ -8,8 +8,8 @@ import type {
   ProblemDefinition,
   SeverityLevel,
 } from '../core/codes/code.ts'
-import { failureCodes as baseFailures } from '../core/codes/failures.ts'
-import { baseCodesByTopic } from '../core/codes/topics.ts'
+import { failureDefinitions as baseFailures } from '../core/codes/failures.ts'
+import { eventDefinitionsByTopic } from '../core/codes/topics.ts'
 import type { Note } from '../core/note.ts'
 import { invariant } from '../core/step/invariant.ts'
 
@@ -19,19 +19,21 @@ export interface FeatureMessageCodeGroup {
   readonly codes?: MessageCodeTable
 }
 
-export type DescribeNote = (note: Note) => DiagnosticMessage
+export type NoteFormatter = (note: Note) => DiagnosticMessage
 
 export interface MessageCatalogue {
   /** The messages grouped by heading, in the order of the manual. */
   readonly topics: ReadonlyMap<string, ReadonlyMap<string, EventDefinition>>
   readonly messages: ReadonlyMap<string, EventDefinition>
   readonly failures: ReadonlyMap<string, FailureDefinition>
-  readonly describe: DescribeNote
+  readonly describe: NoteFormatter
 }
 
-export function catalogueOf(features: readonly FeatureMessageCodeGroup[]): MessageCatalogue {
+export function buildMessageCatalogue(
+  features: readonly FeatureMessageCodeGroup[],
+): MessageCatalogue {
   const tables: readonly (readonly [title: string, MessageCodeTable])[] = [
-    ...Object.entries(baseCodesByTopic),
+    ...Object.entries(eventDefinitionsByTopic),
     ...features.map(({ title, codes = {} }) => [title, codes] as const),
   ]
   const topics = new Map(
@@ -45,7 +47,7 @@ export function catalogueOf(features: readonly FeatureMessageCodeGroup[]): Messa
       .flatMap((table): [string, EventDefinition | FailureDefinition][] => Object.entries(table))
       .filter((entry): entry is [string, FailureDefinition] => !isMessage(entry)),
   )
-  const describe: DescribeNote = (note) => {
+  const describe: NoteFormatter = (note) => {
     const message = messages.get(note.code)
     invariant(message !== undefined, 'every code is declared')
     return message.describe(note)
@@ -58,7 +60,7 @@ const isMessage = (
 ): entry is [string, EventDefinition] => 'describe' in entry[1]
 
 /** Returns the message for a log event. Knows only the base codes, not those that features add. */
-export const describeBaseNote: DescribeNote = catalogueOf([]).describe
+export const describeBaseNote: NoteFormatter = buildMessageCatalogue([]).describe
 
 export const isProblem = (message: EventDefinition): message is ProblemDefinition =>
   'check' in message

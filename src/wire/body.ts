@@ -11,6 +11,7 @@ import { listLimits } from '../core/lists/pages.ts'
 import {
   type AddressOwnershipAward,
   type ClusterKeyPossessionProofs,
+  createTombstoneFor,
   type Entry,
   type EntryBody,
   type FailureReport,
@@ -24,7 +25,6 @@ import {
   type StagedSetting,
   type SubnetClaim,
   type Tombstone,
-  tombstoneOf,
   versionNumberLimits,
 } from '../core/records/record.ts'
 import { decodeAdvertisedPaths, packAdvertisedPaths } from './offers.ts'
@@ -297,7 +297,7 @@ function tombstoneFrom(
   )
   if (reason === 'left' && ended.body.origin !== author)
     return throwMalformed('a leave that another node wrote')
-  return tombstoneOf(ended, { reason, author, ...certificateFrom(fields) })
+  return createTombstoneFor(ended, { reason, author, ...certificateFrom(fields) })
 }
 
 /**

@@ -28,7 +28,7 @@ export interface AppliedKeyChange extends KeyChange {
   readonly former: string
 }
 
-export function clusterKeyOf(hex: string): ClusterKey {
+export function createClusterKey(hex: string): ClusterKey {
   const secret = Buffer.from(hex, 'hex')
   const mac = (message: string): Buffer => createHmac('sha256', secret).update(message).digest()
   return {
@@ -37,19 +37,19 @@ export function clusterKeyOf(hex: string): ClusterKey {
   }
 }
 
-export const keyringOf = (key: string, changes: readonly AppliedKeyChange[]): Keyring => ({
-  key: clusterKeyOf(key),
+export const createKeyring = (key: string, changes: readonly AppliedKeyChange[]): Keyring => ({
+  key: createClusterKey(key),
   rotations: changes.map((change) => ({
     serial: change.serial,
-    key: clusterKeyOf(change.key),
-    former: clusterKeyOf(change.former),
+    key: createClusterKey(change.key),
+    former: createClusterKey(change.former),
     roster: new Set(change.roster),
     lockedOut: change.lockedOut,
   })),
 })
 
 export function keyedNodeIdHashesOf(key: string, nodes: readonly NodeId[]): string[] {
-  const clusterKey = clusterKeyOf(key)
+  const clusterKey = createClusterKey(key)
   return nodes.map((node) => keyedNodeIdHash(clusterKey, node))
 }
 

@@ -3,7 +3,7 @@
 import type { NodeId } from '../core/records/record.ts'
 import {
   type AppliedKeyChange,
-  clusterKeyOf,
+  createClusterKey,
   type KeyChange,
   keyedNodeIdHashesOf,
 } from './cluster-key.ts'
@@ -21,7 +21,8 @@ export interface KeyHistory {
 export const unfinishedKeyChanges = (
   changes: readonly AppliedKeyChange[],
   keyIds: readonly string[],
-): AppliedKeyChange[] => changes.filter(({ former }) => keyIds.includes(clusterKeyOf(former).id))
+): AppliedKeyChange[] =>
+  changes.filter(({ former }) => keyIds.includes(createClusterKey(former).id))
 
 export interface RotationRequest {
   /** The new, randomly generated key. */
@@ -64,7 +65,7 @@ export function classifyKeyChange(
   { key, changes }: KeyHistory,
 ): KeyChangeClassification {
   const formerKeys = changes.map(({ former }) => former)
-  const isReplaced = (each: string) => change.replaces.includes(clusterKeyOf(each).id)
+  const isReplaced = (each: string) => change.replaces.includes(createClusterKey(each).id)
   if (change.key === key) return 'applied'
   if (formerKeys.includes(change.key)) return 'earlier'
   if (isReplaced(key)) return 'next'

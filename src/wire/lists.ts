@@ -6,10 +6,10 @@
 import { hash } from 'node:crypto'
 import {
   type ListPage,
-  linesOf,
   listLimits,
   type PagedList,
   type StringHasher,
+  splitPageIntoLines,
   utf8LengthUpperBound,
 } from '../core/lists/pages.ts'
 import { type NodeId, recordLimits } from '../core/records/record.ts'
@@ -95,7 +95,7 @@ function pageFrom(value: unknown): ListPage {
   const lines = expectString(packed, listLimits.pageBytes, 'a page')
   if (
     utf8LengthUpperBound(lines) > listLimits.pageBytes ||
-    linesOf(lines).length > listLimits.pageLines
+    splitPageIntoLines(lines).length > listLimits.pageLines
   )
     return throwMalformed('a page is too long')
   return [expectIntegerAtMost(index, listLimits.pages - 1, 'the index of a page'), lines]

@@ -11,10 +11,10 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { buildOwnHealthReport } from '../../src/core/health.ts'
-import { clusterKeyOf, encodeKeyChange } from '../../src/wire/cluster-key.ts'
+import { createClusterKey, encodeKeyChange } from '../../src/wire/cluster-key.ts'
 import { testNode } from '../core/fixtures.ts'
 import {
-  failureShape,
+  failureJsonShape,
   invalidConfigShape,
   type JsonCommandName,
   jsonOutputShapes,
@@ -86,7 +86,7 @@ const { port } = seed.address() as AddressInfo
 const alone = ['--listen', '127.0.0.1', '--seed', `127.0.0.1:${port}`, '--join-timeout-ms', '700']
 const state = ['--state-dir', join(directory, 'state'), '--socket', join(directory, 'none.sock')]
 
-const replaces = [clusterKeyOf(initialClusterKey).id]
+const replaces = [createClusterKey(initialClusterKey).id]
 const newKey = { key: 'ab'.repeat(32), serial: 1, replaces, roster: [], lockedOut: [] }
 
 /** These commands need a settings file. */
@@ -178,7 +178,7 @@ test('a failure prints the documented JSON, and so does a wrong configuration', 
   writeFileSync(join(directory, 'identity'), 'damaged')
   const dryRun = ['agent', '--dry-run', '--state-dir', directory]
   for (const words of [['explain', '10.0.0.1/8'], dryRun]) {
-    assertDocumented(failureShape, await json(words))
+    assertDocumented(failureJsonShape, await json(words))
   }
   for (const words of [['config'], ['agent', '--dry-run']]) {
     assertDocumented(invalidConfigShape, await json([...words, '--port', 'x']))

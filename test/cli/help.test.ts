@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { readFile } from 'node:fs/promises'
 import { after, before, describe, mock, test } from 'node:test'
 import { createProgram } from '../../src/cli/cli.ts'
-import { grammarOf } from '../../src/cli/completion/grammar.ts'
+import { buildCompletionGrammar } from '../../src/cli/completion/grammar.ts'
 import { parseExamples } from '../../src/cli/examples.ts'
 import { loadFeatureCommands } from '../../src/cli/feature.ts'
 import { allMessageCodes, helpCommand } from '../../src/cli/help.ts'
@@ -86,7 +86,7 @@ describe('the help of commands', async () => {
   })
 
   test('hides no setting from completion', () => {
-    const down = grammarOf(described, []).steps.find(({ path }) => path[0] === 'down')
+    const down = buildCompletionGrammar(described, []).steps.find(({ path }) => path[0] === 'down')
     assert.ok(down?.flags.some(({ names }) => names.includes('--tombstone-ms')))
   })
 

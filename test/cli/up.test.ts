@@ -5,7 +5,7 @@ import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, it } from 'node:test'
-import { peerMessage } from '../../src/api/views.ts'
+import { toPeerMessage } from '../../src/api/views.ts'
 import { replaceDeadSeeds } from '../../src/cli/up/invitation.ts'
 import {
   commandToChangeSetting,
@@ -82,14 +82,14 @@ describe('an invitation', () => {
   it('names other nodes in place of seeds that have left, but none that is down or behind NAT', async () => {
     const [self, second, down] = healthyView().nodes
     assert.ok(self && second && down)
-    const nodes = [self, second, down].map(peerMessage)
+    const nodes = [self, second, down].map(toPeerMessage)
     const kept = ['10.0.1.72:7871', '10.0.1.70']
     assert.deepEqual(await replaceDeadSeeds(kept, nodes), kept)
     assert.deepEqual(await replaceDeadSeeds([], nodes), [])
     const left = ['10.0.1.8', '10.0.1.9']
     assert.deepEqual(await replaceDeadSeeds(left, nodes), ['10.0.1.71'])
     const nat = { outside: addressOf('203.0.113.7'), site: 1 }
-    const hidden = peerMessage({ ...second, record: { ...second.record, nat } })
+    const hidden = toPeerMessage({ ...second, record: { ...second.record, nat } })
     assert.deepEqual(await replaceDeadSeeds(left, [hidden]), [])
   })
 

@@ -12,7 +12,7 @@ import type { EffectiveSetting } from '../../src/config/source.ts'
 import { defaultTiming } from '../../src/core/config.ts'
 import { schema } from '../product.ts'
 import { textEncodings } from '../wire/files/text-encodings.ts'
-import { configOf } from './configured.ts'
+import { loadTestConfig } from './configured.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'starling-config-'))
 after(() => rmSync(directory, { recursive: true }))
@@ -606,7 +606,7 @@ test('flags that belong to the caller are passed back', () => {
 
 test('only tiny subnets that nobody asked for are cramped, not those of a planned widening', () => {
   const isCramped = (subnetLength: number, ...args: readonly string[]) => {
-    const config = configOf('--pool', '10.48.0.0/12', ...args)
+    const config = loadTestConfig('--pool', '10.48.0.0/12', ...args)
     const pools = config.pools.map((pool) => ({ ...pool, subnetLength }))
     return poolsWithUndersizedSubnets({ ...config, pools }).length > 0
   }

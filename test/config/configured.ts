@@ -5,7 +5,7 @@ import { formatConfigProblems, loadConfig } from '../../src/config/config.ts'
 import type { Config } from '../../src/config/derived.ts'
 import { schema } from '../product.ts'
 
-export function configOf(...args: readonly string[]): Config {
+export function loadTestConfig(...args: readonly string[]): Config {
   const result = loadConfig({ schema, args, env: {}, host: { hostname: 'a' } })
   if (!result.ok) assert.fail(formatConfigProblems(result.problems))
   return result.config

@@ -7,7 +7,7 @@ import { parseAddress } from '../../src/core/ip/address.ts'
 import { type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
 import { emptyList, replaceLines } from '../../src/core/lists/pages.ts'
 import type { Entry, NodeRecord, Tombstone } from '../../src/core/records/record.ts'
-import { tombstoneOf } from '../../src/core/records/record.ts'
+import { createTombstoneFor } from '../../src/core/records/record.ts'
 import type { EntryWithTtl } from '../../src/core/sync-message.ts'
 import type { Store } from '../../src/ports/store.ts'
 import { hashText } from '../../src/wire/lists.ts'
@@ -178,14 +178,14 @@ export function sampleOwnState(incarnation: number): OwnNodeState {
   const gateway = parseAddress('172.16.4.1')
   assert.ok(gateway)
   return {
-    entry: signedRecordOf(ownKeyPair, incarnation),
+    entry: makeSignedRecord(ownKeyPair, incarnation),
     incarnation,
     announced: [prefix('10.9.0.0/16'), prefix('fd00:9::/32')],
     gateways: [{ link: 'starling0', address: gateway, length: 22 }],
   }
 }
 
-export function signedRecordOf(keys: KeyPair, incarnation: number): Entry<NodeRecord> {
+export function makeSignedRecord(keys: KeyPair, incarnation: number): Entry<NodeRecord> {
   const hop = parseAddress('10.0.1.70')
   const pool = { prefix: prefix('172.16.0.0/12'), subnetLength: 22 }
   return createEntrySigner(keys)({
@@ -220,12 +220,12 @@ export function signedRecordOf(keys: KeyPair, incarnation: number): Entry<NodeRe
 
 function tombstone(keys: KeyPair): Entry<Tombstone> {
   return createEntrySigner(keys)(
-    tombstoneOf(signedRecordOf(keys, 5), { reason: 'left', author: keys.id }),
+    createTombstoneFor(makeSignedRecord(keys, 5), { reason: 'left', author: keys.id }),
   )
 }
 
 const knownEntries: readonly EntryWithTtl[] = [
-  { entry: signedRecordOf(testKeyPair(2), 1), remainMs: Number.POSITIVE_INFINITY },
+  { entry: makeSignedRecord(testKeyPair(2), 1), remainMs: Number.POSITIVE_INFINITY },
   { entry: tombstone(testKeyPair(3)), remainMs: 86_400_000 },
   { entry: tombstone(testKeyPair(4)), remainMs: 0 },
 ]

@@ -3,9 +3,9 @@
 import { type Address, address, addressBits, type Family } from '../../src/core/ip/address.ts'
 import { type Prefix, prefix } from '../../src/core/ip/prefix.ts'
 import type { Entry, NodeRecord, SubnetClaim, Tombstone } from '../../src/core/records/record.ts'
-import { tombstoneOf } from '../../src/core/records/record.ts'
+import { createTombstoneFor } from '../../src/core/records/record.ts'
 import { fc } from '../seed.ts'
-import { defaultPool, findNodeFixture, prefixOf, recordOf, testNode } from './fixtures.ts'
+import { defaultPool, findNodeFixture, makeRecord, prefixOf, testNode } from './fixtures.ts'
 
 /**
  * Like `fc.record`, but never generates null-prototype objects, which would not deep-equal decoded values or literals.
@@ -78,7 +78,7 @@ export const anyRecordEntry: fc.Arbitrary<Entry<NodeRecord>> = plainObjectArbitr
   name: fc.constantFrom('a', 'b', 'c'),
 }).map(({ node, version: of, claim, name }) =>
   node.seal(
-    recordOf(node, {
+    makeRecord(node, {
       version: of,
       name,
       claims: [claim],
@@ -94,7 +94,7 @@ export const anyTombstoneEntry: fc.Arbitrary<Entry<Tombstone>> = plainObjectArbi
 }).map(({ ended, author, isLeave }) => {
   const writer = isLeave ? findNodeFixture(ended.body.origin) : author
   const reason = isLeave ? ('left' as const) : ('evicted' as const)
-  return writer.seal(tombstoneOf(ended, { reason, author: writer.id }))
+  return writer.seal(createTombstoneFor(ended, { reason, author: writer.id }))
 })
 
 export const anyEntry: fc.Arbitrary<Entry> = fc.oneof(

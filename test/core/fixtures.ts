@@ -13,7 +13,7 @@ import type {
   SubnetClaim,
   Tombstone,
 } from '../../src/core/records/record.ts'
-import { tombstoneOf as endOf } from '../../src/core/records/record.ts'
+import { createTombstoneFor as endOf } from '../../src/core/records/record.ts'
 import { describeBaseNote } from '../../src/messages/catalogue.ts'
 import { healthCodec } from '../../src/wire/health.ts'
 import { hashText } from '../../src/wire/lists.ts'
@@ -74,7 +74,7 @@ export const nodesInIdOrder = (count: number): NodeFixture[] =>
     a.id < b.id ? -1 : 1,
   )
 
-export const configOf = (node: NodeFixture): CoreConfig => ({
+export const makeCoreConfig = (node: NodeFixture): CoreConfig => ({
   self: node.id,
   name: node.name,
   cluster: testClusterName,
@@ -96,7 +96,7 @@ export const configOf = (node: NodeFixture): CoreConfig => ({
   limits: defaultLimits,
 })
 
-export const claimOf = (prefix: string, more: Partial<SubnetClaim> = {}): SubnetClaim => ({
+export const makeClaim = (prefix: string, more: Partial<SubnetClaim> = {}): SubnetClaim => ({
   prefix: prefixOf(prefix),
   fence: 0,
   state: 'confirmed',
@@ -105,7 +105,7 @@ export const claimOf = (prefix: string, more: Partial<SubnetClaim> = {}): Subnet
   ...more,
 })
 
-export const recordOf = (node: NodeFixture, more: Partial<NodeRecord> = {}): NodeRecord => ({
+export const makeRecord = (node: NodeFixture, more: Partial<NodeRecord> = {}): NodeRecord => ({
   kind: 'record',
   origin: node.id,
   cluster: testClusterName,
@@ -131,7 +131,7 @@ export const recordOf = (node: NodeFixture, more: Partial<NodeRecord> = {}): Nod
  * Returns a tombstone for `record`. It says that `author` evicted the node or, without `author`, that the node left by
  * itself.
  */
-export const tombstoneOf = (record: NodeRecord, author?: NodeId): Tombstone =>
+export const makeTombstone = (record: NodeRecord, author?: NodeId): Tombstone =>
   endOf(findNodeFixture(record.origin).seal(record), {
     reason: author ? 'evicted' : 'left',
     author: author ?? record.origin,

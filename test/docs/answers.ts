@@ -1,12 +1,12 @@
 /** Maps every CLI command to the structure of its JSON output. */
 
-import { messageShape } from './proto-shapes.ts'
+import { jsonShapeOfProtoMessage } from './proto-shapes.ts'
 import type { JsonShape } from './shape.ts'
 import { printedJsonShape } from './type-shapes.ts'
 
-const event = messageShape('Event')
-const done = messageShape('CommandResponse')
-const leases = messageShape('LeaseResponse')
+const event = jsonShapeOfProtoMessage('Event')
+const done = jsonShapeOfProtoMessage('CommandResponse')
+const leases = jsonShapeOfProtoMessage('LeaseResponse')
 const network = printedJsonShape('src/cli/network-parameters.ts', 'printNetworkOutcome')
 const removed = printedJsonShape('src/features/cni/cli/install.ts', 'printRemovedFiles')
 
@@ -19,18 +19,18 @@ export const jsonOutputShapes = {
   'key rotate': printedJsonShape('src/cli/key/key.ts', 'rotateKey'),
   'key switch': printedJsonShape('src/cli/key/key.ts', 'switchKey'),
   'key show': printedJsonShape('src/cli/key/key.ts', 'printCommandToSwitchKey'),
-  status: messageShape('StatusResponse'),
-  'status --cluster': messageShape('ClusterHealthResponse'),
-  claims: messageShape('ClaimsResponse'),
-  routes: messageShape('RoutesResponse'),
-  peers: messageShape('PeersResponse'),
-  names: messageShape('NamesResponse'),
-  policy: messageShape('PolicyResponse'),
-  services: messageShape('ServicesResponse'),
-  'explain ADDRESS': messageShape('ExplainResponse'),
-  'explain PREFIX': messageShape('ExplainPrefixResponse'),
-  'explain NODE': messageShape('ExplainNodeResponse'),
-  'explain ADDRESS ADDRESS': messageShape('ExplainPathResponse'),
+  status: jsonShapeOfProtoMessage('StatusResponse'),
+  'status --cluster': jsonShapeOfProtoMessage('ClusterHealthResponse'),
+  claims: jsonShapeOfProtoMessage('ClaimsResponse'),
+  routes: jsonShapeOfProtoMessage('RoutesResponse'),
+  peers: jsonShapeOfProtoMessage('PeersResponse'),
+  names: jsonShapeOfProtoMessage('NamesResponse'),
+  policy: jsonShapeOfProtoMessage('PolicyResponse'),
+  services: jsonShapeOfProtoMessage('ServicesResponse'),
+  'explain ADDRESS': jsonShapeOfProtoMessage('ExplainResponse'),
+  'explain PREFIX': jsonShapeOfProtoMessage('ExplainPrefixResponse'),
+  'explain NODE': jsonShapeOfProtoMessage('ExplainNodeResponse'),
+  'explain ADDRESS ADDRESS': jsonShapeOfProtoMessage('ExplainPathResponse'),
   doctor: printedJsonShape('src/cli/doctor/doctor.ts', 'doctorCommand'),
   watch: {
     ...event,
@@ -46,7 +46,7 @@ export const jsonOutputShapes = {
   purge: done,
   resync: done,
   'admin install': done,
-  'ip list': messageShape('LeasesResponse'),
+  'ip list': jsonShapeOfProtoMessage('LeasesResponse'),
   'ip allocate': leases,
   'ip release': leases,
   'ip adopt': leases,
@@ -66,5 +66,5 @@ export const jsonOutputShapes = {
 export type JsonCommandName = keyof typeof jsonOutputShapes
 
 /** The structure of the JSON that is printed when a command fails, and when the configuration is invalid. */
-export const failureShape = printedJsonShape('src/cli/session.ts', 'reportFailure')
+export const failureJsonShape = printedJsonShape('src/cli/session.ts', 'reportFailure')
 export const invalidConfigShape = printedJsonShape('src/cli/config.ts', 'loadConfigOrReport')

@@ -5,13 +5,13 @@ import { test } from 'node:test'
 import { createProgram } from '../../src/cli/cli.ts'
 import { features } from '../../src/features/features.ts'
 import { leafCommands } from '../cli/command-line.ts'
-import { failureShape, invalidConfigShape, jsonOutputShapes } from './answers.ts'
+import { failureJsonShape, invalidConfigShape, jsonOutputShapes } from './answers.ts'
 import { assertGeneratedSectionIsCurrent } from './generated.ts'
 import { fieldsIn, type JsonField, type JsonShape } from './shape.ts'
 
 const all: readonly JsonShape[] = [
   ...Object.values(jsonOutputShapes),
-  failureShape,
+  failureJsonShape,
   invalidConfigShape,
 ]
 
@@ -54,7 +54,7 @@ function reference(): string {
     }),
     '## Failures',
     'A command that fails prints this. [codes.md](codes.md#failures) lists the codes. There is no JSON if the options or arguments are wrong.',
-    table(failureShape, shared),
+    table(failureJsonShape, shared),
     'If the configuration is wrong, `agent --dry-run`, `config` and `doctor` print this:',
     table(invalidConfigShape, shared),
     '## Objects',

@@ -9,7 +9,7 @@ const { root } = protobuf.parse(joinedProto(projectRoot), { alternateCommentMode
 const made = new Map<string, JsonShape>()
 
 /** Returns a message's JSON structure. Results are cached, so that shared messages can be recognised by identity. */
-export function messageShape(name: string): JsonShape {
+export function jsonShapeOfProtoMessage(name: string): JsonShape {
   const known = made.get(name)
   if (known) return known
   const { fieldsArray } = root.lookupType(`starling.v1.${name}`)
@@ -29,7 +29,7 @@ function fieldOf({ name, type, repeated, comment }: protobuf.Field): JsonField {
     isNullable: scalar === undefined && /\bAbsent\b/.test(text),
     isOptional: false,
     meaning: text.replace(/\bAbsent\b/g, 'Null').replace(/"([a-z-]+)"/g, '`$1`'),
-    ...(scalar === undefined && { shape: messageShape(type) }),
+    ...(scalar === undefined && { shape: jsonShapeOfProtoMessage(type) }),
   }
 }
 

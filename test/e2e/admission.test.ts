@@ -10,9 +10,9 @@ import { executable, type LabHost } from '../../simulations/lab/host.ts'
 import { RouteMonitor } from '../../simulations/lab/route-monitor.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import {
+  fetchOwnSubnets,
+  fetchPeerNames,
   fetchProblems,
-  ownSubnets,
-  peerNames,
   routeDestinations,
   startHosts,
   statusOf,
@@ -100,8 +100,8 @@ test('a stranger with the cluster key is admitted by a certificate and removed b
     await until('the stranger is named', async () => (await fetchProblems(h1)).get('peer-refused'))
     assert.match((await fetchProblems(h1)).get('peer-refused') ?? '', /has no certificate/)
     const id = await idOf(h4)
-    assert.deepEqual(await peerNames(h4), [], 'no gossip gets through to it')
-    assert.deepEqual(await peerNames(h1), ['h1', 'h2', 'h3'])
+    assert.deepEqual(await fetchPeerNames(h4), [], 'no gossip gets through to it')
+    assert.deepEqual(await fetchPeerNames(h1), ['h1', 'h2', 'h3'])
     assert.deepEqual(await h4.routes(), [])
     await h4.stopAgent()
 
@@ -109,7 +109,7 @@ test('a stranger with the cluster key is admitted by a certificate and removed b
     await h4.startAgent(options)
     const lack = await h4.note('not-admitted-self')
     assert.match(String(lack.mend), new RegExp(`starling admin admit ${id} --name h4`))
-    assert.deepEqual(await ownSubnets(h4), [])
+    assert.deepEqual(await fetchOwnSubnets(h4), [])
     assert.deepEqual(await h4.routes(), [])
     const installedAt = performance.now()
     await install(h4, await office.sign('admit', id, '--name', 'h4'))
@@ -151,14 +151,17 @@ test('a stranger with the cluster key is admitted by a certificate and removed b
     await waitForConvergence(h1, h2, h3)
     await until(
       'h3 knows the others alone',
-      async () => (await peerNames(h3)).join() === 'h1,h2,h3',
+      async () => (await fetchPeerNames(h3)).join() === 'h1,h2,h3',
     )
     await h1.stopAgent()
     const { length: after } = h1.lines
     await h1.startAgent(options)
     await h1.note('in-sync', { after })
     await waitForConvergence(h1, h2, h3)
-    await until('it stays over a restart', async () => (await peerNames(h1)).join() === 'h1,h2,h3')
+    await until(
+      'it stays over a restart',
+      async () => (await fetchPeerNames(h1)).join() === 'h1,h2,h3',
+    )
 
     // A certificate signed after the revocation admits the node again.
     await install(h4, await office.sign('admit', id, '--name', 'h4'))
@@ -185,8 +188,8 @@ test('a node with another name than its certificate is refused, and both sides s
     const line = await h2.note('not-admitted-self', { after: h2.lines.length })
     assert.match(line.msg, /this node is h2, and its certificate is for h9/)
     // It has a certificate and so a connection, but its announcements are refused.
-    assert.deepEqual(await ownSubnets(h2), [])
-    assert.deepEqual(await peerNames(h1), ['h1'])
+    assert.deepEqual(await fetchOwnSubnets(h2), [])
+    assert.deepEqual(await fetchPeerNames(h1), ['h1'])
     await h2.stopAgent()
 
     // This agent does not check its own certificate.
@@ -234,7 +237,7 @@ test('three hosts join by one script with tokens, and a used token admits nobody
     assert.match(message, /h3/)
     assert.match(message, /h4/)
     await until('exactly one of the two is in', async () => {
-      const names = await peerNames(h1)
+      const names = await fetchPeerNames(h1)
       return names.length === 3 && names.includes('h3') !== names.includes('h4')
     })
   }))

@@ -17,7 +17,7 @@ import {
   type HostWithContainer,
   listen,
   send,
-  startPair,
+  startHostPair,
   waitUntilAllHealthy,
 } from './pair.ts'
 
@@ -56,7 +56,7 @@ describe('encryption', { concurrency: 2 }, () => {
   for (const lan of [1, 2]) {
     test(`goes from off to required and back without breaking a connection, ${lan === 1 ? 'on one LAN' : 'across a router'}`, () =>
       withLab(`rolling${lan}`, async (lab) => {
-        const sides = await startPair(lab, { lan })
+        const sides = await startHostPair(lab, { lan })
         const [near, far] = sides
         await using talk = await startCanaryTraffic(near, far)
         for (const [mode, ...isPlain] of [
@@ -85,7 +85,7 @@ describe('encryption', { concurrency: 2 }, () => {
 
   test('leaks nothing through restarts, a lost device, a purge, a new key, a boot and a leave', () =>
     withLab('leaks-nothing', async (lab) => {
-      const [near, far] = await startPair(lab, { options: required })
+      const [near, far] = await startHostPair(lab, { options: required })
       await using captured = await startCanaryPacketCapture(lab)
       await using talk = await startCanaryTraffic(near, far)
       const recovers = async () => {
@@ -149,7 +149,7 @@ describe('encryption', { concurrency: 2 }, () => {
 
   test('allows exactly the routed prefixes, loses no packet when they change, and keeps its key to itself', () =>
     withLab('allowed-ips', async (lab) => {
-      const [near, far] = await startPair(lab, { options: required })
+      const [near, far] = await startHostPair(lab, { options: required })
       const stop = await near.container.stream(far.container, 2)
       for (const [command, count] of [
         ['announce', 3],
@@ -193,7 +193,7 @@ describe('encryption', { concurrency: 2 }, () => {
 
   test('forwards nothing that it decrypts for a prefix that its table does not list, whatever its peer believes', () =>
     withLab('stale-prefix', async (lab) => {
-      const [near, far] = await startPair(lab, { options: required })
+      const [near, far] = await startHostPair(lab, { options: required })
       // The router stands for the way out. A new prefix is in the same state until the table follows.
       const router = { namespace: far.host.switch }
       await ip(`-n ${router.namespace} addr add 10.77.0.5/32 dev lo`)
@@ -219,7 +219,7 @@ describe('encryption', { concurrency: 2 }, () => {
 
   test('tracks outer packets only while the firewall needs it, and lets nothing pass for one', () =>
     withLab('outer-packets', async (lab) => {
-      const [near, far] = await startPair(lab, { lan: 1, options: required })
+      const [near, far] = await startHostPair(lab, { lan: 1, options: required })
       const isUntracked = async () =>
         (await shell(far.host, 'nft list table inet starling-encrypt')).includes('notrack')
       await until('they are not tracked', isUntracked)
@@ -246,7 +246,7 @@ describe('encryption', { concurrency: 2 }, () => {
 
   test('exchanges nothing with a host that does not encrypt, whatever its routes say', () =>
     withLab('refuses-plaintext', async (lab) => {
-      const [near, far] = await startPair(lab, { lan: 1 })
+      const [near, far] = await startHostPair(lab, { lan: 1 })
       await restart(near, 'required')
       assert.match(
         (await hasProblem(near, 'encryption-refused')).mend,
@@ -278,7 +278,7 @@ describe('encryption', { concurrency: 2 }, () => {
     { skip: hasKernelDevice && 'this kernel has WireGuard' },
     () =>
       withLab('socket-unknown', async (lab) => {
-        const [near, far] = await startPair(lab, { lan: 1, options: required })
+        const [near, far] = await startHostPair(lab, { lan: 1, options: required })
         const indexOf = async () => (await near.host.ip('-o link show starling-w')).split(':')[0]
         const before = await indexOf()
         const program = join(lab.directory, 'agent')
@@ -300,7 +300,7 @@ describe('encryption', { concurrency: 2 }, () => {
     { skip: hasKernelDevice && 'this kernel has WireGuard' },
     () =>
       withLab('no-wireguard', async (lab) => {
-        const [near, far] = await startPair(lab, { options: ['--encrypt', 'on'] })
+        const [near, far] = await startHostPair(lab, { options: ['--encrypt', 'on'] })
         await using captured = await startCanaryPacketCapture(lab)
         await using _talk = await startCanaryTraffic(near, far)
         const bin = join(lab.directory, 'bin')

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { fetchProblems, isHealthy, shell, until, withLab } from './lab.ts'
-import { canPing, dualStackPoolFlags, type HostWithContainer, startPair } from './pair.ts'
+import { canPing, dualStackPoolFlags, type HostWithContainer, startHostPair } from './pair.ts'
 
 async function reported({ host }: HostWithContainer): Promise<string> {
   await until(
@@ -19,7 +19,7 @@ const chain = (rules: string) =>
 
 test('a policy that drops is a problem until it is fixed, and --open-forward fixes it', () =>
   withLab('dropped', async (lab) => {
-    const [near, far] = await startPair(lab, { lan: 1 })
+    const [near, far] = await startHostPair(lab, { lan: 1 })
     const { host } = near
     const states = 'ct state vmap { established : accept, invalid : drop }'
     for (const [family, close, open] of [
@@ -45,7 +45,7 @@ test('a policy that drops is a problem until it is fixed, and --open-forward fix
 
 test('behind a router the tunnel device counts, and without other hosts nothing does', () =>
   withLab('dropped-tunnel', async (lab) => {
-    const [near, far] = await startPair(lab)
+    const [near, far] = await startHostPair(lab)
     const { host } = near
     await shell(host, chain('iifname "eth0" drop; iifname "starling-x" drop'))
     assert.match(await reported(near), /starling0 and starling-x/)

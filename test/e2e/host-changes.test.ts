@@ -4,8 +4,8 @@ import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import {
-  ownSubnets,
-  routeStates,
+  fetchOwnSubnets,
+  fetchRouteStates,
   shell,
   startHosts,
   until,
@@ -360,7 +360,7 @@ interface Status {
 async function statusOf(host: LabHost): Promise<Status> {
   const [{ problems, convergence }, states] = await Promise.all([
     host.ask('Status'),
-    routeStates(host),
+    fetchRouteStates(host),
   ])
   return { isConverged: convergence.converged, problems, states }
 }
@@ -416,8 +416,8 @@ async function within(
 }
 
 async function namesOf(host: LabHost, second: LabHost): Promise<Names> {
-  const [own4] = await ownSubnets(host)
-  const [second4 = '', second6 = ''] = await ownSubnets(second)
+  const [own4] = await fetchOwnSubnets(host)
+  const [second4 = '', second6 = ''] = await fetchOwnSubnets(second)
   return {
     own4: own4 ?? '',
     second4,

@@ -111,12 +111,12 @@ export function unusedSlash24In(subnet: string, taken: string): string {
 }
 
 export async function subnetOf(host: LabHost): Promise<string> {
-  const [first = ''] = await ownSubnets(host)
+  const [first = ''] = await fetchOwnSubnets(host)
   return first
 }
 
 /** Returns the subnets that the host has claimed, IPv4 first. */
-export async function ownSubnets(host: LabHost): Promise<string[]> {
+export async function fetchOwnSubnets(host: LabHost): Promise<string[]> {
   const { claims } = await queryAgent(host, 'Claims')
   return claims.filter(({ own }) => own).map(({ prefix }) => prefix)
 }
@@ -134,7 +134,7 @@ export async function routeDestinations(host: LabHost): Promise<string[]> {
 }
 
 /** The states of a host's routes, by prefix. */
-export async function routeStates(host: LabHost): Promise<Map<string, string>> {
+export async function fetchRouteStates(host: LabHost): Promise<Map<string, string>> {
   const { routes } = await queryAgent(host, 'Routes')
   return new Map(routes.map(({ prefix, state }) => [prefix, state]))
 }
@@ -157,7 +157,7 @@ export async function copyProgramWithVersion(lab: Lab, other: string): Promise<s
 }
 
 /** Names of all nodes that the host's agent knows. */
-export async function peerNames(host: LabHost): Promise<string[]> {
+export async function fetchPeerNames(host: LabHost): Promise<string[]> {
   const { peers } = await queryAgent(host, 'Peers')
   return peers.map(({ name }) => name).sort()
 }

@@ -8,8 +8,8 @@ import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
 import {
   fetchProblems,
+  fetchRouteStates,
   routeDestinations,
-  routeStates,
   startHosts,
   subnetOf,
   until,
@@ -58,7 +58,7 @@ test('a next hop off the link, an announced default route and different pools', 
     const second = await subnetOf(h2)
     await until(
       'the off-link hop is reported',
-      async () => (await routeStates(h1)).get(second) === 'not-on-link',
+      async () => (await fetchRouteStates(h1)).get(second) === 'not-on-link',
     )
     assert.match(
       (await fetchProblems(h1)).get('route-off-link') ?? '',
@@ -78,7 +78,10 @@ test('a next hop off the link, an announced default route and different pools', 
 
     const announced = await h3.cli('announce', '0.0.0.0/0')
     assert.equal(announced.exitCode, 0, announced.stderr)
-    await until('it is refused', async () => (await routeStates(h1)).get('0.0.0.0/0') === 'refused')
+    await until(
+      'it is refused',
+      async () => (await fetchRouteStates(h1)).get('0.0.0.0/0') === 'refused',
+    )
     assert.match(
       (await fetchProblems(h1)).get('route-refused') ?? '',
       /0\.0\.0\.0\/0 .*accept list/,

@@ -8,7 +8,7 @@ import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
 import { stopProcess } from '../../simulations/lab/programs.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
-import { ownSubnets, statusOf, until, waitUntilReady } from './lab.ts'
+import { fetchOwnSubnets, statusOf, until, waitUntilReady } from './lab.ts'
 
 export interface HostWithContainer {
   readonly host: LabHost
@@ -26,7 +26,7 @@ export const dualStackPoolFlags = ['--pool', '172.16.0.0/12', '--pool', 'fd00:10
  * Starts two hosts, on LAN 1 and on `lan`, and waits until their containers can reach each other. With `underlay: 6`
  * the hosts have no IPv4 addresses.
  */
-export async function startPair(
+export async function startHostPair(
   lab: Lab,
   { lan = 2, underlay = 4, options = [] as readonly string[] } = {},
 ): Promise<[HostWithContainer, HostWithContainer]> {
@@ -53,7 +53,7 @@ export const canPing = async (
 ): Promise<boolean> => (await from.container.ping(to.at(family, 9), 1)).received === 1
 
 export async function addContainerTo(host: LabHost): Promise<HostWithContainer> {
-  const [four = '', six = ''] = await ownSubnets(host)
+  const [four = '', six = ''] = await fetchOwnSubnets(host)
   const at = (family: 4 | 6, last: number) =>
     (family === 4 ? four : six).replace(/0?\/\d+$/, `${last}`)
   const container = await host.addContainer(`${at(4, 9)}/22`, at(4, 1))

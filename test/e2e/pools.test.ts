@@ -6,7 +6,7 @@ import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
 import { readStoredPools } from '../../src/adapters/store/store.ts'
 import { fetchProblems, startHosts, subnetOf, until, waitForConvergence, withLab } from './lab.ts'
-import { addContainerTo, canPing, startPair, waitUntilAllHealthy } from './pair.ts'
+import { addContainerTo, canPing, startHostPair, waitUntilAllHealthy } from './pair.ts'
 
 const pools = [
   ...['--pool', '10.64.0.0/10', '--prefix-length', '20'],
@@ -85,7 +85,7 @@ test('without a bridge only routes are created, and a dead host is evicted and i
 
 test('both pools grow host by host without a lost packet, and keep their subnet lengths', () =>
   withLab('widen', async (lab) => {
-    const [near, far] = await startPair(lab, { options: ['--masquerade'] })
+    const [near, far] = await startHostPair(lab, { options: ['--masquerade'] })
     const wider = ['--seed', '10.1.0.71', '--masquerade', '--pool', '172.0.0.0/11,fd00::/27']
     const streams = [
       await near.container.stream(far.at(4, 9)),

@@ -7,8 +7,8 @@ import { ip } from '../../simulations/lab/iproute.ts'
 import { RouteMonitor } from '../../simulations/lab/route-monitor.ts'
 import {
   fetchProblems,
+  fetchRouteStates,
   routeDestinations,
-  routeStates,
   startHosts,
   subnetOf,
   until,
@@ -68,7 +68,10 @@ test('changes by others are repaired, alien routes stay, and leftovers are remov
       'an alien route in the way is reported and kept, and ours follows when it disappears',
       async () => {
         await ip(`-n ${h1.namespace} route replace ${second} via ${h3.address} proto static`)
-        await until('it is reported', async () => (await routeStates(h1)).get(second) === 'alien')
+        await until(
+          'it is reported',
+          async () => (await fetchRouteStates(h1)).get(second) === 'alien',
+        )
         assert.match((await fetchProblems(h1)).get('route-alien') ?? '', new RegExp(second))
         const shown = await ip(`-n ${h1.namespace} route show ${second}`)
         assert.match(shown, /proto static/)

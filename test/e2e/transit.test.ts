@@ -18,7 +18,7 @@ import {
   canPing,
   dualStackPoolFlags,
   type HostWithContainer,
-  startPair,
+  startHostPair,
   waitUntilAllHealthy,
 } from './pair.ts'
 
@@ -43,7 +43,7 @@ const forwardShows = (host: LabHost, pattern: RegExp, program = 'iptables') =>
 
 test("the cluster's packets pass the policy without openForward, and the operator has the last word", () =>
   withLab('transit-rules', async (lab) => {
-    const [near, far] = await startPair(lab)
+    const [near, far] = await startHostPair(lab)
     const { host } = near
     const stop = await far.container.stream(near.container)
     await host.stopAgent()

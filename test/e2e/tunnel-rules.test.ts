@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ip } from '../../simulations/lab/iproute.ts'
 import { shell, until, withLab } from './lab.ts'
-import { canPing, connect, type HostWithContainer, listen, send, startPair } from './pair.ts'
+import { canPing, connect, type HostWithContainer, listen, send, startHostPair } from './pair.ts'
 
 const isUntracked = async ({ host }: HostWithContainer) =>
   (await shell(host, 'nft list table inet starling-tunnel')).includes('notrack')
@@ -20,7 +20,7 @@ const underlays = [
 for (const { family, here, there, router, foreign } of underlays) {
   test(`sources that a guard would drop are translated, over IPv${family}`, (t) =>
     withLab(`nat${family}`, async (lab) => {
-      const [near, far] = await startPair(lab, { underlay: family })
+      const [near, far] = await startHostPair(lab, { underlay: family })
       const own = near.at(family, 9)
       const gateway = near.at(family, 1)
       const target = far.at(family, 9)
@@ -90,7 +90,7 @@ for (const { family, here, there, router, foreign } of underlays) {
 
   test(`with --masquerade over IPv${family}`, (t) =>
     withLab(`untracked${family}`, async (lab) => {
-      const [near, far] = await startPair(lab, { underlay: family, options: ['--masquerade'] })
+      const [near, far] = await startHostPair(lab, { underlay: family, options: ['--masquerade'] })
 
       await t.test("probes keep their source, and a container's packets do not", async () => {
         using server = await listen(far.host)
@@ -125,7 +125,7 @@ for (const { family, here, there, router, foreign } of underlays) {
 
 test('outer packets are tracked for as long as the firewall needs it', () =>
   withLab('tracked', async (lab) => {
-    const [near, far] = await startPair(lab)
+    const [near, far] = await startHostPair(lab)
     const nft = (hook: string, state: string) =>
       `nft 'table inet own { chain c { type filter hook ${hook} priority 0; policy drop; ct state established accept; meta l4proto tcp accept; ${state} udp dport 4790 accept; }; }'`
     const iptables = (program: string) =>

@@ -11,9 +11,9 @@ import { ip } from '../../simulations/lab/iproute.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import { LoopDisk } from './disk.ts'
 import {
+  fetchOwnSubnets,
   fetchProblems,
   isHealthy,
-  ownSubnets,
   shell,
   until,
   waitForConvergence,
@@ -45,7 +45,7 @@ async function startOn(
 
 /** Starts a container with an address of each family that its host has. */
 async function containerOn(host: LabHost): Promise<{ container: Container; addresses: string[] }> {
-  const [first = '', second] = await ownSubnets(host)
+  const [first = '', second] = await fetchOwnSubnets(host)
   const [network, length] = first.split('/')
   const at = (last: number) => network?.replace(/\d+$/, `${last}`) ?? ''
   const container = await host.addContainer(`${at(9)}/${length}`, at(1))
@@ -130,7 +130,7 @@ test("a stranger gets nothing through a tunnel, and a member cannot use others' 
     assert.equal(await arrived(), before + 1)
 
     // The agent has left, but its host can still send anything.
-    const subnet = (await ownSubnets(stranger))[0] ?? ''
+    const subnet = (await fetchOwnSubnets(stranger))[0] ?? ''
     await stranger.cli('leave')
     await until('it is not let in any more', async () =>
       shell(first, 'nft list table inet starling-tunnel').then(

@@ -16,7 +16,7 @@ import {
   canPing,
   dualStackPoolFlags,
   type HostWithContainer,
-  startPair,
+  startHostPair,
   transferBulkData,
   waitUntilAllHealthy,
 } from './pair.ts'
@@ -123,7 +123,7 @@ async function followAdvice(
 
 test('traffic falls back to the tunnel, stays there through restarts, and returns without a loss', (t) =>
   withLab('fallback', async (lab) => {
-    const [near, far] = await startPair(lab, { lan: 1 })
+    const [near, far] = await startHostPair(lab, { lan: 1 })
     await run(lab, { network: antiSpoofingScript() })
     const from = performance.now()
     for (const { host } of [near, far]) await host.note('path-changed')
@@ -180,14 +180,14 @@ test('three hosts behind 1:1 NAT, in three public networks, need only one seed',
 
 test('doctor does not take an input policy for a network that drops packets', () =>
   withLab('closed-input', async (lab) => {
-    const [{ host }] = await startPair(lab, { lan: 1 })
+    const [{ host }] = await startHostPair(lab, { lan: 1 })
     await run(lab, { hosts: defaultDropFirewallScript('input') })
     assert.match((await host.cliInside('doctor')).stdout, /ok +reachability/)
   }))
 
 test('neither 10 % loss nor a starved agent changes a path', () =>
   withLab('starved', async (lab) => {
-    const [, { host }] = await startPair(lab, { lan: 1 })
+    const [, { host }] = await startHostPair(lab, { lan: 1 })
     await run(lab, { network: tenPercentUdpLossScript })
     const pid = host.agentPid
     assert.ok(pid)

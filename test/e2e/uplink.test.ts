@@ -4,10 +4,10 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ip } from '../../simulations/lab/iproute.ts'
 import {
+  fetchOwnSubnets,
   fetchProblems,
-  ownSubnets,
+  fetchRouteStates,
   routeDestinations,
-  routeStates,
   shell,
   startHosts,
   subnetOf,
@@ -127,14 +127,14 @@ test("link-local next hops are looked up on their node's LAN", () =>
     await h2.startAgent(['--seed', h1.address, ...pools])
     await h3.startAgent(['--seed', '10.9.0.71', ...pools])
     for (const host of [h2, h3]) await host.note('claim-confirmed')
-    const [, second6 = ''] = await ownSubnets(h2)
-    const [, third6 = ''] = await ownSubnets(h3)
+    const [, second6 = ''] = await fetchOwnSubnets(h2)
+    const [, third6 = ''] = await fetchOwnSubnets(h3)
     await until('h1 has both, each over its LAN', async () => {
       const devices = new Map((await h1.routes(6)).map(({ dst, dev }) => [dst, dev]))
       return devices.get(second6) === 'eth0' && devices.get(third6) === 'eth1'
     })
     await until('h2 refuses what is on no link of its own', async () => {
-      const states = await routeStates(h2)
+      const states = await fetchRouteStates(h2)
       return states.get(third6) === 'not-on-link'
     })
     assert.match((await fetchProblems(h2)).get('route-off-link') ?? '', /is not on-link/)

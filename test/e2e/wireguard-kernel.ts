@@ -12,7 +12,7 @@ import type { WireguardPeer } from '../../src/core/kernel/resources.ts'
 import { WireguardPeerPlanner } from '../../src/core/paths/encryption/wireguard-peers.ts'
 import { shell, until, withLab } from './lab.ts'
 import { startCanaryPacketCapture, startCanaryTraffic } from './markers.ts'
-import { canPing, dualStackPoolFlags, startPair, waitUntilAllHealthy } from './pair.ts'
+import { canPing, dualStackPoolFlags, startHostPair, waitUntilAllHealthy } from './pair.ts'
 
 test('a device takes 1,000 peers, one of them with 2,000 prefixes, and reads back as written', async () => {
   await ip('link add many type wireguard')
@@ -58,7 +58,7 @@ test('a device takes 1,000 peers, one of them with 2,000 prefixes, and reads bac
 test('agents encrypt both families with it', (t) =>
   withLab('kernel-wireguard', async (lab) => {
     const options = ['--encrypt', 'required']
-    const [near, far] = await startPair(lab, { options })
+    const [near, far] = await startHostPair(lab, { options })
     await waitUntilAllHealthy(lab)
     for (const { host } of [near, far]) {
       assert.match(await host.ip('link show type wireguard'), /starling-w/)

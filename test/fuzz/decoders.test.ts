@@ -26,18 +26,25 @@ import { deriveWireguardKey } from '../../src/wire/wireguard-key.ts'
 import {
   certificateFor,
   certificateFromToken,
-  revocationOf,
+  makeRevocation,
   testJoinToken,
   verifyTestCredential,
 } from '../core/admission/operator.ts'
-import { addressOf, claimOf, prefixOf, recordOf, testNode, tombstoneOf } from '../core/fixtures.ts'
+import {
+  addressOf,
+  makeClaim,
+  makeRecord,
+  makeTombstone,
+  prefixOf,
+  testNode,
+} from '../core/fixtures.ts'
 import { fuzz, ignoringErrors } from './fuzz.ts'
 import { type FuzzRandom, mutateBytes, mutateValue } from './mutate.ts'
 
 const author = testNode(1)
 const bodies: readonly EntryBody[] = [
-  recordOf(author, {
-    claims: [claimOf('172.16.4.0/22'), claimOf('fd00:0:0:4::/64', { state: 'tentative' })],
+  makeRecord(author, {
+    claims: [makeClaim('172.16.4.0/22'), makeClaim('fd00:0:0:4::/64', { state: 'tentative' })],
     pools: [
       { prefix: prefixOf('172.16.0.0/12'), subnetLength: 22 },
       { prefix: prefixOf('fd00::/48'), subnetLength: 64 },
@@ -48,7 +55,7 @@ const bodies: readonly EntryBody[] = [
     exclusions: [prefixOf('172.16.0.0/24')],
     certificate: certificateFor(author),
   }),
-  recordOf(author, {
+  makeRecord(author, {
     tunnel: { port: 4790, isAlways: false, hasGateway: true },
     paths: {
       probePort: 7871,
@@ -66,8 +73,8 @@ const bodies: readonly EntryBody[] = [
       relays: [testNode(2).id],
     },
   }),
-  tombstoneOf(recordOf(author, { claims: [claimOf('172.16.4.0/22')] })),
-  tombstoneOf(recordOf(testNode(2), { claims: [claimOf('172.16.8.0/22')] }), author.id),
+  makeTombstone(makeRecord(author, { claims: [makeClaim('172.16.4.0/22')] })),
+  makeTombstone(makeRecord(testNode(2), { claims: [makeClaim('172.16.8.0/22')] }), author.id),
 ]
 const entries = bodies.map((body) => author.seal(body))
 const carried = entries.map((entry) => ({
@@ -108,7 +115,7 @@ const own = {
   announced: [prefixOf('10.9.0.0/16')],
   gateways: [{ link: 'starling0', address: addressOf('172.16.4.1'), length: 22 }],
   certificate: certificateFor(author),
-  credentials: [revocationOf(author)],
+  credentials: [makeRevocation(author)],
 }
 const row = {
   address: '172.16.4.2',
@@ -138,7 +145,7 @@ const reader: EntryDecodingContext = {
 
 const credentials = [
   certificateFor(author),
-  revocationOf(author),
+  makeRevocation(author),
   certificateFromToken(testJoinToken(1), author),
 ]
 const credentialsText = Buffer.from(

@@ -6,7 +6,7 @@ import { constants, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, it } from 'node:test'
 import { nftOf } from '../../setup/other-nft.ts'
-import { ComposeCluster, hostAt, listDockerVolumes } from '../../simulations/chaos/cluster.ts'
+import { ComposeCluster, hostByIndex, listDockerVolumes } from '../../simulations/chaos/cluster.ts'
 import {
   diffSnapshots,
   type MachineSnapshot,
@@ -285,7 +285,7 @@ describe('the image', () => {
         'a volume for each host',
       )
       avoids(await cluster.subnets(), observed)
-      const leaver = await hostAt(cluster, 2)
+      const leaver = await hostByIndex(cluster, 2)
       assert.equal((await leaver.cli('leave')).exitCode, 0)
       await until('the leaver has ended', async () => (await leaver.pid()) === 0)
       await cluster.removeEnded()

@@ -10,13 +10,13 @@ import { Dockerd } from '../../simulations/lab/dockerd.ts'
 import { run } from '../../simulations/lab/programs.ts'
 import { version } from '../../src/config/version.ts'
 import { guideCodeBlock } from '../runtimes/guide.ts'
-import { debFor, imageArchive, releaseDirectory, tarballFor } from './files.ts'
+import { debPathFor, imageArchive, releaseDirectory, tarballPathFor } from './files.ts'
 
 const architectures = platforms.map(({ architecture }) => architecture)
 
 describe('the release', () => {
   it('has a checksum for each of its files', async () => {
-    const packages = architectures.flatMap((each) => [debFor(each), tarballFor(each)])
+    const packages = architectures.flatMap((each) => [debPathFor(each), tarballPathFor(each)])
     const names = [...packages, imageArchive, 'starling.yaml'].map((path) => basename(path)).sort()
     const checked = await run(['sha256sum', '--check', 'SHA256SUMS'], { cwd: releaseDirectory })
     assert.equal(checked, names.map((name) => `${name}: OK\n`).join(''))
@@ -26,7 +26,7 @@ describe('the release', () => {
   it('needs no newer glibc and libstdc++ than those of RHEL 8', async (t) => {
     const cwd = await mkdtemp(join(tmpdir(), 'starling-release-'))
     t.after(() => rm(cwd, { recursive: true }))
-    for (const each of architectures) await run(['tar', '-xf', tarballFor(each)], { cwd })
+    for (const each of architectures) await run(['tar', '-xf', tarballPathFor(each)], { cwd })
     const read =
       'find . -type f \\( -name node -o -name "*.node" \\) -exec readelf --version-info {} +'
     const listed = await run(['sh', '-c', read], { cwd })

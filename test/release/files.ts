@@ -6,7 +6,7 @@ import { projectRoot } from '../tiers.ts'
 
 export const releaseDirectory = join(projectRoot, 'release')
 export const imageArchive = join(releaseDirectory, `starling-${version}.oci.tar`)
-export const debFor = (architecture: string): string =>
+export const debPathFor = (architecture: string): string =>
   join(releaseDirectory, `starling_${version}_${architecture}.deb`)
-export const tarballFor = (architecture: string): string =>
+export const tarballPathFor = (architecture: string): string =>
   join(releaseDirectory, `starling-${version}-linux-${architecture}.tar.gz`)

@@ -11,10 +11,10 @@ import type { Kernel } from '../../src/ports/kernel.ts'
 import type { LeaseStore, Store } from '../../src/ports/store.ts'
 import type { Transport } from '../../src/ports/transport.ts'
 import { EffectRunner } from '../../src/runtime/effect-runner.ts'
-import { addressOf, prefixOf, recordOf, testNode } from '../core/fixtures.ts'
+import { addressOf, makeRecord, prefixOf, testNode } from '../core/fixtures.ts'
 
 const node = testNode(1)
-const entry = node.seal(recordOf(node))
+const entry = node.seal(makeRecord(node))
 
 const ownAt = (incarnation: number): OwnNodeState => ({
   entry,

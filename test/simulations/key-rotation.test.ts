@@ -16,7 +16,7 @@ import {
   type Scenario,
 } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
-import { clusterKeyOf, type KeyChange } from '../../src/wire/cluster-key.ts'
+import { createClusterKey, type KeyChange } from '../../src/wire/cluster-key.ts'
 import { seed as first } from '../seed.ts'
 import { canReach, nodeAsSeenBy, problemCodesOf, restart } from './stories.ts'
 
@@ -59,7 +59,7 @@ function assertFinished(swarm: SimulatedCluster, { key }: KeyChange): void {
   swarm.referee.rest(5_000)
   swarm.settle('rotated')
   for (const host of swarm.running) {
-    assert.deepEqual(host.agent?.view().keyIds, [clusterKeyOf(key).id], host.name)
+    assert.deepEqual(host.agent?.view().keyIds, [createClusterKey(key).id], host.name)
     assert.deepEqual(problemCodesOf(host), [], host.name)
   }
 }
@@ -102,7 +102,7 @@ story(
     assert.equal(
       b.agent?.forTransport.admitsKey(
         disguised.config.self,
-        clusterKeyOf(a.keyFiles?.key ?? '').id,
+        createClusterKey(a.keyFiles?.key ?? '').id,
       ),
       false,
     )

@@ -6,13 +6,13 @@ import { type PackedAddressList, packAddresses } from '../../src/core/ip/address
 import type { Pool } from '../../src/core/ip/pool.ts'
 import { pathTestMessageKinds } from '../../src/core/paths/probe.ts'
 import {
+  createTombstoneFor,
   type EntryBody,
   type NodeFailureState,
   type NodeRecord,
   recordLimits,
   type SubnetClaim,
   type Tombstone,
-  tombstoneOf,
   versionNumberLimits,
 } from '../../src/core/records/record.ts'
 import { type SyncMessage, syncLimits, type VersionStamp } from '../../src/core/sync-message.ts'
@@ -184,7 +184,7 @@ export const anyTombstoneBy = (author: Tombstone['author']): fc.Arbitrary<Tombst
       return anyRecordBy(writer.id)
         .map((record) => writer.seal(record))
         .filter(({ envelope }) => envelope.length <= recordLimits.recordBytes)
-        .map((ended) => tombstoneOf(ended, { reason, author }))
+        .map((ended) => createTombstoneFor(ended, { reason, author }))
     }),
   )
 

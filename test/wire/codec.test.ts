@@ -26,12 +26,12 @@ import { deriveWireguardKey } from '../../src/wire/wireguard-key.ts'
 import { anyEntry } from '../core/arbitraries.ts'
 import {
   addressOf,
+  makeRecord,
+  makeTombstone,
   type NodeFixture,
   nodesInIdOrder,
   prefixOf,
-  recordOf,
   testNode,
-  tombstoneOf,
 } from '../core/fixtures.ts'
 import { fc } from '../seed.ts'
 import { anyEntryBodyBy, anyNode, anySyncMessage } from './arbitraries.ts'
@@ -80,7 +80,7 @@ describe('an entry', () => {
     const many = <T>(count: number, item: (index: number) => T) =>
       Array.from({ length: count }, (_, index) => item(index))
     const most = versionNumberLimits.version
-    const record = recordOf(author, {
+    const record = makeRecord(author, {
       name: 'n'.repeat(recordLimits.nameLength),
       software: 's'.repeat(recordLimits.nameLength),
       addresses: many(
@@ -116,16 +116,16 @@ describe('an entry', () => {
       },
     })
     assert.equal(codeOf(author.seal(record).envelope), 'ok')
-    assert.equal(codeOf(stranger.seal(tombstoneOf(record, stranger.id)).envelope), 'ok')
+    assert.equal(codeOf(stranger.seal(makeTombstone(record, stranger.id)).envelope), 'ok')
   })
 
   it('has the same bytes whenever one key seals one body', () => {
-    const record = recordOf(author)
+    const record = makeRecord(author)
     assert.deepEqual(author.seal(record), author.seal({ ...record }))
   })
 
   it('keeps no reference to the bytes that it was read from', () => {
-    const { envelope, hash } = author.seal(recordOf(author))
+    const { envelope, hash } = author.seal(makeRecord(author))
     const received = new Uint8Array(envelope)
     const decoded = decodeEntry(received)
     received.fill(0)
@@ -135,10 +135,10 @@ describe('an entry', () => {
   })
 
   it('keeps the fields of a newer version, byte for byte', () => {
-    const envelope = altered(recordOf(author), { protocol: 2, weather: { wind: [1, 'NW'] } })
+    const envelope = altered(makeRecord(author), { protocol: 2, weather: { wind: [1, 'NW'] } })
     const decoded = decodeEntry(envelope)
     assert.ok(decoded.ok)
-    assert.deepEqual(decoded.value.body, recordOf(author))
+    assert.deepEqual(decoded.value.body, makeRecord(author))
     assert.deepEqual(decoded.value.envelope, envelope)
     const carried = decodeEntryWithTtl(packEntryWithTtl({ entry: decoded.value, remainMs: 5 }))
     assert.deepEqual(carried?.entry.envelope, envelope)
@@ -147,7 +147,7 @@ describe('an entry', () => {
   it('is accepted with an extension that is too long or no text, which then counts as absent', () => {
     const field = { name: 'names', bytesMax: 100 }
     const read = (names: unknown) => {
-      const decoded = decodeEntry(altered(recordOf(author), { names }))
+      const decoded = decodeEntry(altered(makeRecord(author), { names }))
       assert.ok(decoded.ok)
       return legacyListTextOf(recordOfEntry(decoded.value), field)
     }
@@ -157,7 +157,7 @@ describe('an entry', () => {
 
   it('reads a bounded number of extensions', () => {
     const many = Array.from({ length: 1_000 }, (_, at) => [`x${at}`, ''])
-    const decoded = decodeEntry(altered(recordOf(author), Object.fromEntries(many)))
+    const decoded = decodeEntry(altered(makeRecord(author), Object.fromEntries(many)))
     assert.deepEqual(
       decoded.ok && recordOfEntry(decoded.value)?.extensions,
       many.slice(0, recordLimits.extensions),
@@ -166,17 +166,17 @@ describe('an entry', () => {
 
   it('keeps what a newer version appends to a claim', () => {
     const claims = [['172.16.4.0/22', 0, true, false, 1_000, 'more', 7]]
-    const decoded = decodeEntry(altered(recordOf(author), { claims }))
+    const decoded = decodeEntry(altered(makeRecord(author), { claims }))
     assert.ok(decoded.ok && decoded.value.body.kind === 'record')
     assert.equal(decoded.value.body.claims[0]?.prefix.text, '172.16.4.0/22')
   })
 
   it('of an unknown kind is unsupported, which is no fault of its sender', () => {
-    assert.equal(codeOf(altered(recordOf(author), { kind: 'weather' })), 'unsupported')
+    assert.equal(codeOf(altered(makeRecord(author), { kind: 'weather' })), 'unsupported')
   })
 
   it("belongs to its key's node, even if its record names another origin", () => {
-    const decoded = decodeEntry(altered(recordOf(author), { origin: stranger.id }))
+    const decoded = decodeEntry(altered(makeRecord(author), { origin: stranger.id }))
     assert.ok(decoded.ok)
     assert.equal(decoded.value.body.origin, author.id)
   })
@@ -184,14 +184,14 @@ describe('an entry', () => {
 
 describe('a decoder', () => {
   it('refuses entries signed by another key', () => {
-    const payload = encodeEntryBody(recordOf(author))
-    const { signature } = unpacked(stranger.seal(recordOf(stranger)).envelope)
+    const payload = encodeEntryBody(makeRecord(author))
+    const { signature } = unpacked(stranger.seal(makeRecord(stranger)).envelope)
     const { publicKey } = author.keys
     assert.equal(codeOf(encodeEnvelope({ payload, publicKey, signature })), 'forged')
   })
 
   it('refuses an entry with any changed byte', () => {
-    const { envelope } = author.seal(recordOf(author))
+    const { envelope } = author.seal(makeRecord(author))
     for (let at = 0; at < envelope.length; at += 1) {
       const changed = new Uint8Array(envelope)
       changed[at] = (changed[at] ?? 0) ^ 1
@@ -201,7 +201,7 @@ describe('a decoder', () => {
 
   it('verifies an entry once, and never confuses a different one with it', () => {
     const verified = new VerifiedEntryCache()
-    const { envelope } = author.seal(recordOf(author))
+    const { envelope } = author.seal(makeRecord(author))
     const first = decodeEntry(envelope, verified)
     const again = decodeEntry(new Uint8Array(envelope), verified)
     assert.ok(first.ok && again.ok && again.value === first.value)
@@ -213,7 +213,7 @@ describe('a decoder', () => {
   })
 
   it('refuses the same signed payload in another encoding, because it would compete with itself', () => {
-    const { envelope } = author.seal(recordOf(author))
+    const { envelope } = author.seal(makeRecord(author))
     const { payload, publicKey, signature } = unpacked(envelope)
     assert.equal(codeOf(packr.pack([payload, publicKey, signature])), 'ok')
     assert.equal(codeOf(packr.pack([payload, publicKey, signature, 1])), 'malformed')
@@ -223,7 +223,7 @@ describe('a decoder', () => {
   })
 
   it('refuses a leave of another node', () => {
-    const leave = tombstoneOf(recordOf(stranger))
+    const leave = makeTombstone(makeRecord(stranger))
     assert.equal(codeOf(signedEnvelope(author, encodeEntryBody(leave))), 'malformed')
     assert.equal(codeOf(signedEnvelope(stranger, encodeEntryBody(leave))), 'ok')
     const eviction = { ...leave, reason: 'evicted' as const }
@@ -231,19 +231,19 @@ describe('a decoder', () => {
   })
 
   it('refuses a tombstone whose record its node did not sign', () => {
-    const record = recordOf(stranger)
+    const record = makeRecord(stranger)
     const { payload, publicKey } = unpacked(stranger.seal(record).envelope)
     const envelope = encodeEnvelope({ payload, publicKey, signature: new Uint8Array(64) })
     const ended = { body: record, envelope, hash: '' }
-    const forgery = { ...tombstoneOf(record, author.id), ended }
+    const forgery = { ...makeTombstone(record, author.id), ended }
     assert.equal(codeOf(signedEnvelope(author, encodeEntryBody(forgery))), 'forged')
-    const nested = { ...forgery, ended: { ...author.seal(tombstoneOf(record)), body: record } }
+    const nested = { ...forgery, ended: { ...author.seal(makeTombstone(record)), body: record } }
     assert.equal(codeOf(signedEnvelope(author, encodeEntryBody(nested))), 'malformed')
   })
 
   it('refuses entries that are too long', () => {
     const addresses = Array.from({ length: recordLimits.addresses }, () => longestAddress)
-    const longest = recordOf(author, { addresses, name: 'n'.repeat(recordLimits.nameLength) })
+    const longest = makeRecord(author, { addresses, name: 'n'.repeat(recordLimits.nameLength) })
     assert.equal(codeOf(author.seal(longest).envelope), 'ok')
     for (const more of [
       { name: 'n'.repeat(recordLimits.nameLength + 1) },
@@ -252,10 +252,10 @@ describe('a decoder', () => {
       { extras: Array.from({ length: recordLimits.extras + 1 }, () => prefixOf('10.0.0.0/8')) },
       { nextHops: [author.nextHop, stranger.nextHop] },
     ]) {
-      assert.equal(codeOf(author.seal(recordOf(author, more)).envelope), 'malformed')
+      assert.equal(codeOf(author.seal(makeRecord(author, more)).envelope), 'malformed')
     }
     assert.equal(
-      codeOf(altered(recordOf(author), { padding: 'x'.repeat(recordLimits.recordBytes) })),
+      codeOf(altered(makeRecord(author), { padding: 'x'.repeat(recordLimits.recordBytes) })),
       'malformed',
     )
   })
@@ -272,10 +272,10 @@ describe('a decoder', () => {
       '\u2028',
     ]) {
       for (const field of ['name', 'software', 'cluster']) {
-        assert.equal(codeOf(altered(recordOf(author), { [field]: name })), 'malformed', field)
+        assert.equal(codeOf(altered(makeRecord(author), { [field]: name })), 'malformed', field)
       }
     }
-    assert.equal(codeOf(altered(recordOf(author), { name: 'Hôte 7 (東京)' })), 'ok')
+    assert.equal(codeOf(altered(makeRecord(author), { name: 'Hôte 7 (東京)' })), 'ok')
   })
 
   it('refuses addresses other than one spelling of address and port', () => {
@@ -297,23 +297,23 @@ describe('a decoder', () => {
       '/ip4/10.0.1.1/tcp/1/',
     ]) {
       assert.equal(
-        codeOf(altered(recordOf(author), { addresses: [address] })),
+        codeOf(altered(makeRecord(author), { addresses: [address] })),
         'malformed',
         address,
       )
     }
     for (const address of ['/ip4/10.0.1.1/tcp/1', '/ip6/fd00::1/tcp/65535'])
-      assert.equal(codeOf(altered(recordOf(author), { addresses: [address] })), 'ok', address)
+      assert.equal(codeOf(altered(makeRecord(author), { addresses: [address] })), 'ok', address)
   })
 
   it('remembers no author before its signature is checked', () => {
     const verified = new VerifiedEntryCache()
     const { publicKey } = author.keys
-    const { payload } = decodeEnvelope(author.seal(recordOf(author)).envelope)
+    const { payload } = decodeEnvelope(author.seal(makeRecord(author)).envelope)
     const forgery = encodeEnvelope({ payload, publicKey, signature: new Uint8Array(64) })
     assert.equal(decodeEntry(forgery, verified).ok, false)
     assert.notEqual(verified.author(publicKey), verified.author(publicKey))
-    assert.equal(decodeEntry(author.seal(recordOf(author)).envelope, verified).ok, true)
+    assert.equal(decodeEntry(author.seal(makeRecord(author)).envelope, verified).ok, true)
     assert.equal(verified.author(publicKey), verified.author(publicKey))
   })
 
@@ -327,7 +327,7 @@ describe('a decoder', () => {
       },
       noteForgery: () => void reported.push('forged'),
     })
-    const { envelope } = author.seal(recordOf(author))
+    const { envelope } = author.seal(makeRecord(author))
     const { payload } = decodeEnvelope(envelope)
     const { publicKey } = author.keys
     const forgery = encodeEnvelope({ payload, publicKey, signature: new Uint8Array(64) })
@@ -342,7 +342,7 @@ describe('a decoder', () => {
 
   it('refuses every field of the wrong type', () => {
     const strange = [undefined, null, -1, 1.5, 2 ** 60, 2n ** 63n, '', 'x', [], {}, [null], NaN]
-    for (const body of [recordOf(author), tombstoneOf(recordOf(author))]) {
+    for (const body of [makeRecord(author), makeTombstone(makeRecord(author))]) {
       for (const field of Object.keys(fieldsOf(body))) {
         for (const value of strange) {
           const decoded = decodeEntry(altered(body, { [field]: value }))
@@ -369,7 +369,7 @@ describe('a decoder', () => {
       { exclusions: ['172.16.0.1/16'] },
       { draining: 0 },
     ]) {
-      assert.equal(codeOf(altered(recordOf(author), wrong)), 'malformed', JSON.stringify(wrong))
+      assert.equal(codeOf(altered(makeRecord(author), wrong)), 'malformed', JSON.stringify(wrong))
     }
   })
 
@@ -377,7 +377,7 @@ describe('a decoder', () => {
     const extended = new Packr({ useRecords: false, structuredClone: true, moreTypes: true })
     for (const value of [new Date(), new Set(['a']), new Map(), /x/, new Error('x')]) {
       assert.notEqual(codeOf(signedEnvelope(author, extended.pack(value))), 'ok')
-      const fields = { ...fieldsOf(recordOf(author)), name: value }
+      const fields = { ...fieldsOf(makeRecord(author)), name: value }
       assert.equal(codeOf(signedEnvelope(author, extended.pack(fields))), 'malformed')
       assert.ok(!decodeMessage(extended.pack(value)).ok)
       assert.ok(!decodeMessage(extended.pack(['probe', value])).ok)
@@ -463,8 +463,8 @@ describe('a message', () => {
   })
 
   it('continues without the entries that it cannot read', () => {
-    const good = author.seal(recordOf(author))
-    const newer = altered(recordOf(stranger), { kind: 'weather' }, stranger)
+    const good = author.seal(makeRecord(author))
+    const newer = altered(makeRecord(stranger), { kind: 'weather' }, stranger)
     const forged = new Uint8Array(good.envelope)
     forged[forged.length - 1] = (forged[forged.length - 1] ?? 0) ^ 1
     const packed = packr.pack([

@@ -23,8 +23,8 @@ import {
   certificateContentFor,
   certificateFor,
   certificateFromToken,
+  makeRevocation,
   operatorKeyPair,
-  revocationOf,
   testJoinToken,
   untrustedOperatorKeyPair,
   verifyTestCredential,
@@ -183,14 +183,14 @@ describe('the reader of certificates, revocations and tokens', () => {
   })
 
   it('distinguishes a revocation from a certificate', () => {
-    const credential = verifyTestCredential(revocationOf(a, 7))
+    const credential = verifyTestCredential(makeRevocation(a, 7))
     assert.ok(typeof credential === 'object' && credential.kind === 'revocation')
     assert.deepEqual(
       [credential.subject, credential.serial, credential.cluster],
       [a.id, 7, testClusterName],
     )
     assert.equal(
-      verifyTestCredential(revocationOf(a, 7, untrustedOperatorKeyPair)),
+      verifyTestCredential(makeRevocation(a, 7, untrustedOperatorKeyPair)),
       'foreign-operator',
     )
   })
@@ -265,7 +265,7 @@ describe('a join token', () => {
 
 describe('the text form', () => {
   it('of certificates, tokens and keys is read as it was written', () => {
-    const credentials = [certificateFor(a), revocationOf(a)]
+    const credentials = [certificateFor(a), makeRevocation(a)]
     const written = ['# for people', ...credentials.map(formatCredential), ''].join('\n')
     assert.deepEqual(parseCredentials(written), credentials)
     assert.equal(parseCredentials(`${written}\nsomething else`), undefined)

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { type HealthReport, healthReportLimits } from '../../src/core/health.ts'
 import { decodeEnvelope, encodeEnvelope } from '../../src/wire/body.ts'
 import { healthCodec } from '../../src/wire/health.ts'
-import { recordOf, testNode } from '../core/fixtures.ts'
+import { makeRecord, testNode } from '../core/fixtures.ts'
 import { catalogue } from '../product.ts'
 
 const author = testNode(1)
@@ -48,6 +48,6 @@ test("a relay can neither change a report nor write one in another node's name",
 })
 
 test('a signed record and random bytes are no reports', () => {
-  assert.equal(open(author.seal(recordOf(author)).envelope), undefined)
+  assert.equal(open(author.seal(makeRecord(author)).envelope), undefined)
   assert.equal(open(new Uint8Array([0x93, 1, 2])), undefined)
 })

@@ -11,7 +11,7 @@ import {
   SignerIdentity,
   verifySignature,
 } from '../../src/wire/signature.ts'
-import { recordOf, testNode } from '../core/fixtures.ts'
+import { makeRecord, testNode } from '../core/fixtures.ts'
 import { fc } from '../seed.ts'
 
 const seed = fc.uint8Array({ minLength: 32, maxLength: 32 })
@@ -47,7 +47,7 @@ describe('a key pair from a seed', () => {
 
   it('seals with a signature that libp2p accepts', async () => {
     const node = testNode(1)
-    const record = recordOf(node)
+    const record = makeRecord(node)
     const { envelope } = createEntrySigner(node.keys)(record)
     const theirs = await generateKeyPairFromSeed('Ed25519', node.keys.seed)
     const payload = encodeEntryBody(record)

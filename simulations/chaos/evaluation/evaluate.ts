@@ -2,7 +2,7 @@
 
 import type { Millis } from '../../../src/core/step/rng.ts'
 import { features } from '../../../src/features/features.ts'
-import { catalogueOf } from '../../../src/messages/catalogue.ts'
+import { buildMessageCatalogue } from '../../../src/messages/catalogue.ts'
 import { type FaultName, faultDefinitionOf, minRecoveryTimeLimitMs } from '../plan/catalogue.ts'
 import type { ChaosSchedule, ScheduledFault } from '../plan/schedule.ts'
 import { type InjectedFault, maxExcusedEchoLosses } from './excuse.ts'
@@ -12,7 +12,7 @@ import type { ChaosLogLine } from './record.ts'
 import { checkInvariants, checkPlaintextLeaks } from './safety.ts'
 import type { ChaosViolation } from './violation.ts'
 
-const { messages } = catalogueOf(features)
+const { messages } = buildMessageCatalogue(features)
 
 export interface ChaosResult {
   readonly violations: readonly ChaosViolation[]

@@ -14,13 +14,13 @@ export interface FaultTargets {
 }
 
 /** Repairs the fault, and resolves with evidence that it had an effect. */
-export type RepairFault = () => Promise<FaultEffectEvidence>
+export type FaultRepairFunction = () => Promise<FaultEffectEvidence>
 
 /**
  * Injects a fault, and resolves with its repair function once any immediate effect is visible. Rejects with `FaultNotApplicable` if
  * the fault cannot apply.
  */
-export type FaultInjector = (victims: FaultTargets) => Promise<RepairFault>
+export type FaultInjector = (victims: FaultTargets) => Promise<FaultRepairFunction>
 
 /**
  * The time limit for a fault's effect to become visible. It allows for Docker's delay before restarting a container,

@@ -9,7 +9,7 @@ import type { ChaosHost } from '../chaos-host.ts'
 import { addNftCounters } from '../counters.ts'
 import { areSeparatedByRingPartition } from '../plan/ring.ts'
 import type { ChaosCluster } from '../site.ts'
-import type { FaultInjector, RepairFault } from './fault.ts'
+import type { FaultInjector, FaultRepairFunction } from './fault.ts'
 
 const flapMs = 1_000
 const stepMs = 300
@@ -40,7 +40,7 @@ export const partitionIntoRing: FaultInjector = async ({ site, fault, hosts }) =
 /** Disconnects the hosts one by one, then reconnects them in reverse order. */
 export const disconnectHostsInSequence: FaultInjector = async ({ site, fault, hosts }) => {
   const each = Math.max(stepMs, fault.forMs / (2 * hosts.length))
-  const fixes: RepairFault[] = []
+  const fixes: FaultRepairFunction[] = []
   let isOver = false
   let count = 0
   const swizzling = (async () => {
@@ -193,7 +193,7 @@ export async function dropFrames(
   site: ChaosCluster,
   id: number | string,
   rules: readonly string[],
-): Promise<RepairFault> {
+): Promise<FaultRepairFunction> {
   const chain = { table: `bridge chaos${id}`, hook: 'forward priority 0' }
   const counters = await addNftCounters(site.daemonNamespace, chain, rules)
   return async () => ({ what: frames, count: await counters.remove() })

@@ -208,7 +208,7 @@ function hitBy(
   }
 }
 
-export const faultsOf = ({ rounds }: ChaosSchedule): readonly ScheduledFault[] =>
+export const allScheduledFaults = ({ rounds }: ChaosSchedule): readonly ScheduledFault[] =>
   rounds.flatMap(({ faults }) => faults)
 
 export const formatFault = ({ id, name, hosts }: ScheduledFault): string =>
@@ -219,7 +219,7 @@ export function scheduleShrinkSteps(schedule: ChaosSchedule): ShrinkStep<ChaosSc
   const rounds = schedule.rounds.map(({ faults }) => faults.map(({ id }) => id))
   return [...rounds, ...rounds.flat().map((id) => [id])].map((ids) => (each) => {
     const fewer = filterSchedule(each, ({ id }) => !ids.includes(id))
-    const { length } = faultsOf(fewer)
-    return length > 0 && length < faultsOf(each).length ? fewer : undefined
+    const { length } = allScheduledFaults(fewer)
+    return length > 0 && length < allScheduledFaults(each).length ? fewer : undefined
   })
 }

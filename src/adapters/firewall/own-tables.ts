@@ -8,7 +8,7 @@ export interface FeatureWithNftTables {
   readonly tables?: readonly NftTableDefinition[]
 }
 
-export const ownTablesOf = (
+export const listOwnNftTables = (
   features: readonly FeatureWithNftTables[],
 ): readonly NftTableDefinition[] => [
   ...baseNftTables,

@@ -4,7 +4,7 @@ import type { MessageStream, SecuredConnection } from '@libp2p/interface'
 import { lpStream } from '@libp2p/utils'
 import { credentialLimits } from '../../core/admission/credential.ts'
 import type { NodeId } from '../../core/records/record.ts'
-import { asConnection } from './internals/connection.ts'
+import { toMultiaddrConnection } from './internals/connection.ts'
 import type { Encrypter } from './internals/own-identity.ts'
 import { formatRemoteAddress } from './remote-address.ts'
 
@@ -93,7 +93,8 @@ function prover(
   }
 }
 
-const addressBelow = (below: MessageStream): string => formatRemoteAddress(asConnection(below))
+const addressBelow = (below: MessageStream): string =>
+  formatRemoteAddress(toMultiaddrConnection(below))
 
 /** Makes an untrusted string safe to print. */
 const plain = (text: string): string => text.replace(/[^ -~]/g, '?').slice(0, 200)

@@ -9,7 +9,7 @@ import { AbstractMultiaddrConnection, byteStream, type SendResult } from '@libp2
 import type { Multiaddr } from '@multiformats/multiaddr'
 import QuickLRU from 'quick-lru'
 import xsalsa20, { type Xor } from 'xsalsa20'
-import { asConnection, socketOf } from './internals/connection.ts'
+import { socketOf, toMultiaddrConnection } from './internals/connection.ts'
 
 const nonceBytes = 24
 /**
@@ -52,7 +52,7 @@ export function clusterKeyProtector(
   const offers = new QuickLRU<string, Uint8Array>({ maxSize: 4_096, maxAge: offerMs })
   return () => ({
     async protect(connection, options) {
-      const whole = asConnection(connection)
+      const whole = toMultiaddrConnection(connection)
       const keys = currentKeys()
       if (connection.direction === 'inbound')
         return keys.length > 0 ? accept(whole, keys, watcher, options) : whole

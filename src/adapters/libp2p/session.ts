@@ -9,7 +9,7 @@ import type { WantedPeer } from '../../core/effect.ts'
 import type { Address } from '../../core/ip/address.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import type { Transport, TransportEvent } from '../../ports/transport.ts'
-import { clusterKeyOf } from '../../wire/cluster-key.ts'
+import { createClusterKey } from '../../wire/cluster-key.ts'
 import { VerifiedEntryCache } from '../../wire/verified.ts'
 import { PeerRateLimiters } from './accounts.ts'
 import { callPeer, type PeerRpcServer, rpcStreamsMax } from './calls.ts'
@@ -94,7 +94,7 @@ export async function openTransportSession(
   const isKeyAdmitted = (peer: PeerId, connection: MultiaddrConnection): boolean => {
     const id = peer.toString() as NodeId
     const key = keysUsed.get(connection)
-    const keyId = key ? clusterKeyOf(Buffer.from(key).toString('hex')).id : ''
+    const keyId = key ? createClusterKey(Buffer.from(key).toString('hex')).id : ''
     if (setting.admitsKey?.(id, keyId) === false) return false
     if (key) keyIds.set(id, keyId)
     return true

@@ -20,7 +20,7 @@ import { BridgePortTracker } from './bridge-ports.ts'
 import { DryRunLinkEditor } from './dry-run-editor.ts'
 import { ensureForwardingEnabled } from './forwarding.ts'
 import { AddressInterner, toLinkSummary } from './interner.ts'
-import { hostAddressOf, type NetlinkOptions } from './kernel.ts'
+import { type NetlinkOptions, toHostAddress } from './kernel.ts'
 import { KernelReader } from './reader.ts'
 import { RouteScopeFilter, serializeKernelScope } from './scope.ts'
 import { RequestSocket } from './socket.ts'
@@ -77,7 +77,7 @@ export class DryRunKernel implements Kernel {
     return {
       routes: [...routes.filter(stays), ...this.#routes.values()],
       links: (await this.#editor.links()).map(toLinkSummary),
-      addresses: (await this.#editor.addresses()).map(hostAddressOf),
+      addresses: (await this.#editor.addresses()).map(toHostAddress),
     }
   }
 

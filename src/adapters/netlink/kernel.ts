@@ -17,7 +17,7 @@ import { BridgeConfigurator } from './bridge.ts'
 import { BridgePortTracker } from './bridge-ports.ts'
 import { ensureForwardingEnabled } from './forwarding.ts'
 import { AddressInterner, toLinkSummary } from './interner.ts'
-import { KnownLinks } from './known-links.ts'
+import { KernelLinkCache } from './known-links.ts'
 import { createLinkEditor, type LinkEditor } from './link-editor.ts'
 import { KernelMonitor, nativeMonitorPath } from './monitor.ts'
 import type { NotificationBatch } from './monitor-queue.ts'
@@ -67,7 +67,7 @@ export class NetlinkKernel implements Kernel {
   readonly #monitor: KernelMonitor
   readonly #turns = new KernelAccessQueue()
   readonly #ledger = new OwnRouteWriteLog()
-  readonly #links = new KnownLinks()
+  readonly #links = new KernelLinkCache()
   /**
    * Other programs' routes that we have just started to watch. They must be read again, because they may have changed
    * before the watch began.
@@ -122,7 +122,7 @@ export class NetlinkKernel implements Kernel {
     return this.#monitor.start()
   }
 
-  readonly knownLinks = (): KnownLinks['all'] => this.#links.all
+  readonly knownLinks = (): KernelLinkCache['all'] => this.#links.all
 
   dump: Kernel['dump'] = () => {
     return this.#turns.take(async () => {
@@ -130,7 +130,7 @@ export class NetlinkKernel implements Kernel {
       const links = await this.#reader.links()
       this.#ports.read(links)
       this.#links.read(links)
-      const addresses = (await this.#reader.addresses()).map(hostAddressOf)
+      const addresses = (await this.#reader.addresses()).map(toHostAddress)
       return { routes, links: links.map(toLinkSummary), addresses }
     })
   }
@@ -314,7 +314,7 @@ const goneSince = (key: RouteKey): KernelChange => ({
   route: { ...key, target: { type: 'other', ifindex: undefined, text: '' }, owned: false },
 })
 
-export const hostAddressOf = ({ ifindex, address, length, owned }: KernelAddress): HostAddress =>
+export const toHostAddress = ({ ifindex, address, length, owned }: KernelAddress): HostAddress =>
   owned ? { ifindex, address, length, owned } : { ifindex, address, length }
 
 /**

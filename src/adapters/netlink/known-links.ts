@@ -5,7 +5,7 @@
 
 import type { LinkDetails } from '../../ports/links.ts'
 
-export class KnownLinks {
+export class KernelLinkCache {
   #byIndex: Map<number, LinkDetails> | undefined
 
   get all(): LinkDetails[] | undefined {

@@ -6,10 +6,10 @@
 import type { Lease, LeaseDetails } from '../../core/addresses/lease.ts'
 import { type DnsNames, nomadJobDnsNames, toDnsNames } from '../../core/addresses/naming.ts'
 import {
+  createWorkload,
   nomadWorkload,
   parseComposeName,
   type Workload,
-  workloadOf,
 } from '../../core/addresses/workload.ts'
 import { isEqual } from '../../core/step/equal.ts'
 import { parseObjectOrEmpty } from '../../wire/files/foreign-json.ts'
@@ -88,5 +88,5 @@ function jobOf({ name, naming, attachment: { ifname } }: Lease): Workload | unde
 
 function containerOf({ names: [name = '', ...others], project }: DnsNames): Workload {
   const aliases = others.map((each) => (project ? each.slice(0, -project.length - 1) : each))
-  return workloadOf({ name, aliases, project, ...(project && parseComposeName(name, aliases)) })
+  return createWorkload({ name, aliases, project, ...(project && parseComposeName(name, aliases)) })
 }

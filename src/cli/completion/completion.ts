@@ -1,14 +1,14 @@
 /** Implements `starling completion`, which prints a shell's completion script. */
 
 import { settingsSchemaOf } from '../../config/schema.ts'
-import { catalogueOf } from '../../messages/catalogue.ts'
+import { buildMessageCatalogue } from '../../messages/catalogue.ts'
 import type { CommandRegistrationContext } from '../command-runner.ts'
 import { allMessageCodes } from '../help.ts'
 import { exitCode } from '../session.ts'
 import { addSettingsHelp } from '../settings-help.ts'
 import { bashScript } from './bash.ts'
 import { fishScript } from './fish.ts'
-import { grammarOf } from './grammar.ts'
+import { buildCompletionGrammar } from './grammar.ts'
 import { zshScript } from './zsh.ts'
 
 const scripts = { bash: bashScript, zsh: zshScript, fish: fishScript } as const
@@ -26,5 +26,7 @@ export function completionScript(
   shell: Shell,
 ): string {
   addSettingsHelp(program, settingsSchemaOf(features))
-  return scripts[shell](grammarOf(program, allMessageCodes(catalogueOf(features))))
+  return scripts[shell](
+    buildCompletionGrammar(program, allMessageCodes(buildMessageCatalogue(features))),
+  )
 }

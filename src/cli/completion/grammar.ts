@@ -34,7 +34,10 @@ export interface CommandGrammar {
  * Derives the completion grammar from the command tree. `topics` lists the arguments of `starling help` other than
  * command names.
  */
-export function grammarOf(program: Command, topics: readonly string[]): CommandGrammar {
+export function buildCompletionGrammar(
+  program: Command,
+  topics: readonly string[],
+): CommandGrammar {
   const commands = program.commands.filter(isVisibleCommand).map((each) => each.name())
   return stepOf(program, [], new Map([['help', oneOf([...commands, ...topics])]]))
 }

@@ -13,12 +13,12 @@ import {
 } from '../../core/ip/address.ts'
 import { containsAddress, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
 
-export type Anonymize = (text: string) => string
+export type Anonymizer = (text: string) => string
 
 export function createAnonymizer(
   names: readonly { readonly name: string; readonly kind: string }[],
   key: Uint8Array,
-): Anonymize {
+): Anonymizer {
   const labels = new Labels()
   for (const { name, kind } of names) labels.learn(name, kind)
   const mapped = prefixPreserving(key)

@@ -17,7 +17,7 @@ import { errorCodeOf } from '../../ports/errors.ts'
 import type * as api from '../../wire/proto/starling.ts'
 import { queryTimeoutMs } from '../session.ts'
 import { formatEventAsJson } from '../watch.ts'
-import { type Anonymize, createAnonymizer } from './anonymize.ts'
+import { type Anonymizer, createAnonymizer } from './anonymize.ts'
 import type { CheckVerdict, DoctorFacts, GatewayProbe, ReportLine } from './check.ts'
 import { collectSensitiveNames } from './names.ts'
 import { formatReport } from './report.ts'
@@ -114,7 +114,7 @@ interface Contents {
   readonly lines: Record<string, readonly unknown[]>
 }
 
-function entriesOf({ objects, texts, lines }: Contents, clean: Anonymize): TarFileInput[] {
+function entriesOf({ objects, texts, lines }: Contents, clean: Anonymizer): TarFileInput[] {
   const entry = (name: string, data: string) => ({ name: `${folder}/${name}`, data })
   return [
     ...Object.entries(objects).map(([name, value]) =>
@@ -133,7 +133,7 @@ const folder = 'starling-doctor'
  * Applies `clean` to every string in a JSON value. Keys are left alone, except for sysctl paths, which contain
  * interface names.
  */
-function cleaned(value: unknown, clean: Anonymize): unknown {
+function cleaned(value: unknown, clean: Anonymizer): unknown {
   if (typeof value === 'string') return clean(value)
   if (Array.isArray(value)) return value.map((each) => cleaned(each, clean))
   if (typeof value !== 'object' || value === null) return value

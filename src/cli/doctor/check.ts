@@ -50,11 +50,11 @@ export interface DoctorCheck<Known extends DoctorFacts = DoctorFacts> {
 }
 
 /**
- * A feature's additions to `starling doctor`. Its checks receive the common facts, merged with the result of `gather`.
+ * A feature's additions to `starling doctor`. Its checks receive the common facts, merged with the result of `gatherFeatureFacts`.
  */
 export interface FeatureChecks {
   readonly checks?: readonly DoctorCheck[]
-  gather?(facts: DoctorFacts): Promise<object>
+  gatherFeatureFacts?(facts: DoctorFacts): Promise<object>
   requiredModules?(setup: DoctorSettings): readonly ModuleRequirement[]
 }
 

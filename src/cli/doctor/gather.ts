@@ -20,7 +20,7 @@ import {
   readNetworkManagerFacts,
 } from '../../adapters/doctor/services.ts'
 import { measureFsync, readStateDirectorySpace } from '../../adapters/doctor/state-directory.ts'
-import { ownTablesOf } from '../../adapters/firewall/own-tables.ts'
+import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
 import {
   mapConcurrently,
   probeTcp,
@@ -86,7 +86,7 @@ export async function gatherFacts(
   const forwarding = await evaluateForwardChains(
     iptables,
     { ...setup, uplink },
-    ownTablesOf(features),
+    listOwnNftTables(features),
   )
   const facts: DoctorFacts = {
     setup,
@@ -109,14 +109,15 @@ export async function gatherFacts(
     iptables,
     forwarding,
     seeds,
-    unlimited: await findOpenRouterIpFamilies(ownTablesOf(features)),
+    unlimited: await findOpenRouterIpFamilies(listOwnNftTables(features)),
     reachability:
       answering && typeof reachability === 'object'
         ? await crossCheckWithAgentProbes(reachability, answering, () => askAgent(socket, features))
         : undefined,
     unprobed: typeof reachability === 'string' ? reachability : undefined,
   }
-  for (const { gather } of featureChecks) Object.assign(facts, await gather?.(facts))
+  for (const { gatherFeatureFacts } of featureChecks)
+    Object.assign(facts, await gatherFeatureFacts?.(facts))
   return facts
 }
 

@@ -4,7 +4,7 @@
  */
 
 import { findOpenRouterIpFamilies } from '../../adapters/doctor/forwarding.ts'
-import { ownTablesOf } from '../../adapters/firewall/own-tables.ts'
+import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
 import { settingsSchemaOf } from '../../config/schema.ts'
 import { formatShortList } from '../../core/text/listed.ts'
 import { type CliFeatures, loadContainerRuntimes } from '../feature.ts'
@@ -57,11 +57,11 @@ async function takeDown(
   if (installation.hasService && (await isServiceActiveOrEnabled()))
     await steps.perform('service', ['disable', 'starling.service'], disableService)
   for (const each of remains) await each.remove?.(steps)
-  await removeKernelState(installation.config, ownTablesOf(features), steps)
+  await removeKernelState(installation.config, listOwnNftTables(features), steps)
   // On a host without Docker, forwarding is left on because another program may rely on it. Warn if no firewall
   // restricts it.
   const unlimited =
-    steps.all.length > 0 ? await findOpenRouterIpFamilies(ownTablesOf(features)) : []
+    steps.all.length > 0 ? await findOpenRouterIpFamilies(listOwnNftTables(features)) : []
   if (unlimited.length > 0)
     steps.print('firewall', `${openRouterWarning(unlimited)} until its next boot`)
 }

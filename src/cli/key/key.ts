@@ -30,15 +30,15 @@ import { StepReporter } from '../steps.ts'
 import { fetchNodes } from '../up/running-agent.ts'
 import { findKeyFile, type KeyFile, ownNodeId, reloadKey, writeKeyFile } from './key-file.ts'
 
-export interface KeyOptions extends CommonOptions {
+export interface KeyCommandOptions extends CommonOptions {
   readonly dryRun?: true
 }
 
-export interface RotateOptions extends KeyOptions {
+export interface RotateKeyOptions extends KeyCommandOptions {
   readonly without?: readonly string[]
 }
 
-export async function rotateKey(options: RotateOptions): Promise<number> {
+export async function rotateKey(options: RotateKeyOptions): Promise<number> {
   const steps = StepReporter.of(options)
   const change = await withKeyFile(options, async (file) => {
     const { status } = file
@@ -68,7 +68,7 @@ export async function rotateKey(options: RotateOptions): Promise<number> {
   return exitCode.fine
 }
 
-export async function switchKey(word: string, options: KeyOptions): Promise<number> {
+export async function switchKey(word: string, options: KeyCommandOptions): Promise<number> {
   const steps = StepReporter.of(options)
   const change = parseKeyChange(word === '-' ? decodeText(await buffer(process.stdin)) : word)
   if (typeof change === 'string')
@@ -140,7 +140,10 @@ interface KeyState extends KeyFile {
   readonly node: string | undefined
 }
 
-function withKeyFile<T>(options: KeyOptions, use: (state: KeyState) => Promise<T>): Promise<T> {
+function withKeyFile<T>(
+  options: KeyCommandOptions,
+  use: (state: KeyState) => Promise<T>,
+): Promise<T> {
   const { socket, dryRun } = options
   const run = async (): Promise<T> => {
     const file = await findKeyFile(options)

@@ -18,7 +18,7 @@ export interface SettingsChangePlan extends LoadedConfig {
 }
 
 /** Parses the `key=value` and `--unset` arguments. Throws a CommandError if one is invalid. */
-export function parseEdits(
+export function parseSettingEdits(
   schema: SettingsSchema,
   { assignments, unset }: Record<'assignments' | 'unset', readonly string[]>,
 ): SettingEdits {
@@ -56,7 +56,7 @@ function unknownSetting({ keys }: SettingsSchema, name: string): CommandError {
 }
 
 /** Applies the edits in memory and validates the result. Throws a CommandError if it is invalid. */
-export async function planEdits(
+export async function planSettingEdits(
   file: SettingsFile,
   requested: SettingEdits,
 ): Promise<SettingsChangePlan> {

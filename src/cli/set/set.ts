@@ -27,9 +27,9 @@ import {
   restartService,
   serviceRestartCommand,
 } from '../up/service.ts'
-import { parseEdits, planEdits, type SettingsChangePlan } from './plan.ts'
+import { parseSettingEdits, planSettingEdits, type SettingsChangePlan } from './plan.ts'
 
-export interface SetOptions extends CommonOptions {
+export interface SetCommandOptions extends CommonOptions {
   readonly unset?: readonly string[]
   readonly dryRun?: true
   /** How long to wait for the restarted agent, in seconds. */
@@ -38,10 +38,10 @@ export interface SetOptions extends CommonOptions {
 
 export async function changeSettings(
   assignments: readonly string[],
-  options: SetOptions,
+  options: SetCommandOptions,
 ): Promise<number> {
   const steps = StepReporter.of(options)
-  const edits = parseEdits(settingsSchemaOf(options.features), {
+  const edits = parseSettingEdits(settingsSchemaOf(options.features), {
     assignments,
     unset: options.unset ?? [],
   })
@@ -58,11 +58,11 @@ export async function changeSettings(
 
 async function change(
   edits: SettingEdits,
-  options: SetOptions,
+  options: SetCommandOptions,
   steps: StepReporter,
 ): Promise<{ code: number; needsRestart: boolean }> {
   const file = await findSettingsFile(options, [...edits.keys()][0] ?? '')
-  const plan = await planEdits(file, edits)
+  const plan = await planSettingEdits(file, edits)
   await refuseLostSubnets(plan, options.socket)
   const { text } = plan
   const values = [...edits].map(([key, all]) => assignmentText(plan, key, all)).join(', ')

@@ -42,6 +42,6 @@ export async function guessOwnNextHops(config: Config): Promise<string[]> {
 }
 
 /** Whether an interface exists. Falls back to `ip`, because Node does not list altnames. */
-export const hasLink = async (name: string): Promise<boolean> =>
+export const doesInterfaceExist = async (name: string): Promise<boolean> =>
   name in networkInterfaces() ||
   (await readProgramOutput('ip', 'link', 'show', 'dev', name)).isKnown

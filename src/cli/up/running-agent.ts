@@ -7,7 +7,7 @@ import { stringifySetting } from '../../config/config.ts'
 import type { ProblemCode } from '../../core/note.ts'
 import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
 import { summarizeStatus } from '../../messages/status/verdict.ts'
-import { clusterKeyOf } from '../../wire/cluster-key.ts'
+import { createClusterKey } from '../../wire/cluster-key.ts'
 import type { PeerMessage, StatusResponse } from '../../wire/proto/starling.ts'
 import { type CliFeatures, loadFeatureProtos } from '../feature.ts'
 import { CommandError, fetchStatus, queryTimeoutMs } from '../session.ts'
@@ -63,7 +63,7 @@ export function hasDifferentClusterKey(
   { keyIds, uptimeMs }: StatusResponse,
 ): boolean {
   const { clusterKey } = plan.config
-  if (clusterKey && keyIds.length > 0) return keyIds[0] !== clusterKeyOf(clusterKey).id
+  if (clusterKey && keyIds.length > 0) return keyIds[0] !== createClusterKey(clusterKey).id
   return effectiveSettingValues(plan, 'clusterKeyFile').some(
     (file) => statSync(file).mtimeMs > Date.now() - uptimeMs,
   )

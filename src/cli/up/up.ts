@@ -3,7 +3,7 @@
 import { appendFile, mkdir, readFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { findOpenRouterIpFamilies } from '../../adapters/doctor/forwarding.ts'
-import { ownTablesOf } from '../../adapters/firewall/own-tables.ts'
+import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
 import { createFile } from '../../adapters/host/atomic-file.ts'
 import { extractOption } from '../../config/flags.ts'
 import { parseInvitation } from '../../config/invitation.ts'
@@ -19,7 +19,7 @@ import type { CliFeatures } from '../feature.ts'
 import { CommandError, exitCode, parseOutputFlags, printJson } from '../session.ts'
 import { StepReporter } from '../steps.ts'
 import { openRouterAdvice, openRouterWarning } from '../unlimited-forwarding.ts'
-import { guessOwnNextHops, hasLink, readPrefixesUsedByHost } from './host-networks.ts'
+import { doesInterfaceExist, guessOwnNextHops, readPrefixesUsedByHost } from './host-networks.ts'
 import { buildJoinInvitation, replaceDeadSeeds } from './invitation.ts'
 import { commandToChangeSetting, planSettings, type UpCommandPlan } from './plan.ts'
 import {
@@ -126,7 +126,7 @@ async function bringUp(
   if (installs) await installTarball(steps, options.features)
   const isRunning = await isRunningWithPlannedSettings(plan)
   const link = plan.config.interface
-  if (plan.files.size > 0 && link && !(await hasLink(link)))
+  if (plan.files.size > 0 && link && !(await doesInterfaceExist(link)))
     throw new CommandError('usage', `this host has no interface ${link}: ip link lists them`)
   await writeSettings(plan, steps)
   if (service && plan.path && !service[configFileVariable])
@@ -158,7 +158,7 @@ async function bringUp(
   // Wait for the network to come up before setting up the container runtimes. Until the host has reached its cluster,
   // its subnet may still change.
   const status = await awaitPath(plan, { ...options, hasService: service !== undefined }, steps)
-  const unlimited = await findOpenRouterIpFamilies(ownTablesOf(options.features))
+  const unlimited = await findOpenRouterIpFamilies(listOwnNftTables(options.features))
   if (unlimited.length > 0)
     steps.print('firewall', `${openRouterWarning(unlimited)} -> ${openRouterAdvice}`)
   const { nextHops, natAddress } = status

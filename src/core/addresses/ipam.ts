@@ -33,7 +33,7 @@ import {
   leasesAdoptedResult,
   leasesGrantedResult,
   leasesReleasedResult,
-  type PendingReply,
+  type PendingLeaseReply,
   slowDiskErrorResult,
 } from './lease-writes.ts'
 
@@ -394,7 +394,7 @@ export class Ipam {
     else this.#writes.answer(id, waiting.result)
   }
 
-  #release(leases: readonly Lease[], waiting: readonly PendingReply[]): void {
+  #release(leases: readonly Lease[], waiting: readonly PendingLeaseReply[]): void {
     const releasedAtMs = this.#wallMs
     for (const lease of leases) this.#leaseIndex.beginRelease(lease)
     const done = () => {

@@ -12,13 +12,13 @@ import type { Lease, LeaseChange } from './lease.ts'
 /** How long a caller waits for the disk. */
 const writeTimeoutMs = 2_000
 
-export interface PendingReply {
+export interface PendingLeaseReply {
   readonly id: number
   readonly result: CommandResult
 }
 
 interface Work {
-  readonly waiting?: readonly PendingReply[]
+  readonly waiting?: readonly PendingLeaseReply[]
   readonly attachments?: readonly string[]
   /** All leases that the container's interface will have after this write. Undefined if the write grants nothing. */
   readonly holds?: readonly Lease[]
@@ -28,7 +28,7 @@ interface Work {
 
 export interface QueuedLeaseWrite extends Work {
   readonly changes: readonly LeaseChange[]
-  readonly waiting: PendingReply[]
+  readonly waiting: PendingLeaseReply[]
   readonly dueAt: Millis
 }
 
@@ -65,7 +65,7 @@ export class LeaseWriteQueue {
   }
 
   /** Makes a repeated request wait for the write that the original request queued. */
-  join(write: QueuedLeaseWrite, waiting: PendingReply): void {
+  join(write: QueuedLeaseWrite, waiting: PendingLeaseReply): void {
     if (this.isSlow) return this.answer(waiting.id, slowDiskErrorResult)
     write.waiting.push(waiting)
     this.#timer.dueIn(write.dueAt - this.#context.now)

@@ -52,7 +52,7 @@ export type ContainerNotReadyReason =
 export type Label = readonly [key: string, value: string]
 
 /** Builds a `Workload`, omitting empty fields. */
-export const workloadOf = (
+export const createWorkload = (
   facts: { [Key in keyof Workload]?: Workload[Key] | undefined },
 ): Workload => Object.fromEntries(Object.entries(facts).filter(([, value]) => value?.length))
 
@@ -69,7 +69,7 @@ export const starlingLabels = (labels: Iterable<readonly [string, unknown]>): La
 export function nomadWorkload(given: Record<'namespace' | 'job' | 'group', string>): Workload {
   const { namespace, job, group } = given
   const launch = /(?<=.)\/(periodic-\d+|dispatch-(.*-)?\d+-[0-9a-f]{8}(\/periodic-\d+)?)$/
-  return workloadOf({
+  return createWorkload({
     name: job,
     project: job.replace(launch, ''),
     namespace: namespace === 'default' ? '' : namespace,
@@ -89,7 +89,7 @@ export function parseComposeName(
   const [, start = '', separator = ''] = /^(.+)([-_])(?:tmp)?\d+$/.exec(name) ?? []
   const service = aliases.find((alias) => start.endsWith(`${separator}${alias}`))
   return service
-    ? workloadOf({ project: start.slice(0, -service.length - 1).toLowerCase(), service })
+    ? createWorkload({ project: start.slice(0, -service.length - 1).toLowerCase(), service })
     : {}
 }
 

@@ -10,7 +10,7 @@ import type { Prefix } from '../ip/prefix.ts'
 import type { Problem } from '../note.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
-import type { Peers } from '../records/peers.ts'
+import type { ConnectedPeers } from '../records/peers.ts'
 import type { EntryBody, NodeId, NodeRecord } from '../records/record.ts'
 import type { RecordCache } from '../records/record-cache.ts'
 import type { RecordMap } from '../records/record-map.ts'
@@ -37,7 +37,7 @@ const expiresSoonMs = 7 * 24 * 3_600_000
 export interface AdmissionDeps {
   readonly records: RecordMap
   readonly cache: RecordCache
-  readonly peers: Peers
+  readonly peers: ConnectedPeers
   readonly own: OwnRecord
   readonly store: OwnStateStore
   /** Called with the prefixes whose claims must be re-evaluated. */

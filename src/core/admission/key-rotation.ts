@@ -13,7 +13,7 @@
 import type { Problem } from '../note.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
-import type { Peers } from '../records/peers.ts'
+import type { ConnectedPeers } from '../records/peers.ts'
 import { type EntryBody, type NodeId, type NodeRecord, recordLimits } from '../records/record.ts'
 import type { RecordCache } from '../records/record-cache.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
@@ -37,7 +37,7 @@ const lingerMs = 60_000
 export interface KeyRotationDeps {
   readonly records: RecordMap
   readonly cache: RecordCache
-  readonly peers: Peers
+  readonly peers: ConnectedPeers
   readonly own: OwnRecord
   readonly store: OwnStateStore
   /** Schedules a non-urgent publication of this node's record. */

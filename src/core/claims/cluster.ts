@@ -8,7 +8,7 @@ import type { Address } from '../ip/address.ts'
 import { addressesIn } from '../ip/address-list.ts'
 import { isSubnetOfPool } from '../ip/pool.ts'
 import { containsAddress, hostPrefix, type Prefix, prefix as prefixOf } from '../ip/prefix.ts'
-import type { Peers } from '../records/peers.ts'
+import type { ConnectedPeers } from '../records/peers.ts'
 import {
   type Entry,
   hasSameUnderlay,
@@ -54,7 +54,7 @@ export class ClusterState implements AnnouncedPrefixLookups {
   readonly #witnesses = new WitnessReportIndex()
   readonly #context: Context
   readonly #trust: TrustStore
-  readonly #peers: Peers
+  readonly #peers: ConnectedPeers
   readonly #contestTimer: Timer
   /** Prefixes whose holder may have changed since `flush`. */
   readonly #reevaluated = new Map<string, Prefix>()
@@ -67,7 +67,7 @@ export class ClusterState implements AnnouncedPrefixLookups {
     context: Context,
     records: RecordMap,
     trust: TrustStore,
-    peers: Peers,
+    peers: ConnectedPeers,
     isEnding: (node: NodeId) => boolean,
   ) {
     const { config } = context

@@ -2,7 +2,7 @@
 
 import type { Address } from '../ip/address.ts'
 import { formatPool, type Pool } from '../ip/pool.ts'
-import type { Peers } from '../records/peers.ts'
+import type { ConnectedPeers } from '../records/peers.ts'
 import { type NodeId, type NodeRecord, recordOfEntry, type Tombstone } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
@@ -20,7 +20,7 @@ const duplicateReportMs = 60_000
 export class MembershipReporter {
   readonly #context: Context
   readonly #records: RecordMap
-  readonly #peers: Peers
+  readonly #peers: ConnectedPeers
   readonly #twinTimer: Timer
   /** Node ids that are in use by two agents at once, with the hosts' addresses and the time of the last sighting. */
   readonly #duplicates = new Map<
@@ -28,7 +28,7 @@ export class MembershipReporter {
     { readonly hops: readonly Address[]; readonly at: Millis }
   >()
 
-  constructor(context: Context, records: RecordMap, peers: Peers) {
+  constructor(context: Context, records: RecordMap, peers: ConnectedPeers) {
     this.#context = context
     this.#records = records
     this.#peers = peers

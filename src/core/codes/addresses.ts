@@ -26,7 +26,7 @@ const attachment: ContainerAttachment = {
   ifname: 'eth0',
 }
 
-export const addressCodes = {
+export const leaseEventDefinitions = {
   'lease-granted': defineEvent<{ address: string } & ContainerAttachment>({
     meaning: 'A container got an address.',
     examples: [{ address, ...attachment }],

@@ -26,7 +26,7 @@ type NotAdmitted = Readonly<{
   certified: string
 }>
 
-export const admissionCodes = {
+export const admissionEventDefinitions = {
   'open-admission': defineProblem<{ addresses: readonly string[] }>({
     meaning:
       'This agent listens on an internet address without a key: anyone who reaches it may join.',

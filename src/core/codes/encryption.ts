@@ -48,7 +48,7 @@ type EncryptedSilence = Readonly<
   } & PathProblemDestination
 >
 
-export const encryptionCodes = {
+export const encryptionEventDefinitions = {
   'encryption-failed': defineProblem<DeviceFailure>({
     meaning:
       'The agent cannot set up the WireGuard device. Packets to hosts that encrypt are dropped, never sent in plaintext.',

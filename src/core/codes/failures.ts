@@ -12,7 +12,7 @@ const files = 'Check its permissions, and the space on its disk.'
 const own = 'Ask for another address of the subnet (starling status).'
 const state = 'Restore the file from a backup, or remove what the message names.'
 
-export const failureCodes = {
+export const failureDefinitions = {
   'address-outside': {
     meaning: 'The address is in no subnet of this node.',
     fix: own,

@@ -16,7 +16,7 @@ import {
   warn,
 } from './code.ts'
 
-export const hostCodes = {
+export const hostEventDefinitions = {
   'uplink-located': defineEvent<{ name: string; nextHops: readonly string[] }>({
     meaning: 'The agent found, or changed, the interface that leads to other hosts.',
     examples: [{ name: 'eth0', nextHops: ['10.0.1.73'] }],

@@ -14,7 +14,7 @@ import {
 
 const line = 'the line that starling key rotate printed'
 
-export const clusterKeyCodes = {
+export const keyRotationEventDefinitions = {
   /**
    * `nodes` and `absent` both list nodes that have not switched to the new key. Those in `absent` have been away for so
    * long that their records were removed and their subnets freed.

@@ -48,7 +48,7 @@ type NodeDown = Readonly<{
   at?: string
 }>
 
-export const nodeCodes = {
+export const nodeEventDefinitions = {
   'in-sync': defineEvent<{ by: InitialSyncEndReason }>({
     meaning: 'Once after each start: the agent knows the cluster, and removes stale routes.',
     examples: [{ by: 'peer' }],

@@ -1,7 +1,7 @@
 /** Event and problem codes about the network paths to other hosts. */
 
 import type { EncapsulationReason } from '../kernel/route.ts'
-import { mtuMin, tunnelOverhead } from '../paths/candidates.ts'
+import { minimumMtuByFamily, tunnelOverhead } from '../paths/candidates.ts'
 import type {
   DetectedNat,
   NoTunnelReason,
@@ -46,7 +46,7 @@ type PathSilence = Readonly<
     Partial<DetectedNat>
 >
 
-export const pathCodes = {
+export const networkPathEventDefinitions = {
   'path-changed': defineEvent<
     {
       endpoint: string
@@ -201,7 +201,7 @@ function lackTexts(offLink: Omit<OffLinkNextHop, 'nextHop'> & { readonly prefix:
       const family = prefix.includes(':') ? 6 : 4
       return [
         `MTU ${mtu} is too small for IPv${family} inside a tunnel`,
-        `raise the MTU of both hosts' network to ${mtuMin[family] + tunnelOverhead[6]} or more`,
+        `raise the MTU of both hosts' network to ${minimumMtuByFamily[family] + tunnelOverhead[6]} or more`,
       ]
     }
     case 'silent':

@@ -41,7 +41,7 @@ type Shadowing = Readonly<{
   table?: number
 }>
 
-export const routeCodes = {
+export const routeEventDefinitions = {
   'routes-written': defineEvent<{ added: number; removed: number }>({
     meaning: 'The agent added routes to the kernel, or removed some.',
     examples: [{ added: 3, removed: 1 }],

@@ -12,7 +12,7 @@ import {
 
 const example = { setting: 'encrypt', value: 'required' }
 
-export const settingCodes = {
+export const settingsEventDefinitions = {
   /** `nodes` lists the other nodes that are not ready for the new value. It is empty if only this host is not ready. */
   'setting-staged': defineProblem<{ setting: string; value: string; nodes: readonly string[] }>({
     meaning:

@@ -36,7 +36,7 @@ function wideningText({ wider, prefixLength, other }: FullPool): string {
   return `run starling set ${values} on each host, if no other network uses that range`
 }
 
-export const subnetCodes = {
+export const subnetEventDefinitions = {
   'claim-tentative': defineEvent<{ prefix: string; fence: number }>({
     meaning: 'This node waits for objections to its claim.',
     examples: [{ prefix: examplePrefix, fence: 0 }],

@@ -3,26 +3,26 @@
  * separately.
  */
 
-import { addressCodes } from './addresses.ts'
-import { admissionCodes } from './admission.ts'
-import { encryptionCodes } from './encryption.ts'
-import { hostCodes } from './host.ts'
-import { clusterKeyCodes } from './keys.ts'
-import { nodeCodes } from './nodes.ts'
-import { pathCodes } from './paths.ts'
-import { routeCodes } from './routes.ts'
-import { settingCodes } from './settings.ts'
-import { subnetCodes } from './subnet.ts'
+import { leaseEventDefinitions } from './addresses.ts'
+import { admissionEventDefinitions } from './admission.ts'
+import { encryptionEventDefinitions } from './encryption.ts'
+import { hostEventDefinitions } from './host.ts'
+import { keyRotationEventDefinitions } from './keys.ts'
+import { nodeEventDefinitions } from './nodes.ts'
+import { networkPathEventDefinitions } from './paths.ts'
+import { routeEventDefinitions } from './routes.ts'
+import { settingsEventDefinitions } from './settings.ts'
+import { subnetEventDefinitions } from './subnet.ts'
 
-export const baseCodesByTopic = {
-  'Nodes and connections': nodeCodes,
-  'The subnet of this node': subnetCodes,
-  Routes: routeCodes,
-  'Paths to other hosts': pathCodes,
-  'Encryption and NAT': encryptionCodes,
-  'Addresses of containers': addressCodes,
-  'The host': hostCodes,
-  Admission: admissionCodes,
-  'Changes of the key': clusterKeyCodes,
-  'Changes of settings': settingCodes,
+export const eventDefinitionsByTopic = {
+  'Nodes and connections': nodeEventDefinitions,
+  'The subnet of this node': subnetEventDefinitions,
+  Routes: routeEventDefinitions,
+  'Paths to other hosts': networkPathEventDefinitions,
+  'Encryption and NAT': encryptionEventDefinitions,
+  'Addresses of containers': leaseEventDefinitions,
+  'The host': hostEventDefinitions,
+  Admission: admissionEventDefinitions,
+  'Changes of the key': keyRotationEventDefinitions,
+  'Changes of settings': settingsEventDefinitions,
 }

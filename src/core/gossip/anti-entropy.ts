@@ -14,7 +14,7 @@
 import type { AdmissionControl } from '../admission/admission.ts'
 import type { KeyRotation } from '../admission/key-rotation.ts'
 import type { SubnetClaimant } from '../claims/claimant.ts'
-import type { Peers } from '../records/peers.ts'
+import type { ConnectedPeers } from '../records/peers.ts'
 import type { NodeId } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
@@ -51,7 +51,7 @@ const listChurnTolerance = { askMs: 20_000, agreesMs: 60_000 }
 
 export interface AntiEntropyDeps {
   readonly records: RecordMap
-  readonly peers: Peers
+  readonly peers: ConnectedPeers
   readonly admission: AdmissionControl
   readonly rotation: KeyRotation
   readonly receiver: EntryReceiver

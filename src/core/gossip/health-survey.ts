@@ -8,7 +8,7 @@
 
 import type { HealthCodec, HealthReport, MissingHealthReportReason, NodeHealth } from '../health.ts'
 import type { LivenessTracker } from '../liveness/liveness.ts'
-import type { Peers } from '../records/peers.ts'
+import type { ConnectedPeers } from '../records/peers.ts'
 import { type NodeId, type NodeRecord, predatesHealthAndKeyRotation } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import { TokenBucket } from '../step/bucket.ts'
@@ -33,7 +33,7 @@ const rememberMs = 60_000
 
 export interface ClusterHealthCollectorDeps {
   readonly records: RecordMap
-  readonly peers: Peers
+  readonly peers: ConnectedPeers
   readonly liveness: LivenessTracker
   ownHealth(codec: HealthCodec): Omit<HealthReport, 'node' | 'query'>
 }

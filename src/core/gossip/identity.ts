@@ -7,7 +7,7 @@ import { type Address, compareAddresses } from '../ip/address.ts'
 import type { Uplink } from '../kernel/uplink.ts'
 import type { PeerProbeResult } from '../liveness/watch.ts'
 import { formatAddresses, type OwnRecord } from '../records/own-record.ts'
-import type { Peers } from '../records/peers.ts'
+import type { ConnectedPeers } from '../records/peers.ts'
 import { type EntryBody, type NodeRecord, recordLimits } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
@@ -40,7 +40,7 @@ export interface DuplicateIdentityGuardDeps {
   readonly own: OwnRecord
   readonly publisher: RecordPublisher
   readonly joining: ClusterJoiner
-  readonly peers: Peers
+  readonly peers: ConnectedPeers
 }
 
 export class DuplicateIdentityGuard {

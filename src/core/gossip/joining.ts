@@ -6,7 +6,7 @@ import type { InitialSyncEndReason } from '../codes/nodes.ts'
 import type { DiscoveredHost, InventoryHost, ProblemReport } from '../event.ts'
 import type { Uplink } from '../kernel/uplink.ts'
 import type { HostInventory } from '../liveness/inventory.ts'
-import type { Peers } from '../records/peers.ts'
+import type { ConnectedPeers } from '../records/peers.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { ReportedProblems } from '../step/reported-problems.ts'
@@ -23,7 +23,7 @@ const recheckMs = 500
 
 export interface ClusterJoinerDeps {
   readonly records: RecordMap
-  readonly peers: Peers
+  readonly peers: ConnectedPeers
   readonly reports: ReportedProblems
   readonly inventory: HostInventory
   readonly rotation: KeyRotation

@@ -3,7 +3,7 @@
  * tombstone, and the node would no longer be there to send it again.
  */
 
-import type { Peers } from '../records/peers.ts'
+import type { ConnectedPeers } from '../records/peers.ts'
 import type { Entry } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
@@ -14,14 +14,14 @@ const repeats = { everyMs: 500, timesMax: 4 }
 
 export class LeaveAnnouncer {
   readonly #context: Context
-  readonly #peers: Peers
+  readonly #peers: ConnectedPeers
   readonly #timer: Timer
   #tombstone: Entry | undefined
   #times = 0
   /** True once a peer has acknowledged the tombstone by sending it back. */
   isConfirmed = false
 
-  constructor(context: Context, peers: Peers) {
+  constructor(context: Context, peers: ConnectedPeers) {
     this.#context = context
     this.#peers = peers
     this.#timer = context.timer('farewell', () => this.#send())

@@ -6,7 +6,7 @@
 import type { WantedPeer } from '../effect.ts'
 import { isNodeDown } from '../liveness/failure-reports.ts'
 import type { LivenessTracker } from '../liveness/liveness.ts'
-import { fullMeshNodeLimit, type Peers } from '../records/peers.ts'
+import { type ConnectedPeers, fullMeshNodeLimit } from '../records/peers.ts'
 import { type Entry, type NodeId, recordOfEntry } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import { ringNeighbours } from '../records/ring.ts'
@@ -70,7 +70,7 @@ const growing = { meshMax: 16, calmMs: 30_000 }
 
 export interface PeerOverlayDeps {
   readonly records: RecordMap
-  readonly peers: Peers
+  readonly peers: ConnectedPeers
   readonly liveness: LivenessTracker
   readonly joining: Pick<ClusterJoiner, 'membersChanged'>
 }

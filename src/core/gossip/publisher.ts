@@ -7,7 +7,7 @@ import type { ListReplicator } from '../lists/lists.ts'
 import type { OwnRecord, OwnRecordFields } from '../records/own-record.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
 import { fullMeshNodeLimit } from '../records/peers.ts'
-import { type Entry, type EntryBody, tombstoneOf } from '../records/record.ts'
+import { createTombstoneFor, type Entry, type EntryBody } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
@@ -154,7 +154,7 @@ export class RecordPublisher {
     const { config } = this.#context
     const last = config.seal(this.own.record(this.#deps.contents()))
     const entry = config.seal(
-      tombstoneOf(last, { reason: 'left', author: config.self, ...trust.shown }),
+      createTombstoneFor(last, { reason: 'left', author: config.self, ...trust.shown }),
     )
     this.#take(entry)
     this.#context.emit({ type: 'publish', entry })

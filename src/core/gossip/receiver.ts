@@ -15,7 +15,7 @@ import { rateLimitCostOf } from '../lists/pacing.ts'
 import type { EvictionTracker } from '../liveness/evictions.ts'
 import { isNodeDown } from '../liveness/failure-reports.ts'
 import type { LivenessTracker } from '../liveness/liveness.ts'
-import { fullMeshNodeLimit, type Peers } from '../records/peers.ts'
+import { type ConnectedPeers, fullMeshNodeLimit } from '../records/peers.ts'
 import {
   compareVersions,
   type Entry,
@@ -47,7 +47,7 @@ const distrustedMs = 600_000
 
 export interface EntryReceiverDeps {
   readonly records: RecordMap
-  readonly peers: Peers
+  readonly peers: ConnectedPeers
   readonly lists: Pick<ListReplicator, 'isFlooding'>
   readonly admission: AdmissionControl
   readonly rotation: KeyRotation

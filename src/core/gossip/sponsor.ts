@@ -8,7 +8,7 @@ import type { SubnetClaimant } from '../claims/claimant.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import { isNodeDown } from '../liveness/failure-reports.ts'
 import type { LivenessTracker } from '../liveness/liveness.ts'
-import { fullMeshNodeLimit, type Peers } from '../records/peers.ts'
+import { type ConnectedPeers, fullMeshNodeLimit } from '../records/peers.ts'
 import { type NodeId, recordOfEntry } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
@@ -28,7 +28,7 @@ const queuedUpdatesMax = 2 * fullMeshNodeLimit
 
 export interface JoiningNodeSponsorDeps {
   readonly records: RecordMap
-  readonly peers: Peers
+  readonly peers: ConnectedPeers
   readonly liveness: Pick<LivenessTracker, 'of'>
   readonly claimant: Pick<SubnetClaimant, 'agreed' | 'vacant'>
 }

@@ -69,7 +69,7 @@ export function forwardAcceptRulesResource(
   router: Router,
 ): KernelResource<DesiredResources['opening']> {
   const { firewall, bridge, pools } = context.config
-  const relay = relayDeviceOf(context)
+  const relay = relayInterfaceNameOf(context)
   const opening = {
     bridge,
     ...(relay && { relay }),
@@ -85,7 +85,7 @@ export function forwardAcceptRulesResource(
 /**
  * Returns the name of the WireGuard device if this host may relay traffic between other hosts, and otherwise undefined.
  */
-export const relayDeviceOf = ({ config }: Context): string | undefined =>
+export const relayInterfaceNameOf = ({ config }: Context): string | undefined =>
   config.encryption?.offer.isRelay ? config.wireguardDevice : undefined
 
 export function tunnelGuardResource(

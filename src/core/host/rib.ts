@@ -295,7 +295,7 @@ function faultOf(
  * `held`: routes are added but not removed, because this node is not in sync with the cluster yet. `active`: routes are
  * added and removed. `purged`: all our routes must be removed.
  */
-export type RouterMode = 'held' | 'active' | 'purged'
+export type RouteWritingMode = 'held' | 'active' | 'purged'
 
 /**
  * The metric of the `unreachable` route for a whole pool, which rejects packets to unclaimed addresses. It is so high
@@ -311,7 +311,7 @@ export interface WantedFibDeps {
 }
 
 export class WantedFib {
-  mode: RouterMode = 'held'
+  mode: RouteWritingMode = 'held'
   /**
    * Parts of the pools that a feature has reserved. They are routed to the bridge, so that the host's own processes can
    * reach them.

@@ -7,10 +7,10 @@ import type { LocalNetworks } from '../kernel/networks.ts'
 import type { KernelRoute, RouteKey } from '../kernel/route.ts'
 import type { LivenessTracker } from '../liveness/liveness.ts'
 import type { Problem } from '../note.ts'
-import { pathView } from '../paths/diagnosis.ts'
+import { toPathView } from '../paths/diagnosis.ts'
 import type { OffLinkNextHop } from '../paths/findings.ts'
 import type { PathTable } from '../paths/paths.ts'
-import type { Peers } from '../records/peers.ts'
+import type { ConnectedPeers } from '../records/peers.ts'
 import type { Context } from '../step/context.ts'
 import type { RouteState, RouteView } from '../view.ts'
 import { isOverRouteLimit, type Rib, type SelectedRoute, type WantedFib } from './rib.ts'
@@ -29,7 +29,7 @@ interface RouteStatesDeps {
 export interface NodeLookupDeps {
   readonly cluster: ClusterState
   readonly liveness: LivenessTracker
-  readonly peers: Peers
+  readonly peers: ConnectedPeers
 }
 
 export class RouteStateTracker {
@@ -191,7 +191,7 @@ export class RouteStateTracker {
     const key = wanted.keyOf(prefix)
     const found = paths.of(prefix)
     const path =
-      found && pathView(found, liveness.of(found.node), this.#context.config, cluster.records)
+      found && toPathView(found, liveness.of(found.node), this.#context.config, cluster.records)
     const state = this.of(selected)
     return {
       prefix,

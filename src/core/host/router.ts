@@ -11,10 +11,10 @@ import { announcedNextHops, type NextHopCache } from '../paths/next-hops.ts'
 import type { PathFinder } from '../paths/path-finder.ts'
 import type { PathTable } from '../paths/paths.ts'
 import type { UnderlayInfo } from '../records/record.ts'
-import { Backlog } from '../step/backlog.ts'
+import { BatchedWorkQueue } from '../step/backlog.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
-import { isRoutePermitted, Rib, type RouterMode, WantedFib } from './rib.ts'
+import { isRoutePermitted, Rib, type RouteWritingMode, WantedFib } from './rib.ts'
 import { type NodeLookupDeps, RouteStateTracker } from './route-states.ts'
 import { RouteChangePlanner } from './route-writer.ts'
 import type { StaleKernelCacheTracker } from './staleness.ts'
@@ -43,7 +43,7 @@ export class Router {
   readonly #context: Context
   readonly #config: CoreConfig
   /** Prefixes to re-evaluate because the host's state has changed. */
-  readonly #backlog: Backlog<Prefix>
+  readonly #backlog: BatchedWorkQueue<Prefix>
   #reachableRevision = 0
   #nextHopsRevision = 0
 
@@ -58,7 +58,7 @@ export class Router {
     const { cluster, liveness, host, finder } = deps
     this.#context = context
     this.#config = config
-    this.#backlog = new Backlog(
+    this.#backlog = new BatchedWorkQueue(
       (run) => context.timer('routes', run),
       (prefixes) => {
         this.reselect(prefixes)
@@ -155,11 +155,11 @@ export class Router {
     return [...new Set(names.filter((name) => name !== undefined))].sort()
   }
 
-  get mode(): RouterMode {
+  get mode(): RouteWritingMode {
     return this.wanted.mode
   }
 
-  set mode(mode: RouterMode) {
+  set mode(mode: RouteWritingMode) {
     if (mode === 'purged' || this.mode === 'purged') this.#context.wake('features')
     this.wanted.mode = mode
     this.writer.markOwned()

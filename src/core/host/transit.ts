@@ -12,7 +12,7 @@ import {
   createThrottledCache,
   type FirewallDeps,
   firewallResource,
-  relayDeviceOf,
+  relayInterfaceNameOf,
 } from './firewall.ts'
 import type { IpForwardingResource } from './forwarding.ts'
 import type { KernelResource } from './reconciler.ts'
@@ -24,7 +24,7 @@ export function forwardPolicyResource(
 ): KernelResource<ForwardPolicyState> {
   const { self, bridge, firewall } = context.config
   const pools = context.config.pools.map(({ prefix }) => prefix)
-  const relay = relayDeviceOf(context)
+  const relay = relayInterfaceNameOf(context)
   const opens = firewall?.opens === true
   const follow = createThrottledCache<Prefix[]>(context, recheck)
   const followCluster = (): Prefix[] => {

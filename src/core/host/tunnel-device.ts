@@ -3,7 +3,7 @@
 import { gatewayOf } from '../ip/pool.ts'
 import type { DesiredResources, TunnelState } from '../kernel/resources.ts'
 import { tunnelGuardTable } from '../kernel/tables/guard.ts'
-import { mtuMin } from '../paths/candidates.ts'
+import { minimumMtuByFamily } from '../paths/candidates.ts'
 import { pathTestAddressOf } from '../paths/path.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
@@ -37,7 +37,7 @@ export function tunnelResource(
         const mtu = paths.deviceMtu
         // Leave out subnets whose address family needs a larger MTU. The kernel disables IPv6 on a device with an MTU
         // below 1280.
-        const subnets = paths.subnets.filter(({ family }) => mtu >= mtuMin[family])
+        const subnets = paths.subnets.filter(({ family }) => mtu >= minimumMtuByFamily[family])
         return {
           port: tunnel.port,
           mtu,

@@ -4,7 +4,12 @@ import type { Address } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import { containsAddress, type Prefix } from '../ip/prefix.ts'
 import type { DesiredResources, WireguardPeer, WireguardState } from '../kernel/resources.ts'
-import { isEncrypted, mtuMin, type PathCandidate, wireguardOverhead } from '../paths/candidates.ts'
+import {
+  isEncrypted,
+  minimumMtuByFamily,
+  type PathCandidate,
+  wireguardOverhead,
+} from '../paths/candidates.ts'
 import type { WireguardHandshakeMonitor } from '../paths/encryption/handshakes.ts'
 import { type Path, pathTestAddressOf } from '../paths/path.ts'
 import type { PathFinder } from '../paths/path-finder.ts'
@@ -59,7 +64,7 @@ export function wireguardResource(
       return follow({ own: [here, subnets], revision }, () => ({
         port: encryption.offer.port,
         // Never go below IPv6's minimum MTU, or the kernel disables IPv6 on the device.
-        mtu: Math.max(mtuMin[6], (here.paths?.mtu || 1_500) - wireguardOverhead),
+        mtu: Math.max(minimumMtuByFamily[6], (here.paths?.mtu || 1_500) - wireguardOverhead),
         gateways: subnets.map(gatewayOf),
         trialAddresses: subnets.map(pathTestAddressOf),
         peers: peersOf(router, handshakes, here),

@@ -6,7 +6,7 @@ import {
   legacyListTextOf,
   type NodeRecord,
 } from '../records/record.ts'
-import { linesOf, truncateLinesToLimit } from './pages.ts'
+import { splitPageIntoLines, truncateLinesToLimit } from './pages.ts'
 
 /**
  * Converts a list to and from its legacy form. Agents before 0.3.0 cannot fetch lists in pages. Instead, they read each
@@ -34,7 +34,7 @@ export const defineLineBasedList = (field: LegacyListField): ReplicatedListDefin
     const fitting = truncateLinesToLimit(lines, field.bytesMax)
     return { text: fitting.join('\n'), leftOut: lines.length - fitting.length }
   },
-  fromText: linesOf,
+  fromText: splitPageIntoLines,
 })
 
 /**

@@ -9,7 +9,7 @@
 
 import type { StoredContainerLists, StoredState } from '../effect.ts'
 import type { Problem } from '../note.ts'
-import type { Peers } from '../records/peers.ts'
+import type { ConnectedPeers } from '../records/peers.ts'
 import {
   isContainerListChangeOnly,
   type LegacyListField,
@@ -39,7 +39,7 @@ export interface ReplicatedListChange {
 
 export interface ListReplicatorDeps {
   readonly records: RecordMap
-  readonly peers: Peers
+  readonly peers: ConnectedPeers
   /** True while some routes still have to be installed in the kernel. */
   isRouting(): boolean
   isAlive(node: NodeId): boolean

@@ -13,17 +13,17 @@ import {
 } from './list-kind.ts'
 import type { ListChangeUrgency } from './pacing.ts'
 import {
-  allLines,
+  allLinesOfList,
   applyLineDiff,
-  changedLines,
-  changedPages,
+  changedPageIndexes,
+  diffListLines,
+  keyOfListLine,
   type LineDiff,
-  lineKey,
-  linesOf,
   listLimits,
   type PagedList,
   replaceLines,
   type StringHasher,
+  splitPageIntoLines,
   truncateLinesToLimit,
   utf8LengthUpperBound,
 } from './pages.ts'
@@ -72,7 +72,7 @@ export class PublishedList {
     this.#changed = changed
     this.#current = stored
     this.#published = stored
-    this.#lines = allLines(stored)
+    this.#lines = allLinesOfList(stored)
   }
 
   get current(): PagedList {
@@ -125,10 +125,10 @@ export class PublishedList {
 
   /** Returns the root hash and recent changes for the next record, and marks the current lines as published. */
   takeHead(now: Millis): ListVersionHeader {
-    const { added, removed } = changedLines(this.#published, this.#current)
+    const { added, removed } = diffListLines(this.#published, this.#current)
     const newest = new Map<string, string | undefined>([
-      ...removed.map((line) => [lineKey(line), undefined] as const),
-      ...added.map((line) => [lineKey(line), line] as const),
+      ...removed.map((line) => [keyOfListLine(line), undefined] as const),
+      ...added.map((line) => [keyOfListLine(line), line] as const),
     ])
     this.#published = this.#current
     for (const [key, { at }] of this.#recent)
@@ -169,8 +169,9 @@ export class PublishedList {
 }
 
 function countChange(before: PagedList, after: PagedList): number {
-  const count = ({ pages }: PagedList, index: number) => linesOf(pages[index] ?? '').length
-  return changedPages(before, after).reduce(
+  const count = ({ pages }: PagedList, index: number) =>
+    splitPageIntoLines(pages[index] ?? '').length
+  return changedPageIndexes(before, after).reduce(
     (sum, index) => sum + count(after, index) - count(before, index),
     0,
   )

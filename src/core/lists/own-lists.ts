@@ -15,7 +15,13 @@ import type { Timer } from '../step/timer.ts'
 import { type ReplicatedListDefinition, withoutInlineDiff } from './list-kind.ts'
 import { PublishedList } from './own-list.ts'
 import { type ListChangeUrgency, type ListPublishRateLimiter, rateLimitCostOf } from './pacing.ts'
-import { applyLineDiff, emptyList, linesOf, type PagedList, replaceLines } from './pages.ts'
+import {
+  applyLineDiff,
+  emptyList,
+  type PagedList,
+  replaceLines,
+  splitPageIntoLines,
+} from './pages.ts'
 import { listVersionHeaderOf } from './replicas.ts'
 
 /** Changes are batched for this long, because one container often causes several in a row. */
@@ -136,7 +142,10 @@ export class ListPublisher {
     const head = listVersionHeaderOf(record, kind.name)
     const stored = lists.get(kind.name) ?? emptyList
     if (head?.root === stored.root) return stored
-    const change = head && { added: linesOf(head.added), removed: linesOf(head.removed) }
+    const change = head && {
+      added: splitPageIntoLines(head.added),
+      removed: splitPageIntoLines(head.removed),
+    }
     const changed = change ? applyLineDiff(stored, change, hash) : emptyList
     const text = legacyListTextOf(record, kind)
     const isTextBetter = text !== undefined && changed.root !== head?.root

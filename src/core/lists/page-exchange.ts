@@ -6,7 +6,7 @@
  * that share the connection wait behind at most one such message.
  */
 
-import type { Peers } from '../records/peers.ts'
+import type { ConnectedPeers } from '../records/peers.ts'
 import type { NodeId } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import { backoffMs } from '../step/backoff.ts'
@@ -51,7 +51,7 @@ interface Partner {
 
 export interface ListPageExchangeDeps {
   readonly records: RecordMap
-  readonly peers: Peers
+  readonly peers: ConnectedPeers
   readonly replicas: ListReplicas
   /** Returns the list of any node, including this node, if our copy matches the root hash in that node's record. */
   whole(node: NodeId, name: string): PagedList | undefined

@@ -48,14 +48,14 @@ const blank: readonly string[] = Array.from({ length: listLimits.pages }, () => 
 
 export const emptyList: PagedList = { root: '', pages: blank, hashes: blank, size: 0 }
 
-export function lineKey(line: string): string {
+export function keyOfListLine(line: string): string {
   const end = line.indexOf(' ')
   return end < 0 ? line : line.slice(0, end)
 }
 
-export const linesOf = (text: string): string[] => (text === '' ? [] : text.split('\n'))
+export const splitPageIntoLines = (text: string): string[] => (text === '' ? [] : text.split('\n'))
 
-export const allLines = ({ pages }: PagedList): string[] => pages.flatMap(linesOf)
+export const allLinesOfList = ({ pages }: PagedList): string[] => pages.flatMap(splitPageIntoLines)
 
 /** Replaces pages of a list. Returns the same object if no page differs. */
 export function replacePages(
@@ -84,12 +84,12 @@ export function applyLineDiff(list: PagedList, change: LineDiff, hash: StringHas
   const touched = new Map<number, Map<string, string>>()
   const pageFor = (key: string): Map<string, string> => {
     const index = pageOf(key)
-    const lines = touched.get(index) ?? byKey(linesOf(list.pages[index] ?? ''))
+    const lines = touched.get(index) ?? byKey(splitPageIntoLines(list.pages[index] ?? ''))
     touched.set(index, lines)
     return lines
   }
-  for (const key of change.removed.map(lineKey)) pageFor(key).delete(key)
-  for (const line of change.added) pageFor(lineKey(line)).set(lineKey(line), line)
+  for (const key of change.removed.map(keyOfListLine)) pageFor(key).delete(key)
+  for (const line of change.added) pageFor(keyOfListLine(line)).set(keyOfListLine(line), line)
   const pages = [...touched].map(([index, lines]): ListPage => [index, pageText(lines.values())])
   return replacePages(list, pages, hash)
 }
@@ -108,7 +108,7 @@ export function replaceLines(
 }
 
 /** Returns the indexes of the pages that differ. */
-export function changedPages(before: PagedList, after: PagedList): number[] {
+export function changedPageIndexes(before: PagedList, after: PagedList): number[] {
   const indexes: number[] = []
   for (const [index, hash] of after.hashes.entries())
     if (hash !== before.hashes[index]) indexes.push(index)
@@ -117,7 +117,7 @@ export function changedPages(before: PagedList, after: PagedList): number[] {
 
 /** Returns the size of the changed pages, in characters. */
 export const sizeOfChangedPages = (before: PagedList, after: PagedList): number =>
-  changedPages(before, after).reduce(
+  changedPageIndexes(before, after).reduce(
     (sum, index) =>
       sum + Math.max(before.pages[index]?.length ?? 0, after.pages[index]?.length ?? 0),
     0,
@@ -126,12 +126,12 @@ export const sizeOfChangedPages = (before: PagedList, after: PagedList): number 
 /**
  * Returns the lines that differ. For a replaced line, the old version is in `removed` and the new version in `added`.
  */
-export function changedLines(before: PagedList, after: PagedList): LineDiff {
+export function diffListLines(before: PagedList, after: PagedList): LineDiff {
   const added: string[] = []
   const removed: string[] = []
-  for (const index of changedPages(before, after)) {
-    const old = new Set(linesOf(before.pages[index] ?? ''))
-    for (const line of new Set(linesOf(after.pages[index] ?? '')))
+  for (const index of changedPageIndexes(before, after)) {
+    const old = new Set(splitPageIntoLines(before.pages[index] ?? ''))
+    for (const line of new Set(splitPageIntoLines(after.pages[index] ?? '')))
       if (!old.delete(line)) added.push(line)
     removed.push(...old)
   }
@@ -158,7 +158,7 @@ export const utf8LengthUpperBound = (text: string): number =>
 const pageOf = (key: string): number => fnv1aWithFinalizer(key) % listLimits.pages
 
 const byKey = (lines: readonly string[]): Map<string, string> =>
-  new Map(lines.map((line) => [lineKey(line), line]))
+  new Map(lines.map((line) => [keyOfListLine(line), line]))
 
 function pageText(lines: Iterable<string>): string {
   const sorted = [...lines].sort().slice(0, listLimits.pageLines)

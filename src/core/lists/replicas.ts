@@ -21,11 +21,11 @@ import {
   applyLineDiff,
   emptyList,
   type ListPage,
-  linesOf,
   type PagedList,
   replaceLines,
   replacePages,
   sizeOfChangedPages,
+  splitPageIntoLines,
 } from './pages.ts'
 
 /**
@@ -227,7 +227,10 @@ export class ListReplicas {
   #completed(list: PagedList, head: ListVersionHeader): PagedList | undefined {
     if (head.root === emptyList.root) return emptyList
     if (list.root === head.root) return list
-    const change = { added: linesOf(head.added), removed: linesOf(head.removed) }
+    const change = {
+      added: splitPageIntoLines(head.added),
+      removed: splitPageIntoLines(head.removed),
+    }
     const changed = applyLineDiff(list, change, this.#context.config.hash)
     return changed.root === head.root ? changed : undefined
   }

@@ -5,7 +5,7 @@
 
 import type { NodeId } from '../records/record.ts'
 import { fnv1a } from '../text/fnv1a.ts'
-import { changedPages, emptyList, listLimits, type PagedList } from './pages.ts'
+import { changedPageIndexes, emptyList, listLimits, type PagedList } from './pages.ts'
 
 /** Identifies a page. Packs the node's slot and the page index into one integer, which V8 stores unboxed. */
 export type PageId = number
@@ -52,7 +52,7 @@ export class ListPageSearchIndex {
     this.#lists[slot] = after.size > 0 ? { node, list: after } : undefined
     if (after.size > 0) this.#slots.set(node, slot)
     else if (this.#slots.delete(node)) this.#freeSlots.push(slot)
-    return changedPages(before, after).map((index) => {
+    return changedPageIndexes(before, after).map((index) => {
       const place = slot * listLimits.pages + index
       const old = this.#hashesIn(before.pages[index] ?? '')
       for (const hash of this.#hashesIn(after.pages[index] ?? ''))

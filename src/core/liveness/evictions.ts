@@ -8,16 +8,16 @@
  */
 
 import type { TrustStore } from '../admission/trust.ts'
-import { fullMeshNodeLimit, type Peers } from '../records/peers.ts'
+import { type ConnectedPeers, fullMeshNodeLimit } from '../records/peers.ts'
 import {
   compareVersions,
+  createTombstoneFor,
   type Entry,
   isRecord,
   type NodeId,
   type NodeRecord,
   recordLimits,
   type Tombstone,
-  tombstoneOf,
 } from '../records/record.ts'
 import type { RecordCache } from '../records/record-cache.ts'
 import { type RecordMap, sortedIndexOf } from '../records/record-map.ts'
@@ -43,7 +43,7 @@ const retryMs = 10_000
 
 export interface EvictionTrackerDeps {
   readonly records: RecordMap
-  readonly peers: Peers
+  readonly peers: ConnectedPeers
   readonly trust: TrustStore
   readonly liveness: LivenessTracker
   readonly inventory: HostInventory
@@ -215,7 +215,9 @@ export class EvictionTracker {
     this.#context.report('reclaim', isHeld && { code: 'reclaim-held', ...held, ...census })
     const own = overdue.filter(({ body }) => !isHeld && this.#turnAfter(body.origin) === 0)
     for (const ended of [...deleted, ...own]) {
-      this.evict(tombstoneOf(ended, { reason: 'evicted', author: config.self, ...trust.shown }))
+      this.evict(
+        createTombstoneFor(ended, { reason: 'evicted', author: config.self, ...trust.shown }),
+      )
     }
     let nextMs = Number.POSITIVE_INFINITY
     for (const missed of liveness.missed) {

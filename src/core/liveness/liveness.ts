@@ -11,15 +11,15 @@ import { isLinkLocal } from '../ip/address.ts'
 import { addressesIn } from '../ip/address-list.ts'
 import { hostPrefix, type Prefix } from '../ip/prefix.ts'
 import type { OwnRecord } from '../records/own-record.ts'
-import { fullMeshNodeLimit, type Peers } from '../records/peers.ts'
+import { type ConnectedPeers, fullMeshNodeLimit } from '../records/peers.ts'
 import {
   agentMultiaddrsOf,
+  agentPortOf,
   type FailureReport,
   hasUnderlayChanged,
   multiaddrOf,
   type NodeId,
   type NodeRecord,
-  portOf,
   recordOfEntry,
 } from '../records/record.ts'
 import type { RecordCache } from '../records/record-cache.ts'
@@ -54,7 +54,7 @@ const refuteBackoff: Backoff = { minMs: 1_000, maxMs: 60_000 }
 
 export interface LivenessTrackerDeps {
   readonly records: RecordMap
-  readonly peers: Peers
+  readonly peers: ConnectedPeers
   readonly own: OwnRecord
   readonly cache: RecordCache
   /** Returns the nodes whose eviction is pending. They are probed in addition to the ring neighbours. */
@@ -289,7 +289,7 @@ export class LivenessTracker {
   #addressesOf(record: NodeRecord): readonly string[] {
     const listed = this.sites.dialable(record.origin, agentMultiaddrsOf(record))
     const last = this.#deps.peers.dialledAt(record)
-    return last ? [...new Set([...listed, multiaddrOf(last, portOf(record))])] : listed
+    return last ? [...new Set([...listed, multiaddrOf(last, agentPortOf(record))])] : listed
   }
 
   /**

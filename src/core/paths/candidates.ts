@@ -47,7 +47,7 @@ export const tunnelOverhead = { 4: 50, 6: 70 } as const
  * IPv4 to IPv6.
  */
 export const wireguardOverhead = 80
-export const mtuMin = { 4: 576, 6: 1_280 } as const
+export const minimumMtuByFamily = { 4: 576, 6: 1_280 } as const
 /** The upper limit on a path's MTU, because a probe must fit into one UDP datagram. */
 const mtuMax = 65_000
 
@@ -56,7 +56,10 @@ export function directPathCandidate(
   link: Link,
   there: UnderlayInfo,
 ): PathCandidate {
-  const mtu = Math.min(link.mtu, Math.max(mtuMin[nextHop.family], smallestUplinkMtu(there)))
+  const mtu = Math.min(
+    link.mtu,
+    Math.max(minimumMtuByFamily[nextHop.family], smallestUplinkMtu(there)),
+  )
   return { kind: 'direct', id: 'direct', nextHop, ifindex: link.ifindex, mtu }
 }
 
@@ -90,7 +93,7 @@ export function tunnelPathCandidates(
       ? nextHopFor(own, here)
       : own
     const id = [own.text, far.text].sort().join(' ')
-    return near && mtu >= mtuMin[family] ? [{ kind: 'vxlan', id, near, far, mtu }] : []
+    return near && mtu >= minimumMtuByFamily[family] ? [{ kind: 'vxlan', id, near, far, mtu }] : []
   })
   return fitting.length > 0 ? fitting : 'mtu'
 }
@@ -115,7 +118,10 @@ export function encryptedPathCandidates(
 ): EncryptedPathCandidate[] | 'no-relay' | 'no-address' {
   // Never go below the address family's minimum MTU. That works even on an uplink with a small MTU, because WireGuard's
   // outer packets may be fragmented.
-  const mtu = Math.max(mtuMin[family], smallestUplinkMtu(here, there) - wireguardOverhead)
+  const mtu = Math.max(
+    minimumMtuByFamily[family],
+    smallestUplinkMtu(here, there) - wireguardOverhead,
+  )
   const { ifindex, placeOf } = facts
   const far = there.nat?.outside ?? tunnelEndpointsOf(there)[0]
   const through = (relays: readonly NodeId[]): EncryptedPathCandidate[] =>

@@ -8,7 +8,12 @@ import type { Note, Problem } from '../note.ts'
 import type { UnderlayInfo } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import { areSeparatedByNat } from '../records/sites.ts'
-import { isEncrypted, mtuMin, smallestUplinkMtu, tunnelEndpointsOf } from './candidates.ts'
+import {
+  isEncrypted,
+  minimumMtuByFamily,
+  smallestUplinkMtu,
+  tunnelEndpointsOf,
+} from './candidates.ts'
 import type { DetectedNat, OffLinkNextHop, PathView } from './findings.ts'
 import type { Path } from './path.ts'
 
@@ -61,7 +66,7 @@ export function findPathProblem(
     return { code: 'path-silent', ...subjectOf(path), silence, port, ...why, ...nat }
   }
   if (measuredMtu === undefined || measuredMtu >= mtu) return undefined
-  const isSetting = measuredMtu >= mtuMin[path.family]
+  const isSetting = measuredMtu >= minimumMtuByFamily[path.family]
   return { code: 'path-mtu', ...subjectOf(path), measured: measuredMtu, mtu, isSetting }
 }
 
@@ -107,7 +112,7 @@ export function detectNat(
   return undefined
 }
 
-export function pathView(
+export function toPathView(
   path: Path,
   liveness: Liveness,
   config: CoreConfig,

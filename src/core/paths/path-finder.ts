@@ -12,7 +12,7 @@ import { isNodeDown } from '../liveness/failure-reports.ts'
 import type { LivenessTracker } from '../liveness/liveness.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
-import type { Peers } from '../records/peers.ts'
+import type { ConnectedPeers } from '../records/peers.ts'
 import {
   hasUnderlayChanged,
   type NodeId,
@@ -33,7 +33,7 @@ import { PathProber } from './prober.ts'
 
 export interface PathFinderDeps {
   readonly records: RecordMap
-  readonly peers: Peers
+  readonly peers: ConnectedPeers
   readonly own: OwnRecord
   readonly store: OwnStateStore
   readonly liveness: LivenessTracker

@@ -4,7 +4,7 @@
  */
 
 import type { Address } from '../ip/address.ts'
-import { fullMeshNodeLimit, type Peers } from '../records/peers.ts'
+import { type ConnectedPeers, fullMeshNodeLimit } from '../records/peers.ts'
 import { agentMultiaddrsOf, type NodeId } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { NatSites } from '../records/sites.ts'
@@ -19,7 +19,7 @@ import type { PathTestReason } from './test-schedule.ts'
 
 export interface PathTestSenderDeps {
   readonly paths: PathTable
-  readonly peers: Peers
+  readonly peers: ConnectedPeers
   readonly records: RecordMap
   readonly sites: NatSites
 }

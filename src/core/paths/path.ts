@@ -10,7 +10,7 @@ import type { EncapsulationReason } from '../kernel/route.ts'
 import type { NodeId, NodeRecord } from '../records/record.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
-import { mtuMin, type PathCandidate } from './candidates.ts'
+import { minimumMtuByFamily, type PathCandidate } from './candidates.ts'
 import type { DetectedNat, NoEncryptionReason, NoTunnelReason } from './findings.ts'
 import type { ProbeFailureReason } from './probe.ts'
 
@@ -122,7 +122,7 @@ export class Path {
   get mtu(): number {
     const ceiling = this.current?.mtu ?? 0
     const wanted = this.#configuredMtu ?? this.measuredMtu ?? ceiling
-    return Math.min(ceiling, Math.max(mtuMin[this.family], wanted))
+    return Math.min(ceiling, Math.max(minimumMtuByFamily[this.family], wanted))
   }
 
   /** Sets the current candidate. If it has changed, discards the probe results. */

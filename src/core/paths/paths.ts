@@ -14,7 +14,7 @@ import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { HostInterfaces } from '../kernel/networks.ts'
 import type { Link, RouteTarget } from '../kernel/route.ts'
 import type { TunnelGuardState } from '../kernel/tables/guard.ts'
-import type { Peers } from '../records/peers.ts'
+import type { ConnectedPeers } from '../records/peers.ts'
 import {
   hasSameUnderlay,
   type NodeId,
@@ -37,7 +37,7 @@ import { updatePathCandidates } from './update-candidates.ts'
 export interface PathTableDeps {
   readonly host: HostInterfaces
   readonly nextHops: NextHopCache
-  readonly peers: Peers
+  readonly peers: ConnectedPeers
   /** Returns the target of our route to the prefix, as currently installed in the kernel. */
   installed(prefix: Prefix): RouteTarget | undefined
   /** Called when the route to this prefix may have changed. */

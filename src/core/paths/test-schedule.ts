@@ -1,6 +1,6 @@
 /** Decides which path to test next. In an idle cluster, the rate of tests does not depend on the cluster's size. */
 
-import type { Peers } from '../records/peers.ts'
+import type { ConnectedPeers } from '../records/peers.ts'
 import type { NodeId } from '../records/record.ts'
 import { type Backoff, backoffMs } from '../step/backoff.ts'
 import type { Context } from '../step/context.ts'
@@ -41,7 +41,7 @@ const incidentMs = 10_000
 
 export class PathTestSchedule {
   readonly #context: Context
-  readonly #peers: Peers
+  readonly #peers: ConnectedPeers
   readonly #paths: PathTable
   /** All testable paths with the time of their last test, oldest first. */
   readonly #testedAt = new Map<Path, Millis>()
@@ -61,7 +61,7 @@ export class PathTestSchedule {
   #retries = 0
   #incident = { from: 0, until: 0 }
 
-  constructor(context: Context, peers: Peers, paths: PathTable) {
+  constructor(context: Context, peers: ConnectedPeers, paths: PathTable) {
     this.#context = context
     this.#peers = peers
     this.#paths = paths

@@ -6,7 +6,7 @@
 import type { CoreConfig } from '../config.ts'
 import type { HostInterfaces } from '../kernel/networks.ts'
 import type { EncapsulationReason, RouteTarget } from '../kernel/route.ts'
-import type { Peers } from '../records/peers.ts'
+import type { ConnectedPeers } from '../records/peers.ts'
 import type { NodeId, UnderlayInfo } from '../records/record.ts'
 import { areSeparatedByNat } from '../records/sites.ts'
 import {
@@ -24,7 +24,7 @@ import type { Path } from './path.ts'
 export interface PathCandidateContext {
   readonly config: CoreConfig
   readonly host: HostInterfaces
-  readonly peers: Peers
+  readonly peers: ConnectedPeers
   /** Undefined until the kernel has reported which interface is the uplink. */
   readonly here: UnderlayInfo | undefined
   readonly hop: AnnouncedNextHop

@@ -22,7 +22,7 @@ export class Digest {
     const high = Number.parseInt(hash.slice(0, 8), 16)
     const low = Number.parseInt(hash.slice(8, 16), 16)
     this.#rootText = undefined
-    const bucket = bucketOf(id)
+    const bucket = digestBucketOf(id)
     const ids = this.#ids[bucket]
     if (!ids?.delete(id)) ids?.add(id)
     for (const sum of [this.#root, this.#buckets[bucket]]) {
@@ -47,7 +47,7 @@ export class Digest {
 }
 
 /** Returns the bucket of an item. It must be the same on every node. */
-export const bucketOf = (id: string): number => fnv1aWithFinalizer(id) % syncLimits.buckets
+export const digestBucketOf = (id: string): number => fnv1aWithFinalizer(id) % syncLimits.buckets
 
 /** Hashes a string to 16 hex digits, for items without a hash of their own. Not cryptographic. */
 export const textHash = (text: string): string =>

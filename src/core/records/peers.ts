@@ -8,7 +8,7 @@ import {
   parseAddress,
 } from '../ip/address.ts'
 import type { Millis } from '../step/rng.ts'
-import { type NodeId, type NodeRecord, portOf } from './record.ts'
+import { agentPortOf, type NodeId, type NodeRecord } from './record.ts'
 
 /** Up to this many nodes, every node connects to every other. */
 export const fullMeshNodeLimit = 32
@@ -25,7 +25,7 @@ interface Peer {
   receivedAt: Millis
 }
 
-export class Peers {
+export class ConnectedPeers {
   readonly #peers = new Map<NodeId, Peer>()
   /** When the last connection to each member ended, and its remote address. */
   readonly #lost = new Map<NodeId, { readonly at: Millis; readonly address: string }>()
@@ -124,7 +124,7 @@ export class Peers {
    */
   dialledAt(record: NodeRecord): Address | undefined {
     const { address = '' } = this.#peers.get(record.origin) ?? this.#lost.get(record.origin) ?? {}
-    const ip = address.endsWith(`:${portOf(record)}`) ? ipIn(address) : undefined
+    const ip = address.endsWith(`:${agentPortOf(record)}`) ? ipIn(address) : undefined
     const isListed = ip && record.addresses.some((one) => one.includes(`/${ip.text}/`))
     return ip && !isLinkLocal(ip) && !isUnroutable(ip) && !isListed ? ip : undefined
   }

@@ -343,7 +343,7 @@ export const multiaddrOf = ({ family, text }: Address, port: number): string =>
   `/ip${family}/${text}/tcp/${port}`
 
 /** The TCP port of the node's agent. 0 if it has no address. */
-export const portOf = ({ addresses }: NodeRecord): number =>
+export const agentPortOf = ({ addresses }: NodeRecord): number =>
   Number(addresses[0]?.split('/').at(-1) ?? 0)
 
 /**
@@ -407,7 +407,7 @@ export function compareVersions(a: RecordVersion, b: RecordVersion): number {
 }
 
 /** Builds the tombstone of this exact record. It raises the fence (reclaim counter) of each confirmed subnet by one. */
-export function tombstoneOf(
+export function createTombstoneFor(
   ended: Entry<NodeRecord>,
   by: {
     readonly reason: Tombstone['reason']

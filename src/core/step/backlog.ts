@@ -5,7 +5,7 @@ import type { Timer } from './timer.ts'
 /** The number of routes or lookups per batch. A batch takes a few milliseconds. */
 export const kernelRequestBatchSize = 128
 
-export class Backlog<Item extends { readonly text: string }> {
+export class BatchedWorkQueue<Item extends { readonly text: string }> {
   readonly #items = new Map<string, Item>()
   readonly #work: (batch: readonly Item[]) => void
   readonly #timer: Timer

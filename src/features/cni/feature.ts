@@ -1,19 +1,19 @@
 /** Gives addresses to the containers of CNI runtimes. */
 
-import { optionalSetting, withSettingGroup } from '../../config/field.ts'
+import { defineOptionalSetting, withSettingGroup } from '../../config/field.ts'
 import { absolutePathParser } from '../../config/parsers.ts'
 import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'
 
 const settings = withSettingGroup('Process', {
-  cniConfDir: optionalSetting(absolutePathParser(4_000), {
+  cniConfDir: defineOptionalSetting(absolutePathParser(4_000), {
     value: 'directory',
     about:
       'Directory where CNI runtimes look for networks. Once it can serve containers, the agent writes 10-starling.conflist there, and the plugin beside `bridge`.',
     defaultText: 'none; `starling cni install` writes them',
     bounds: 'not with bridge none',
   }),
-  cniBinDir: optionalSetting(absolutePathParser(4_000), {
+  cniBinDir: defineOptionalSetting(absolutePathParser(4_000), {
     value: 'directory',
     about: 'Directory of the CNI plugins, for cniConfDir.',
     defaultText: '/opt/cni/bin, /usr/lib/cni or /usr/libexec/cni: where `bridge` is',

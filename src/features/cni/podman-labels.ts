@@ -4,7 +4,7 @@
  */
 
 import { containerDnsNames } from '../../core/addresses/naming.ts'
-import { starlingLabels, type Workload, workloadOf } from '../../core/addresses/workload.ts'
+import { createWorkload, starlingLabels, type Workload } from '../../core/addresses/workload.ts'
 import { asStrings, type JsonObject, objectOrEmpty } from '../../wire/files/foreign-json.ts'
 import { isPossibleServiceBackend } from '../offers.ts'
 import { PodmanReadFailure, readPodmanRows } from './podman-database.ts'
@@ -59,7 +59,7 @@ export function containerDetailsFromPodman(config: JsonObject, given: Workload):
     all.filter(([key, value]) => command.some((word) => isLabel(word, key, value))),
   )
   const project = own.get('com.docker.compose.project')?.toLowerCase()
-  const workload = workloadOf({
+  const workload = createWorkload({
     ...given,
     ...(project && { project, service: own.get('com.docker.compose.service') }),
     labels: [...new Map([...(given.labels ?? []), ...starlingLabels(own)])],
@@ -67,7 +67,7 @@ export function containerDetailsFromPodman(config: JsonObject, given: Workload):
   })
   const state = 'id' in config && isPossibleServiceBackend(workload) ? 'starting' : undefined
   return {
-    workload: workloadOf({ ...workload, state }),
+    workload: createWorkload({ ...workload, state }),
     naming: containerDnsNames(workload),
   }
 }

@@ -8,8 +8,8 @@ import { dirname, join } from 'node:path'
 import type { Lease, LeaseDetails } from '../../core/addresses/lease.ts'
 import {
   type ContainerNotReadyReason,
+  createWorkload,
   type Workload,
-  workloadOf,
 } from '../../core/addresses/workload.ts'
 import { isEqual } from '../../core/step/equal.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
@@ -68,7 +68,7 @@ export function pollPodmanStates({
       const found = containerDetailsFromPodman(config, workload)
       const details = {
         ...found,
-        workload: workloadOf({ ...found.workload, state: workload.state }),
+        workload: createWorkload({ ...found.workload, state: workload.state }),
       }
       if (!isEqual(details.workload, workload))
         await operator.command({ type: 'describe', attachment, address, details })
@@ -123,11 +123,11 @@ function changeOf(workload: Workload, config: JsonObject, found: Found): LeaseDe
   if (workload.state === 'unread')
     return (
       serviceDetailsFromPodman(config, workload) ?? {
-        workload: workloadOf({ ...workload, state: undefined }),
+        workload: createWorkload({ ...workload, state: undefined }),
       }
     )
   if (state === false || state === workload.state) return undefined
-  return { workload: workloadOf({ ...workload, state }) }
+  return { workload: createWorkload({ ...workload, state }) }
 }
 
 async function stateOf(

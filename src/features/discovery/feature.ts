@@ -1,6 +1,6 @@
 /** Finds other nodes on the LAN by multicast DNS. */
 
-import { scalarSetting, withSettingGroup } from '../../config/field.ts'
+import { defineScalarSetting, withSettingGroup } from '../../config/field.ts'
 import { makeParseError, type SettingParser } from '../../config/parsers.ts'
 import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'
@@ -15,7 +15,7 @@ const onOffAuto: SettingParser<'on' | 'off' | 'auto'> = (written) => {
 }
 
 const settings = withSettingGroup('Cluster', {
-  discover: scalarSetting(onOffAuto, {
+  discover: defineScalarSetting(onOffAuto, {
     value: 'on|off|auto',
     default: ['auto'],
     about:

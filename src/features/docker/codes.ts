@@ -5,7 +5,7 @@ import { defineProblem, error, type ReportedProblemFields, warn } from '../../co
 import { formatShortList } from '../../core/text/listed.ts'
 
 declare module '../../core/note.ts' {
-  interface FeatureCodes {
+  interface FeatureEventDefinitions {
     docker: typeof codes
   }
 }

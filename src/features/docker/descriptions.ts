@@ -2,7 +2,7 @@
 
 import { isPlaceholderLease, type Lease } from '../../core/addresses/lease.ts'
 import { containerDnsNames } from '../../core/addresses/naming.ts'
-import { type Label, type Workload, workloadOf } from '../../core/addresses/workload.ts'
+import { createWorkload, type Label, type Workload } from '../../core/addresses/workload.ts'
 import { parseAddress } from '../../core/ip/address.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
@@ -223,7 +223,9 @@ export class ContainerMetadataSync {
         state: notReadyReasonOf(container, { isStopping }),
         startedAt: container.startedAt,
       }
-      const workload = isPossibleServiceBackend(facts) ? workloadOf({ ...facts, ...run }) : facts
+      const workload = isPossibleServiceBackend(facts)
+        ? createWorkload({ ...facts, ...run })
+        : facts
       const details = { workload, naming: containerDnsNames(workload) }
       for (const { attachment, address } of this.#leasesOf(endpoint)) {
         await operator.command({ type: 'describe', attachment, address, details })

@@ -1,6 +1,6 @@
 /** Gives Docker's containers addresses, as its IPAM driver. */
 
-import { scalarSetting, withSettingGroup } from '../../config/field.ts'
+import { defineScalarSetting, withSettingGroup } from '../../config/field.ts'
 import { absolutePathParser, makeParseError, type SettingParser } from '../../config/parsers.ts'
 import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'
@@ -16,7 +16,7 @@ const socketOrNone =
   }
 
 const settings = withSettingGroup('Process', {
-  dockerPlugin: scalarSetting(socketOrNone('/run/docker/plugins/starling.sock'), {
+  dockerPlugin: defineScalarSetting(socketOrNone('/run/docker/plugins/starling.sock'), {
     value: 'path',
     default: ['none'],
     about: 'Socket where Docker asks for addresses. Its file name is the name of the IPAM driver.',
@@ -25,7 +25,7 @@ const settings = withSettingGroup('Process', {
     suggested: '/run/docker/plugins/starling.sock',
     isPlace: true,
   }),
-  dockerSocket: scalarSetting(socketOrNone('/run/docker.sock'), {
+  dockerSocket: defineScalarSetting(socketOrNone('/run/docker.sock'), {
     value: 'path',
     default: ['/run/docker.sock'],
     about: "Socket of Docker's API, where the agent reads the names and the state of containers.",

@@ -6,7 +6,7 @@
 import { readFileSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { replaceFile } from '../../adapters/host/atomic-file.ts'
-import { workloadOf } from '../../core/addresses/workload.ts'
+import { createWorkload } from '../../core/addresses/workload.ts'
 import { isEqual } from '../../core/step/equal.ts'
 import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import { objectOrEmpty, parseObjectOrEmpty } from '../../wire/files/foreign-json.ts'
@@ -33,7 +33,7 @@ export class LabelProvenanceStore {
   }
 
   set(id: string, { project, service, labels, imageLabels }: WorkloadLabels): void {
-    const labelled = workloadOf({ project, service, labels, imageLabels })
+    const labelled = createWorkload({ project, service, labels, imageLabels })
     if (isEqual(labelled, this.of(id))) return
     this.#byId.set(id, labelled)
     this.written = this.#write()

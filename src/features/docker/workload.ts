@@ -5,11 +5,11 @@
 
 import {
   type ContainerNotReadyReason,
+  createWorkload,
   hostnameAddedByRuntime,
   starlingLabels,
   userDefinedAliases,
   type Workload,
-  workloadOf,
 } from '../../core/addresses/workload.ts'
 import type { DockerLabels, InspectedContainer } from './engine.ts'
 
@@ -36,7 +36,7 @@ export function workloadLabelsOf(
   const [project, service] = ['project', 'service']
     .map(compose)
     .map((key) => (isOfCompose || isOwn(key) ? labels.get(key) : undefined))
-  return workloadOf({
+  return createWorkload({
     project,
     service: project && service,
     labels: starlingLabels([...labels].filter(([key]) => isOwn(key))),
@@ -71,7 +71,7 @@ export function dockerWorkload(
   { aliases, sideAddresses }: Record<'aliases' | 'sideAddresses', readonly string[]>,
 ): Workload {
   const chosen = userDefinedAliases(aliases, { id, name, project: project ?? '' })
-  return workloadOf({
+  return createWorkload({
     name,
     aliases: chosen,
     hostname: hostnameAddedByRuntime(aliases, id),

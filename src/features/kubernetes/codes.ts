@@ -3,7 +3,7 @@
 import { defineProblem, error, type ReportedProblemFields, warn } from '../../core/codes/code.ts'
 
 declare module '../../core/note.ts' {
-  interface FeatureCodes {
+  interface FeatureEventDefinitions {
     kubernetes: typeof codes
   }
 }

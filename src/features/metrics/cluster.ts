@@ -15,8 +15,8 @@ import {
   samplesByLabel,
 } from './metric.ts'
 
-export const familyLabels = ['ipv4', 'ipv6'] as const
-export const familyLabelOf = (family: 4 | 6): 'ipv4' | 'ipv6' => (family === 4 ? 'ipv4' : 'ipv6')
+export const ipFamilyLabels = ['ipv4', 'ipv6'] as const
+export const ipFamilyLabelOf = (family: 4 | 6): 'ipv4' | 'ipv6' => (family === 4 ? 'ipv4' : 'ipv6')
 
 const liveness = allLabelValues<NodeView['liveness']>({
   alive: true,
@@ -129,16 +129,16 @@ export const clusterMetrics: readonly Metric[] = [
     read: ({ notes }) => notes.byCode.get('claim-lost') ?? 0,
   }),
   gauge('starling_pool_subnets_capacity', {
-    labels: { family: familyLabels },
+    labels: { family: ipFamilyLabels },
     help: 'Subnets that the pool of this node is divided into.',
     read: ({ own }) =>
       own.pools.map((pool) => ({
-        labels: { family: familyLabelOf(pool.prefix.family) },
+        labels: { family: ipFamilyLabelOf(pool.prefix.family) },
         value: Number(subnetCount(pool)),
       })),
   }),
   gauge('starling_pool_subnets', {
-    labels: { family: familyLabels, state: ['claimed', 'excluded', 'free'] },
+    labels: { family: ipFamilyLabels, state: ['claimed', 'excluded', 'free'] },
     help: 'Subnets of the pool, by state. Excluded ones overlap networks of hosts.',
     read: poolSubnets,
   }),
@@ -167,7 +167,7 @@ function poolSubnets({ own, claims, nodes }: ScrapeData): MetricSample[] {
   const exclusions = nodes.map(({ record }) => record.exclusions)
   return own.pools.flatMap((pool) =>
     Object.entries(poolUsage(pool, prefixes, exclusions)).map(([state, count]) => ({
-      labels: { family: familyLabelOf(pool.prefix.family), state },
+      labels: { family: ipFamilyLabelOf(pool.prefix.family), state },
       value: Number(count),
     })),
   )

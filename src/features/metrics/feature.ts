@@ -1,10 +1,10 @@
 /** Serves Prometheus metrics, and the liveness and readiness endpoints. */
 
-import { webListenerSetting, withSettingGroup } from '../../config/field.ts'
+import { defineHttpListenerSetting, withSettingGroup } from '../../config/field.ts'
 import { defineFeature } from '../feature.ts'
 
 const settings = withSettingGroup('Process', {
-  metricsListen: webListenerSetting({
+  metricsListen: defineHttpListenerSetting({
     about: 'Address and port of `/metrics`, `/healthz` and `/readyz`.',
     trade: 'Anyone who reaches it sees figures of the cluster, but no names.',
   }),

@@ -3,7 +3,7 @@
 import type { LeaseSource } from '../../core/addresses/lease.ts'
 import type { EncapsulationReason } from '../../core/kernel/route.ts'
 import type { RouteState, RouteView, SubnetView } from '../../core/view.ts'
-import { familyLabelOf, familyLabels } from './cluster.ts'
+import { ipFamilyLabelOf, ipFamilyLabels } from './cluster.ts'
 import {
   allLabelValues,
   countByLabel,
@@ -57,10 +57,15 @@ const addressStates: Readonly<Record<string, (subnet: SubnetView) => number>> = 
 
 export const hostMetrics: readonly Metric[] = [
   gauge('starling_rib_routes', {
-    labels: { family: familyLabels },
+    labels: { family: ipFamilyLabels },
     help: 'Routes that this node wants in its kernel.',
     read: ({ routes }) =>
-      countByLabel('family', familyLabels, routes, (route) => route.wanted && familyOfRoute(route)),
+      countByLabel(
+        'family',
+        ipFamilyLabels,
+        routes,
+        (route) => route.wanted && familyOfRoute(route),
+      ),
   }),
   gauge('starling_tunnel_routes', {
     labels: { reason: wrapReasons },
@@ -68,10 +73,10 @@ export const hostMetrics: readonly Metric[] = [
     read: ({ routes }) => countByLabel('reason', wrapReasons, routes, ({ wrapped }) => wrapped),
   }),
   gauge('starling_fib_routes', {
-    labels: { family: familyLabels },
+    labels: { family: ipFamilyLabels },
     help: 'Routes of this node that its kernel has.',
     read: ({ routes }) =>
-      countByLabel('family', familyLabels, routes.filter(isOwned), familyOfRoute),
+      countByLabel('family', ipFamilyLabels, routes.filter(isOwned), familyOfRoute),
   }),
   gauge('starling_routes', {
     labels: { state: routeStates },
@@ -102,12 +107,12 @@ export const hostMetrics: readonly Metric[] = [
       })),
   }),
   gauge('starling_addresses_capacity', {
-    labels: { family: familyLabels },
+    labels: { family: ipFamilyLabels },
     help: 'Addresses that containers can have in the subnet of this node.',
     read: (scrape) => ofSubnets(scrape, ({ size }) => Number(size)),
   }),
   gauge('starling_addresses', {
-    labels: { family: familyLabels, state: Object.keys(addressStates) },
+    labels: { family: ipFamilyLabels, state: Object.keys(addressStates) },
     help: 'Addresses of the subnet, by state: resting after a release, withheld for containers of other nodes, or reserved for explicit requests.',
     read: (scrape) =>
       Object.entries(addressStates).flatMap(([state, count]) =>
@@ -118,12 +123,12 @@ export const hostMetrics: readonly Metric[] = [
       ),
   }),
   gauge('starling_leases', {
-    labels: { family: familyLabels, door: grantors },
+    labels: { family: ipFamilyLabels, door: grantors },
     help: 'Addresses of containers, by how they were requested.',
     read: ({ ipam }) => {
       const leases = ipam.leases()
-      return familyLabels.flatMap((family) => {
-        const found = leases.filter(({ address }) => familyLabelOf(address.family) === family)
+      return ipFamilyLabels.flatMap((family) => {
+        const found = leases.filter(({ address }) => ipFamilyLabelOf(address.family) === family)
         return countByLabel('door', grantors, found, ({ attachment }) => attachment.door, {
           family,
         })
@@ -146,10 +151,10 @@ export const hostMetrics: readonly Metric[] = [
 
 const isOwned = ({ kernel }: RouteView) => kernel?.owned
 
-const familyOfRoute = ({ prefix }: RouteView) => familyLabelOf(prefix.family)
+const familyOfRoute = ({ prefix }: RouteView) => ipFamilyLabelOf(prefix.family)
 
 const ofSubnets = ({ ipam }: ScrapeData, count: (subnet: SubnetView) => number): MetricSample[] =>
   ipam.subnets.map((subnet) => ({
-    labels: { family: familyLabelOf(subnet.prefix.family) },
+    labels: { family: ipFamilyLabelOf(subnet.prefix.family) },
     value: count(subnet),
   }))

@@ -3,7 +3,7 @@
 import type { Note } from '../../core/note.ts'
 import type { AgentView } from '../../core/view.ts'
 import type { FeatureMetric, MetricSample } from '../../daemon/hooks.ts'
-import type { DescribeNote } from '../../messages/catalogue.ts'
+import type { NoteFormatter } from '../../messages/catalogue.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
 import type { DurationHistogram } from '../../ports/durations.ts'
 import type { TrafficCounters } from '../../ports/traffic.ts'
@@ -25,7 +25,7 @@ export interface ScrapeData
     AgentView,
     'claims' | 'convergence' | 'ipam' | 'kept' | 'nodes' | 'own' | 'problems' | 'root' | 'routes'
   > {
-  readonly describe: DescribeNote
+  readonly describe: NoteFormatter
   readonly notes: Readonly<ReturnType<typeof countLogEvents>['counts']>
   readonly traffic: TrafficCounters
   readonly applied: DurationHistogram

@@ -15,11 +15,11 @@ export const proto = {
   files,
 }
 
-export const calls: FeatureApi['calls'] = ({ operator }) => ({
+export const rpcHandlers: FeatureApi['rpcHandlers'] = ({ operator }) => ({
   Names: async () => ({ names: await nameMessages(operator.view()) }),
 })
 
-export const status: FeatureApi['status'] = ({ names, ipam }) => {
+export const statusFields: FeatureApi['statusFields'] = ({ names, ipam }) => {
   const gateways = ipam.subnets.map(({ gateway }) => gateway)
   const addresses = gateways.map(({ text }) => text)
   const nameservers = gateways.map(({ family }) => clusterNameserver[family].text)

@@ -1,6 +1,6 @@
 /** Lets containers find each other by name, on all hosts. */
 
-import { booleanSetting, listSetting, withSettingGroup } from '../../config/field.ts'
+import { defineBooleanSetting, defineListSetting, withSettingGroup } from '../../config/field.ts'
 import { makeParseError, orNoneParser, type SettingParser } from '../../config/parsers.ts'
 import { type Address, isLoopback, isUnroutable, parseAddress } from '../../core/ip/address.ts'
 import { defineFeature } from '../feature.ts'
@@ -19,14 +19,14 @@ const serverAddress: SettingParser<Address> = (written) => {
 }
 
 const settings = withSettingGroup('Host network', {
-  dns: booleanSetting({
+  dns: defineBooleanSetting({
     about:
       "Publishes the names of this host's containers, and answers their DNS queries (docs/guides/names.md).",
     trade: 'Needs nft, and port 7853 of the gateway.',
     bounds: 'true or false; not with kubernetes or bridge none',
     suggested: 'true',
   }),
-  dnsResolver: listSetting(orNoneParser(serverAddress), 3, {
+  dnsResolver: defineListSetting(orNoneParser(serverAddress), 3, {
     value: 'address',
     defaultText: 'those of /etc/resolv.conf',
     about: 'Resolver for names outside the cluster. `none`: this host has no resolver.',

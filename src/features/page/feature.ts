@@ -1,10 +1,10 @@
 /** Serves a web page that shows the cluster. */
 
-import { webListenerSetting, withSettingGroup } from '../../config/field.ts'
+import { defineHttpListenerSetting, withSettingGroup } from '../../config/field.ts'
 import { defineFeature } from '../feature.ts'
 
 const settings = withSettingGroup('Process', {
-  uiListen: webListenerSetting({
+  uiListen: defineHttpListenerSetting({
     about: 'Address and port of the web page that shows the cluster.',
     trade: 'Whoever reaches it sees names, addresses and leases of the whole cluster.',
   }),

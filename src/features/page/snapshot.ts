@@ -7,19 +7,19 @@ import { explainPrefix } from '../../api/explain-node.ts'
 import { leaseMessages } from '../../api/lease-views.ts'
 import { readLinkNames } from '../../api/link-names.ts'
 import {
-  claimMessage,
-  eventMessage,
   type LinkNamesByIndex,
-  peerMessage,
-  routeMessage,
   statusMessage,
+  toClaimMessage,
+  toEventMessage,
+  toPeerMessage,
+  toRouteMessage,
 } from '../../api/views.ts'
 import { clusterDomain } from '../../core/addresses/naming.ts'
 import { effectiveExclusionsInPools } from '../../core/claims/subnets.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
 import type { AgentView, ClaimView, NodeView, RouteView } from '../../core/view.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
-import type { DescribeNote } from '../../messages/catalogue.ts'
+import type { NoteFormatter } from '../../messages/catalogue.ts'
 import type { TimestampedNote } from '../../ports/telemetry.ts'
 import type * as api from '../../wire/proto/starling.ts'
 import type { ContainerNamesView, ServicesView } from '../offers.ts'
@@ -68,7 +68,7 @@ export async function createSnapshotSource({
       }
     },
     event: (noted: TimestampedNote): WebPageLogEvent | undefined => {
-      const { fields, dropped, ...event } = eventMessage(noted, describe)
+      const { fields, dropped, ...event } = toEventMessage(noted, describe)
       return event.level === 'debug' ? undefined : event
     },
     explainPrefix: (prefix: Prefix) => explainPrefix(view(), prefix, host.links),
@@ -77,7 +77,7 @@ export async function createSnapshotSource({
 
 /** Creates successive snapshots of one agent. Unchanged rows are the same objects as before. */
 export function createSnapshotBuilder(
-  describe: DescribeNote,
+  describe: NoteFormatter,
 ): (live: AgentView, host: HostSide) => WebPageSnapshot {
   const nodes = new RowCache<NodeView, api.PeerMessage>()
   const claims = new RowCache<ClaimView, ClaimWithCellRange>()
@@ -116,7 +116,7 @@ export function createSnapshotBuilder(
         },
       },
       lists: {
-        nodes: nodes.of(view.nodes, {}, { key: ({ record }) => record.origin, row: peerMessage }),
+        nodes: nodes.of(view.nodes, {}, { key: ({ record }) => record.origin, row: toPeerMessage }),
         claims: claims.of(
           view.claims,
           {
@@ -126,7 +126,10 @@ export function createSnapshotBuilder(
           },
           {
             key: ({ claim, origin }) => `${claim.prefix.text} ${origin}`,
-            row: (claim) => ({ ...claimMessage(claim), ...cellRangeOf(pools, claim.claim.prefix) }),
+            row: (claim) => ({
+              ...toClaimMessage(claim),
+              ...cellRangeOf(pools, claim.claim.prefix),
+            }),
           },
         ),
         excluded: new Map(excluded.entries().take(tableRowsMax)),
@@ -138,7 +141,7 @@ export function createSnapshotBuilder(
               // The row key of an unwanted route includes its metric, because the kernel may have several such routes
               // for one prefix.
               `${prefix.text} ${origin} ${wanted ? kind : kernel?.metric}`,
-            row: (route) => routeMessage(route, phase, links),
+            row: (route) => toRouteMessage(route, phase, links),
           },
         ),
         leases: new Map(

@@ -1,7 +1,7 @@
 /** The failure codes and messages of the podman feature. */
 
 declare module '../../core/note.ts' {
-  interface FeatureCodes {
+  interface FeatureEventDefinitions {
     podman: typeof codes
   }
 }

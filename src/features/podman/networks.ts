@@ -49,7 +49,7 @@ export async function listStarlingNetworks(): Promise<readonly string[]> {
 }
 
 /** Returns the names of a network's containers, including stopped ones. */
-export async function containersOn(network: string): Promise<readonly string[]> {
+export async function listContainersOnNetwork(network: string): Promise<readonly string[]> {
   const names = await podman(['ps', '--all', `--filter=network=${network}`, '--format={{.Names}}'])
   return names.match(/\S+/g) ?? []
 }

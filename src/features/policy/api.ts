@@ -24,7 +24,7 @@ export interface ContainerPolicyLookup {
   find(name: string): readonly FoundContainersMessage[]
 }
 
-export const calls: FeatureApi['calls'] = ({ offers }) => ({
+export const rpcHandlers: FeatureApi['rpcHandlers'] = ({ offers }) => ({
   Policy: async () => {
     if (offers.policy) return { containers: await offers.policy.containers() }
     throw new CallRefusedError(
@@ -35,4 +35,4 @@ export const calls: FeatureApi['calls'] = ({ offers }) => ({
   FindContainers: async ({ name }) => ({ found: offers.policy?.find(name) ?? [] }),
 })
 
-export const status: FeatureApi['status'] = ({ isolate = '' }) => ({ isolate })
+export const statusFields: FeatureApi['statusFields'] = ({ isolate = '' }) => ({ isolate })

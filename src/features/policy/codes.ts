@@ -11,7 +11,7 @@ import {
 } from './core/obstacles.ts'
 
 declare module '../../core/note.ts' {
-  interface FeatureCodes {
+  interface FeatureEventDefinitions {
     policy: typeof codes
   }
 }

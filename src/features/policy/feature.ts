@@ -1,6 +1,6 @@
 /** Lets containers reach only what their project, their labels or Kubernetes' NetworkPolicies allow. */
 
-import { scalarSetting, withSettingGroup } from '../../config/field.ts'
+import { defineScalarSetting, withSettingGroup } from '../../config/field.ts'
 import { oneOf } from '../../config/parsers.ts'
 import type { DisabledFeatureCheck } from '../../core/feature-part.ts'
 import { hasPublishedList } from '../../core/lists/list-kind.ts'
@@ -10,7 +10,7 @@ import { legacyProjectMembersField } from './core/fields.ts'
 import { policyTable } from './core/table.ts'
 
 const settings = withSettingGroup('Host network', {
-  isolate: scalarSetting(oneOf('off', 'projects', 'policies'), {
+  isolate: defineScalarSetting(oneOf('off', 'projects', 'policies'), {
     default: ['off'],
     about:
       "projects: a Compose project or Nomad job admits only itself, and whom its labels name. policies: enforces Kubernetes' NetworkPolicies (docs/guides/policy.md).",

@@ -27,7 +27,7 @@ declare module '../../ports/offers.ts' {
   }
 }
 
-export const calls: FeatureApi['calls'] = ({ operator, offers }) => ({
+export const rpcHandlers: FeatureApi['rpcHandlers'] = ({ operator, offers }) => ({
   Services: async ({ name }) => ({ services: await servicesIn(operator.view(), name) }),
   ForgetService: async ({ name }) => {
     const services = name === '' ? [] : await servicesIn(operator.view(), name)
@@ -44,7 +44,9 @@ export const calls: FeatureApi['calls'] = ({ operator, offers }) => ({
 
 export const mutatingCalls = ['ForgetService'] as const
 
-export const status: FeatureApi['status'] = ({ services }) => ({ services: services?.size ?? 0 })
+export const statusFields: FeatureApi['statusFields'] = ({ services }) => ({
+  services: services?.size ?? 0,
+})
 
 async function servicesIn({ services }: AgentView, query: string): Promise<ServiceView[]> {
   const all = await collectInBatches(Iterator.from(services?.all() ?? []))

@@ -9,7 +9,7 @@ import { linkAttribute, messageType } from '../../adapters/netlink/rtnetlink.ts'
 import type { RequestSocket } from '../../adapters/netlink/socket.ts'
 import type { Lease } from '../../core/addresses/lease.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
-import type { BridgeFacts } from './core/container-observations.ts'
+import type { ObservedBridgeState } from './core/container-observations.ts'
 
 // Netlink attribute types from linux/if_link.h.
 const portData = 5
@@ -44,7 +44,7 @@ export class ServiceBridgePorts {
    * to its own service may be picked as the backend. The bridge must then send the packet back out of the same port,
    * which requires hairpin mode.
    */
-  async read(serving: readonly string[]): Promise<BridgeFacts> {
+  async read(serving: readonly string[]): Promise<ObservedBridgeState> {
     const leased = new Set(this.#leases().map(({ mac }) => mac))
     const { bridge, macs } = await this.#reader.read({
       bridge: this.#name,

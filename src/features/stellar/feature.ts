@@ -1,27 +1,27 @@
 /** Serves the gRPC network API of the Stellar container system, for compatibility with its clients. */
 
-import { optionalSetting, pathSetting, withSettingGroup } from '../../config/field.ts'
+import { defineOptionalSetting, definePathSetting, withSettingGroup } from '../../config/field.ts'
 import { endpointParser } from '../../config/parsers.ts'
 import { isLoopback } from '../../core/ip/address.ts'
 import { defineFeature } from '../feature.ts'
 
 const settings = withSettingGroup('Process', {
-  grpcListen: optionalSetting(endpointParser, {
+  grpcListen: defineOptionalSetting(endpointParser, {
     value: 'address:port',
     about: "Address and port of Stellar's network service over TCP.",
     trade: 'Anyone who reaches it can allocate and release addresses.',
     bounds: 'a loopback address, unless you set the three files or insecure',
   }),
-  grpcCertFile: pathSetting({
+  grpcCertFile: definePathSetting({
     about: 'Certificate of this agent for grpcListen, PEM.',
     bounds: 'together with grpcKeyFile and grpcClientCaFile',
   }),
-  grpcKeyFile: pathSetting({
+  grpcKeyFile: definePathSetting({
     about: 'Private key of grpcCertFile, PEM.',
     bounds: 'together with grpcCertFile',
     namesSecret: true,
   }),
-  grpcClientCaFile: pathSetting({
+  grpcClientCaFile: definePathSetting({
     about: 'Certificate authority whose clients may use grpcListen, PEM.',
     bounds: 'together with grpcCertFile',
   }),

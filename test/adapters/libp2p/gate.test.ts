@@ -13,7 +13,7 @@ import {
 } from '../../../src/adapters/libp2p/gate.ts'
 import type { ProblemReport } from '../../../src/core/event.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
-import { recordOf, testNode } from '../../core/fixtures.ts'
+import { makeRecord, testNode } from '../../core/fixtures.ts'
 import { FakeClock } from './fake-clock.ts'
 
 class FakeConnection extends EventTarget {
@@ -170,12 +170,12 @@ test('unknown identities per minute are limited, and known ones do not count', a
   const known = testNode(1)
   const { clock, accounts } = world([known.id])
   const account = accounts.of('p' as NodeId, '10.0.1.9')
-  const stranger = recordOf(testNode(2))
+  const stranger = makeRecord(testNode(2))
   for (let index = 0; index < peerRateLimits.identities.burst; index += 1) {
     assert.ok(account.mayCheck(stranger, 1))
   }
   assert.equal(account.mayCheck(stranger, 1), false)
-  assert.equal(account.mayCheck(recordOf(known), 1), true)
+  assert.equal(account.mayCheck(makeRecord(known), 1), true)
   await clock.advance(1_000)
   assert.equal(account.mayCheck(stranger, 1), true)
 })
@@ -185,7 +185,7 @@ test('while a node joins, peers may introduce a whole cluster, and later only a 
   const { accounts } = world([], phase)
   const brings = (address: string, count: number, signatures: number) =>
     Array.from({ length: count }).every(() =>
-      accounts.of('p' as NodeId, address).mayCheck(recordOf(testNode(2)), signatures),
+      accounts.of('p' as NodeId, address).mayCheck(makeRecord(testNode(2)), signatures),
     )
   assert.ok(brings('10.0.1.9', nodesMax, 1))
   assert.ok(brings('10.0.1.9', 4 * nodesMax, 2))
@@ -199,11 +199,11 @@ test('signature checks per minute are limited, for known nodes too', async () =>
   const { clock, accounts } = world([known.id])
   const account = accounts.of(known.id, '10.0.1.9')
   for (let index = 0; index < peerRateLimits.checks.burst; index += 1) {
-    assert.ok(account.mayCheck(recordOf(known), 1))
+    assert.ok(account.mayCheck(makeRecord(known), 1))
   }
-  assert.equal(account.mayCheck(recordOf(known), 1), false)
+  assert.equal(account.mayCheck(makeRecord(known), 1), false)
   await clock.advance(1_000)
-  assert.equal(account.mayCheck(recordOf(known), 1), true)
+  assert.equal(account.mayCheck(makeRecord(known), 1), true)
 })
 
 test('certificates and revocations count towards the limit on entries', async () => {

@@ -6,7 +6,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import { InboundMessageQueue } from '../../../src/adapters/libp2p/inbox.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import { decodeMessage, encodeMessage, splitDeltaMessage } from '../../../src/wire/codec.ts'
-import { nodesInIdOrder, recordOf } from '../../core/fixtures.ts'
+import { makeRecord, nodesInIdOrder } from '../../core/fixtures.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
 
 const clock = new ManualClock()
@@ -40,7 +40,7 @@ test('less than 8 MiB wait', () => {
 
 test('only the last part of a delta asks for entries and ends the comparison', () => {
   const carried = nodesInIdOrder(5).map((node) => ({
-    entry: node.seal(recordOf(node)),
+    entry: node.seal(makeRecord(node)),
     remainMs: Number.POSITIVE_INFINITY,
   }))
   const delta = { type: 'delta', carried, want: ['x'], last: true, isSponsored: true } as const

@@ -5,11 +5,11 @@ import { describe, it } from 'node:test'
 import { createListenOnlyTransport } from '../../../src/adapters/libp2p/listen-only-transport.ts'
 import type { SyncMessage } from '../../../src/core/sync-message.ts'
 import type { Transport, TransportEvent } from '../../../src/ports/transport.ts'
-import { recordOf, testNode } from '../../core/fixtures.ts'
+import { makeRecord, testNode } from '../../core/fixtures.ts'
 
 const self = testNode(1)
 const other = testNode(2)
-const own = self.seal(recordOf(self))
+const own = self.seal(makeRecord(self))
 const root = '0123456789abcdef'
 
 function listening() {
@@ -55,7 +55,7 @@ describe('a transport that only listens', () => {
     for (const message of messages) transport.send(other.id, message)
     transport.connect([])
     transport.probe(other.id, [])
-    transport.publish(other.seal(recordOf(other)))
+    transport.publish(other.seal(makeRecord(other)))
     assert.deepEqual(sent, ['{"type":"probe","root":"ffffffffffffffff"}'])
   })
 
@@ -70,7 +70,7 @@ describe('a transport that only listens', () => {
 
   it('hears nothing about itself from others, except that it was ended', () => {
     const { received, send } = listening()
-    const entries = [own, other.seal(recordOf(other))]
+    const entries = [own, other.seal(makeRecord(other))]
     const carried = entries.map((entry) => ({ entry, remainMs: 1 }))
     send({ type: 'delta', carried, want: [], last: true })
     const [event] = received

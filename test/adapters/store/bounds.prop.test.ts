@@ -23,7 +23,7 @@ import { RecordMap } from '../../../src/core/records/record-map.ts'
 import { syncLimits } from '../../../src/core/sync-message.ts'
 import { decodeEntry, decodeMessage, encodeMessage } from '../../../src/wire/codec.ts'
 import { anyEntry, anyPrefix } from '../../core/arbitraries.ts'
-import { addressOf, claimOf, recordOf, testNode } from '../../core/fixtures.ts'
+import { addressOf, makeClaim, makeRecord, testNode } from '../../core/fixtures.ts'
 import { fc } from '../../seed.ts'
 import { anyEntryBodyBy } from '../../wire/arbitraries.ts'
 
@@ -81,7 +81,7 @@ test('others can read a record with everything at its limit', () => {
       ),
     )
   const entry = self.seal(
-    recordOf(self, {
+    makeRecord(self, {
       name: 'n'.repeat(recordLimits.nameLength),
       software: 's'.repeat(recordLimits.nameLength),
       version: { incarnation: 2 ** 40, seqno: 2 ** 40 },
@@ -93,7 +93,7 @@ test('others can read a record with everything at its limit', () => {
         { length: recordLimits.addresses },
         () => '/ip6/1111:1111:1111:1111:1111:1111:1111:1111/tcp/65535',
       ),
-      claims: [claimOf('172.16.252.0/22'), claimOf('1111:1111:1111:1111::/64')],
+      claims: [makeClaim('172.16.252.0/22'), makeClaim('1111:1111:1111:1111::/64')],
       extras: long(recordLimits.extras, 4_096),
       exclusions: long(recordLimits.exclusions, 8_192),
       witnessed: long(recordLimits.witnessed, 12_288).map((prefix) => ({
@@ -132,8 +132,8 @@ test("a record set can always be stored and sent within its readers' limits", ()
 })
 
 test('a list of known nodes at its limit is read whole, and a longer one as far as it fits, so that the agent starts', () => {
-  const one = self.seal(recordOf(self))
-  const another = testNode(2).seal(recordOf(testNode(2)))
+  const one = self.seal(makeRecord(self))
+  const another = testNode(2).seal(makeRecord(testNode(2)))
   const item = { entry: one, remainMs: Number.POSITIVE_INFINITY }
   const full = Array.from({ length: maxCachedNodeEntries }, () => item)
   const beyond = [...full, { ...item, entry: another }]

@@ -9,9 +9,9 @@ import { crc32 } from 'node:zlib'
 import { openStore } from '../../../src/adapters/store/store.ts'
 import { StoreError } from '../../../src/adapters/store/store-error.ts'
 import {
+  makeSignedRecord,
   ownKeyPair,
   sampleOwnState,
-  signedRecordOf,
   testKeyPair,
   testStoreConformance,
 } from '../../conformance/store.ts'
@@ -31,7 +31,7 @@ const files = ['own', 'known'] as const
 async function fill(directory: string): Promise<void> {
   const store = await openStore(directory, ownKeyPair.id)
   await store.persistOwn(sampleOwnState(3))
-  await store.persistKnown([{ entry: signedRecordOf(testKeyPair(2), 1), remainMs: 5_000 }])
+  await store.persistKnown([{ entry: makeSignedRecord(testKeyPair(2), 1), remainMs: 5_000 }])
 }
 
 /** Returns the error with which the directory is refused. */
@@ -119,7 +119,7 @@ describe('state files', () => {
   it('refuses an own state whose record another node wrote', () =>
     withTempDirectory(async (directory) => {
       const store = await openStore(directory, ownKeyPair.id)
-      await store.persistOwn({ ...sampleOwnState(1), entry: signedRecordOf(testKeyPair(2), 1) })
+      await store.persistOwn({ ...sampleOwnState(1), entry: makeSignedRecord(testKeyPair(2), 1) })
       assert.equal((await refusal(directory)).code, 'foreign-key')
     }))
 

@@ -16,7 +16,7 @@ import {
   registerDoctorCheckTests,
   unreadableFact,
 } from './cases.ts'
-import { agentFacts, doctorSettings, healthyFacts, hostRouteOf } from './facts.ts'
+import { agentFacts, doctorSettings, healthyFacts, makeHostRoute } from './facts.ts'
 
 const sysctls = (...changed: readonly (readonly [string, string | undefined])[]) => ({
   sysctls: new Map([...healthyFacts().sysctls, ...changed]),
@@ -38,7 +38,7 @@ const offLink: AgentFacts['routes'][number] = {
   wrapped: '',
   path: null,
 }
-const routes = (...further: ReturnType<typeof hostRouteOf>[]) => ({
+const routes = (...further: ReturnType<typeof makeHostRoute>[]) => ({
   routes: { isWhole: true, routes: [...healthyFacts().routes.routes, ...further] },
 })
 /** Describes one nftables chain by its verdict on packets from containers and to them. */
@@ -205,7 +205,10 @@ const cases: readonly DoctorCase<DoctorFacts>[] = [
     'rp-filter',
     'warn',
     /leave by eth1/,
-    { ...sysctls(['ipv4/conf/all/rp_filter', '1']), ...routes(hostRouteOf('10.0.0.0/16', 'eth1')) },
+    {
+      ...sysctls(['ipv4/conf/all/rp_filter', '1']),
+      ...routes(makeHostRoute('10.0.0.0/16', 'eth1')),
+    },
   ],
   ['rp-filter', 'unknown', /not known/, { uplink: '' }],
   [
@@ -292,31 +295,31 @@ const cases: readonly DoctorCase<DoctorFacts>[] = [
     'pool-overlap',
     'warn',
     /Docker's 172\.17\.0\.0\/16 on docker0: 6\.2 % of it/,
-    routes(hostRouteOf('172.17.0.0/16', 'docker0')),
+    routes(makeHostRoute('172.17.0.0/16', 'docker0')),
   ],
   [
     'pool-overlap',
     'warn',
     /the VPN 172\.20\.0\.0\/24 on wg0/,
-    routes(hostRouteOf('172.20.0.0/24', 'wg0')),
+    routes(makeHostRoute('172.20.0.0/24', 'wg0')),
   ],
   [
     'pool-overlap',
     'warn',
     /the network 172\.21/,
-    routes(hostRouteOf('172.21.0.0/24', 'eth1'), hostRouteOf('172.21.0.0/24', 'eth1')),
+    routes(makeHostRoute('172.21.0.0/24', 'eth1'), makeHostRoute('172.21.0.0/24', 'eth1')),
   ],
   [
     'pool-overlap',
     'warn',
     /the route 172\.22/,
-    routes(hostRouteOf('172.22.0.0/24', 'eth0', { isOnLink: false })),
+    routes(makeHostRoute('172.22.0.0/24', 'eth0', { isOnLink: false })),
   ],
   [
     'pool-overlap',
     'warn',
     /56\.2 % of it/,
-    routes(hostRouteOf('172.16.0.0/13', 'eth1'), hostRouteOf('172.24.0.0/16', 'eth2')),
+    routes(makeHostRoute('172.16.0.0/13', 'eth1'), makeHostRoute('172.24.0.0/16', 'eth2')),
   ],
   [
     'pool-overlap',
@@ -325,9 +328,9 @@ const cases: readonly DoctorCase<DoctorFacts>[] = [
     {
       setup: { ...doctorSettings, pools: [prefixOf('172.16.0.0/12'), prefixOf('fd00::/48')] },
       ...routes(
-        hostRouteOf('172.20.0.0/24', 'wg0'),
-        hostRouteOf('fd00::/49', 'eth1'),
-        hostRouteOf('fd00:0:0:8000::/49', 'eth2'),
+        makeHostRoute('172.20.0.0/24', 'wg0'),
+        makeHostRoute('fd00::/49', 'eth1'),
+        makeHostRoute('fd00:0:0:8000::/49', 'eth2'),
       ),
     },
   ],
@@ -336,8 +339,8 @@ const cases: readonly DoctorCase<DoctorFacts>[] = [
     'ok',
     /no network/,
     routes(
-      hostRouteOf('172.16.0.0/12', 'eth1', { isOnLink: false }),
-      hostRouteOf('172.0.0.0/8', 'eth1'),
+      makeHostRoute('172.16.0.0/12', 'eth1', { isOnLink: false }),
+      makeHostRoute('172.0.0.0/8', 'eth1'),
     ),
   ],
   [
@@ -348,7 +351,7 @@ const cases: readonly DoctorCase<DoctorFacts>[] = [
       routes: {
         isWhole: false,
         routes: [
-          { ...hostRouteOf('172.16.4.0/22', 'eth0', { isOnLink: false }), protocol: undefined },
+          { ...makeHostRoute('172.16.4.0/22', 'eth0', { isOnLink: false }), protocol: undefined },
         ],
       },
     },
@@ -637,7 +640,7 @@ test('suggests no setting that is already on, and never opens the host to the LA
     linesOf('firewalld', { ...closed, ...changed })[0]?.mend
   assert.match(fixOf({}) ?? '', /--zone=trusted --add-source=172\.16\.0\.0\/12 && .*=7871\/tcp/)
   assert.match(
-    fixOf(routes(hostRouteOf('172.31.0.0/16', 'eth0'))) ?? '',
+    fixOf(routes(makeHostRoute('172.31.0.0/16', 'eth0'))) ?? '',
     /--add-ingress-zone=ANY && .*=7871\/tcp/,
   )
   assert.match(fixOf({ setup: { ...doctorSettings, wraps: true } }) ?? '', /--add-port=4790\/udp/)

@@ -6,7 +6,7 @@
 import { knownFact } from '../../../src/adapters/doctor/fact.ts'
 import { buildModuleAvailabilityMap } from '../../../src/adapters/doctor/modules.ts'
 import type { HostRoute } from '../../../src/adapters/doctor/routes.ts'
-import { claimMessage, peerMessage, statusMessage } from '../../../src/api/views.ts'
+import { statusMessage, toClaimMessage, toPeerMessage } from '../../../src/api/views.ts'
 import type { AgentFacts, DoctorFacts, DoctorSettings } from '../../../src/cli/doctor/check.ts'
 import { catalogue } from '../../product.ts'
 import { healthyView, prefixOf } from '../fake-agent.ts'
@@ -27,7 +27,7 @@ export const doctorSettings: DoctorSettings = {
   wraps: false,
 }
 
-export const hostRouteOf = (
+export const makeHostRoute = (
   prefix: string,
   link: string,
   { isOnLink = true, protocol = 2 }: { isOnLink?: boolean; protocol?: number | undefined } = {},
@@ -37,9 +37,9 @@ export function agentFacts(): AgentFacts {
   const view = healthyView()
   return {
     status: { ...statusMessage(view, 1_000, new Map(), catalogue.describe), inabilities: [] },
-    claims: view.claims.map(claimMessage),
+    claims: view.claims.map(toClaimMessage),
     routes: [],
-    peers: view.nodes.map(peerMessage),
+    peers: view.nodes.map(toPeerMessage),
     settings: [],
     isHere: true,
   }
@@ -85,10 +85,10 @@ export function healthyFacts(): DoctorFacts {
     routes: {
       isWhole: true,
       routes: [
-        hostRouteOf('0.0.0.0/0', 'eth0', { isOnLink: false }),
-        hostRouteOf('10.0.0.0/16', 'eth0'),
-        hostRouteOf('172.16.0.0/22', 'starling0'),
-        hostRouteOf('172.16.4.0/22', 'eth0', { isOnLink: false, protocol: 83 }),
+        makeHostRoute('0.0.0.0/0', 'eth0', { isOnLink: false }),
+        makeHostRoute('10.0.0.0/16', 'eth0'),
+        makeHostRoute('172.16.0.0/22', 'starling0'),
+        makeHostRoute('172.16.4.0/22', 'eth0', { isOnLink: false, protocol: 83 }),
       ],
     },
     uplink: 'eth0',

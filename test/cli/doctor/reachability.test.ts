@@ -9,7 +9,7 @@ import type { GatewayReachability } from '../../../src/cli/doctor/check.ts'
 import { guessUplink } from '../../../src/cli/doctor/gather.ts'
 import { probeGateways, randomSample } from '../../../src/cli/doctor/reachability.ts'
 import { parseSeedEndpoint } from '../../../src/wire/seed.ts'
-import { agentFacts, hostRouteOf } from './facts.ts'
+import { agentFacts, makeHostRoute } from './facts.ts'
 
 describe('a thousand gateways', () => {
   const { status, claims, peers } = agentFacts()
@@ -82,10 +82,10 @@ test('seeds are found, however they are written', () => {
 
 test('the uplink is on the most specific route to a seed, else on the default route', () => {
   const routes = [
-    hostRouteOf('0.0.0.0/0', 'eth0', { isOnLink: false }),
-    hostRouteOf('10.9.0.0/16', 'eth1'),
-    hostRouteOf('10.9.9.0/24', 'eth2'),
-    hostRouteOf('172.16.0.0/22', 'starling0'),
+    makeHostRoute('0.0.0.0/0', 'eth0', { isOnLink: false }),
+    makeHostRoute('10.9.0.0/16', 'eth1'),
+    makeHostRoute('10.9.9.0/24', 'eth2'),
+    makeHostRoute('172.16.0.0/22', 'starling0'),
   ]
   assert.equal(guessUplink(routes, ['10.9.9.1'], 'starling0'), 'eth2')
   assert.equal(guessUplink(routes, [], 'starling0'), 'eth0')

@@ -15,7 +15,7 @@ import type { ReservedRange } from '../../../src/core/addresses/reserve.ts'
 import type { CommandResult, Effect } from '../../../src/core/effect.ts'
 import type { Address, Family } from '../../../src/core/ip/address.ts'
 import { Context, flattenProblems, type ProblemsByTopic } from '../../../src/core/step/context.ts'
-import { addressOf, configOf, prefixOf, testNode } from '../fixtures.ts'
+import { addressOf, makeCoreConfig, prefixOf, testNode } from '../fixtures.ts'
 
 export interface AllocationOptions {
   readonly name?: string
@@ -87,7 +87,7 @@ export class AllocatorFixture {
   /** Requests addresses for container `id`. Returns the command id, for use with `answer`. */
   request(id: string, requested: AllocationOptions = {}): number {
     this.#ids += 1
-    const request = requestOf(id, requested)
+    const request = makeLeaseRequest(id, requested)
     const inode = requested.inode ?? `4:${this.#ids}`
     const witness = { bootId: this.bootId, path: `/run/netns/${id}`, inode }
     this.ipam.allocate(this.#ids, this.#witnessed ? { ...request, witness } : request)
@@ -98,14 +98,14 @@ export class AllocatorFixture {
   requestRelease(id: string, only?: string): number {
     this.#ids += 1
     const address = only === undefined ? undefined : addressOf(only)
-    this.ipam.release(this.#ids, attachmentOf(id), address)
+    this.ipam.release(this.#ids, makeAttachment(id), address)
     this.perform()
     return this.#ids
   }
 
   requestAdopt(held: readonly { id: string; address: Address }[]): number {
     this.#ids += 1
-    const all = held.map(({ id, address }) => ({ ...requestOf(id, {}), address }))
+    const all = held.map(({ id, address }) => ({ ...makeLeaseRequest(id, {}), address }))
     this.ipam.adopt(this.#ids, all)
     this.perform()
     return this.#ids
@@ -152,7 +152,7 @@ export class AllocatorFixture {
   #open(now: number): Context {
     const own = { reserve: this.#reserve, wallOffsetMs: 1e12, bootId: this.bootId }
     this.#problems.clear()
-    return new Context({ ...configOf(testNode(1)), ...own }, this.#rng, now, this.#problems)
+    return new Context({ ...makeCoreConfig(testNode(1)), ...own }, this.#rng, now, this.#problems)
   }
 
   #make(stored: StoredLeases | string): Ipam {
@@ -181,15 +181,15 @@ export class AllocatorFixture {
   }
 }
 
-export const attachmentOf = (id: string): ContainerAttachment => ({
+export const makeAttachment = (id: string): ContainerAttachment => ({
   door: 'cni',
   network: 'pods',
   id,
   ifname: 'eth0',
 })
 
-export const requestOf = (id: string, requested: AllocationOptions): LeaseRequest => ({
-  attachment: attachmentOf(id),
+export const makeLeaseRequest = (id: string, requested: AllocationOptions): LeaseRequest => ({
+  attachment: makeAttachment(id),
   name: requested.name ?? '',
   addresses: (requested.addresses ?? []).map(addressOf),
   families: requested.families ?? 'served',

@@ -37,7 +37,7 @@ export const certificateFor = (
   by = operatorKeyPair,
 ): Uint8Array => signCertificate(certificateContentFor(node, more), by)
 
-export const revocationOf = (
+export const makeRevocation = (
   node: Pick<NodeFixture, 'id'>,
   serial = 2,
   by = operatorKeyPair,

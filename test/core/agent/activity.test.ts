@@ -3,13 +3,13 @@
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import { trafficActivityTable } from '../../../src/core/kernel/tables/activity.ts'
-import { claimOf, prefixOf, recordOf, testNode, tombstoneOf } from '../fixtures.ts'
+import { makeClaim, makeRecord, makeTombstone, prefixOf, testNode } from '../fixtures.ts'
 import { TestCluster } from './harness.ts'
 
 const recordNumber = (number: number) =>
-  recordOf(testNode(number), {
+  makeRecord(testNode(number), {
     addresses: [],
-    claims: [claimOf(`172.${16 + number}.0.0/22`)],
+    claims: [makeClaim(`172.${16 + number}.0.0/22`)],
     extras: number === 2 ? [prefixOf('192.168.7.0/24')] : [],
   })
 
@@ -35,7 +35,7 @@ it('the activity table exists only from five nodes on, and covers announced pref
     { within: [prefixOf('172.16.0.0/12')], length: 22 },
     { within: [prefixOf('192.168.7.0/24')], length: 24 },
   ])
-  host.receive(testNode(5).seal(tombstoneOf(recordNumber(5))))
+  host.receive(testNode(5).seal(makeTombstone(recordNumber(5))))
   table.pass(60_000)
   assert.equal(host.desired(trafficActivityTable).at(-1), undefined)
   assert.equal(host.of('read-activity').length, 5)
@@ -78,6 +78,6 @@ it('sets that cannot be read twice in a row are a problem, until they can or the
     ],
     [0, 1, 0, 1],
   )
-  host.receive(testNode(5).seal(tombstoneOf(recordNumber(5))))
+  host.receive(testNode(5).seal(makeTombstone(recordNumber(5))))
   assert.equal(problemsAfter(1, 'fail'), 0)
 })

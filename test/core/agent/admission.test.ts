@@ -3,11 +3,11 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { Command } from '../../../src/core/event.ts'
-import { tombstoneOf as endOf, isRecord } from '../../../src/core/records/record.ts'
+import { createTombstoneFor as endOf, isRecord } from '../../../src/core/records/record.ts'
 import {
   certificateFor,
   certificateFromToken,
-  revocationOf,
+  makeRevocation,
   signedAdmissionConfig,
   testJoinToken,
   untrustedOperatorKeyPair,
@@ -15,13 +15,13 @@ import {
 } from '../admission/operator.ts'
 import {
   addressOf,
-  claimOf,
+  makeClaim,
+  makeRecord,
+  makeTombstone,
   type NodeFixture,
   nodesInIdOrder,
   prefixOf,
-  recordOf,
   testNode,
-  tombstoneOf,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
@@ -90,8 +90,8 @@ describe('a cluster of certified nodes', () => {
   it('accepts no record from a node without a certificate, or with a contradicting one', () => {
     const { table, hosts } = cluster([a])
     const [host] = hosts as [TestHost]
-    const claims = [claimOf('172.16.8.0/22')]
-    const plain = recordOf(b, { claims })
+    const claims = [makeClaim('172.16.8.0/22')]
+    const plain = makeRecord(b, { claims })
     for (const [why, record] of [
       ['no-certificate', plain],
       ['forged', { ...plain, certificate: tampered(certificateFor(b)) }],
@@ -102,7 +102,7 @@ describe('a cluster of certified nodes', () => {
       ['foreign-cluster', { ...plain, certificate: certificateFor(b, { cluster: 'other' }) }],
       ['other-node', { ...plain, certificate: certificateFor(c) }],
       ['malformed', { ...plain, certificate: new Uint8Array([1, 2, 3]) }],
-      ['malformed', { ...plain, certificate: revocationOf(b) }],
+      ['malformed', { ...plain, certificate: makeRevocation(b) }],
       ['expired', { ...plain, certificate: certificateFor(b, { notAfterMs: wallMs - 2 * day }) }],
       ['wrong-name', { ...plain, certificate: certificateFor(b, { name: 'else' }) }],
       [
@@ -131,7 +131,7 @@ describe('a cluster of certified nodes', () => {
     const { table, hosts } = cluster([a])
     const [host] = hosts as [TestHost]
     for (let round = 0; round < 2; round += 1) {
-      host.receive(b.seal(recordOf(b)))
+      host.receive(b.seal(makeRecord(b)))
       table.pass(590_000)
       assert.equal(host.problems('record-refused').length, 1)
     }
@@ -143,8 +143,8 @@ describe('a cluster of certified nodes', () => {
     const { table, hosts } = cluster([a])
     const [host] = hosts as [TestHost]
     const version = { incarnation: 9, seqno: 1 }
-    host.receive(b.seal(recordOf(b, { version, certificate: certificateFor(b) })))
-    host.receive(b.seal(recordOf(b)))
+    host.receive(b.seal(makeRecord(b, { version, certificate: certificateFor(b) })))
+    host.receive(b.seal(makeRecord(b)))
     table.settle()
     assert.deepEqual([names(host).length, host.problems('record-refused')], [2, []])
   })
@@ -157,8 +157,10 @@ describe('a cluster of certified nodes', () => {
       announce: [prefixOf('192.168.0.0/16')],
       notAfterMs: wallMs - day / 2,
     })
-    const claims = [claimOf('172.16.8.0/22')]
-    host.receive(b.seal(recordOf(b, { claims, extras: [prefixOf('192.168.7.0/24')], certificate })))
+    const claims = [makeClaim('172.16.8.0/22')]
+    host.receive(
+      b.seal(makeRecord(b, { claims, extras: [prefixOf('192.168.7.0/24')], certificate })),
+    )
     table.pass(1_000)
     assert.deepEqual(host.routes, [
       `172.16.8.0/22 via ${b.nextHop.text}`,
@@ -170,7 +172,7 @@ describe('a cluster of certified nodes', () => {
     const { table, hosts } = cluster([a])
     const [host] = hosts as [TestHost]
     const certificate = certificateFor(b, { notAfterMs: wallMs - day + 120_000 })
-    host.receive(b.seal(recordOf(b, { claims: [claimOf('172.16.8.0/22')], certificate })))
+    host.receive(b.seal(makeRecord(b, { claims: [makeClaim('172.16.8.0/22')], certificate })))
     table.pass(60_000)
     assert.equal(host.routes.length, 1)
     table.pass(180_000)
@@ -183,8 +185,8 @@ describe('a cluster of certified nodes', () => {
     const [host] = hosts as [TestHost]
     const isFull = () => host.agent.view().problems.some(({ code }) => code === 'nodes-full')
     const ending = certificateFor(b, { notAfterMs: wallMs - day + 120_000 })
-    host.receive(b.seal(recordOf(b, { certificate: ending })))
-    host.receive(c.seal(recordOf(c, { certificate: certificateFor(c) })))
+    host.receive(b.seal(makeRecord(b, { certificate: ending })))
+    host.receive(c.seal(makeRecord(c, { certificate: certificateFor(c) })))
     table.pass(60_000)
     assert.ok(isFull())
     table.pass(180_000)
@@ -221,13 +223,13 @@ describe('a cluster of certified nodes', () => {
   it('accepts an eviction only from a certified author', () => {
     const { table, hosts } = cluster([a])
     const [host] = hosts as [TestHost]
-    const victim = recordOf(b, {
-      claims: [claimOf('172.16.8.0/22')],
+    const victim = makeRecord(b, {
+      claims: [makeClaim('172.16.8.0/22')],
       certificate: certificateFor(b),
     })
     host.receive(b.seal(victim))
     table.pass(1_000)
-    const tombstone = tombstoneOf(victim, c.id)
+    const tombstone = makeTombstone(victim, c.id)
     host.receive(c.seal(tombstone))
     table.pass(61_000)
     assert.equal(host.routes.length, 1)
@@ -240,7 +242,7 @@ describe('a cluster of certified nodes', () => {
     it(`disconnects a peer that is revoked ${when}, and no other`, () => {
       const { table, hosts } = cluster([a])
       const [host] = hosts as [TestHost]
-      const revoke = () => asked(table, host, { type: 'install', credentials: [revocationOf(b)] })
+      const revoke = () => asked(table, host, { type: 'install', credentials: [makeRevocation(b)] })
       if (when === 'during its handshake') revoke()
       for (const node of [b, c]) {
         const certificate = certificateFor(node)
@@ -266,7 +268,7 @@ describe('a cluster of certified nodes', () => {
     table.pass(5_000)
     assert.ok(codes(second).includes('eviction-pending'))
     assert.match(
-      asked(table, first, { type: 'install', credentials: [revocationOf(d)] }),
+      asked(table, first, { type: 'install', credentials: [makeRevocation(d)] }),
       /revoked/,
     )
     table.pass(180_000)
@@ -341,7 +343,7 @@ describe('a node without a certificate', () => {
       ['foreign-cluster', certificateFor(b, { cluster: 'other' })],
       ['expired', certificateFor(b, { notAfterMs: wallMs - 2 * day })],
       ['malformed', new Uint8Array([7])],
-      ['foreign-operator', revocationOf(a, 2, untrustedOperatorKeyPair)],
+      ['foreign-operator', makeRevocation(a, 2, untrustedOperatorKeyPair)],
     ] as const) {
       assert.equal(asked(testCluster, host, { type: 'install', credentials: [credential] }), code)
     }
@@ -421,11 +423,11 @@ describe('a revocation', () => {
       [c, narrow],
     ] as const) {
       const certificate = certificateFor(node, { announce: [extra] })
-      host.receive(node.seal(recordOf(node, { extras: [extra], certificate })))
+      host.receive(node.seal(makeRecord(node, { extras: [extra], certificate })))
     }
     table.pass(1_000)
     assert.deepEqual(host.routes, [`${wide.text} via ${b.nextHop.text}`])
-    asked(table, host, { type: 'install', credentials: [revocationOf(b)] })
+    asked(table, host, { type: 'install', credentials: [makeRevocation(b)] })
     table.pass(1_000)
     assert.deepEqual(host.routes, [`${narrow.text} via ${c.nextHop.text}`])
   })
@@ -439,7 +441,7 @@ describe('a revocation', () => {
     second.push({
       type: 'sync-received',
       peer: a.id,
-      message: { type: 'papers', credentials: [revocationOf(b)] },
+      message: { type: 'papers', credentials: [makeRevocation(b)] },
     })
     table.pass(1_000)
     assert.ok(second.replies.has(id))
@@ -450,7 +452,7 @@ describe('a revocation', () => {
     const { table, hosts } = cluster([a, b, c])
     const [first, second, third] = hosts as [TestHost, TestHost, TestHost]
     for (const host of [first, second]) table.cut(host, third)
-    const out = revocationOf(b)
+    const out = makeRevocation(b)
     assert.match(
       asked(table, first, { type: 'install', credentials: [out] }),
       /the cluster is told/,
@@ -474,7 +476,7 @@ describe('a revocation', () => {
         host.agent.forTransport.refusal(b.id, certificateFor(b)),
         'the operator revoked it',
       )
-      host.receive(b.seal(recordOf(b, { certificate: certificateFor(b) })))
+      host.receive(b.seal(makeRecord(b, { certificate: certificateFor(b) })))
       table.pass(100)
       assert.ok(!names(host).includes(b.name))
     }
@@ -484,7 +486,7 @@ describe('a revocation', () => {
     const { table, hosts } = cluster([a, b, c])
     const [first, second, third] = hosts as [TestHost, TestHost, TestHost]
     for (const host of [first, second]) table.cut(host, third)
-    asked(table, first, { type: 'install', credentials: [revocationOf(b)] })
+    asked(table, first, { type: 'install', credentials: [makeRevocation(b)] })
     table.cut(first, second)
     table.pass(1_000)
     third.restart({ seeded: true })
@@ -504,7 +506,7 @@ describe('a revocation', () => {
   it('ends certificates signed before it, but not later ones', () => {
     const { table, hosts } = cluster([a, b])
     const [first, second] = hosts as [TestHost, TestHost]
-    asked(table, first, { type: 'install', credentials: [revocationOf(b, 5)] })
+    asked(table, first, { type: 'install', credentials: [makeRevocation(b, 5)] })
     const again = certificateFor(b, { serial: 6 })
     assert.match(asked(table, second, { type: 'install', credentials: [again] }), /installed/)
     table.pass(3_000)
@@ -520,7 +522,7 @@ describe('a revocation', () => {
       peer: b.id,
       message: {
         type: 'papers',
-        credentials: [revocationOf(b, 9, untrustedOperatorKeyPair), new Uint8Array(3)],
+        credentials: [makeRevocation(b, 9, untrustedOperatorKeyPair), new Uint8Array(3)],
       },
     })
     table.settle()
@@ -538,9 +540,9 @@ describe('a join token', () => {
       const { table, hosts } = cluster([a])
       const [host] = hosts as [TestHost]
       for (const node of order) {
-        const claims = [claimOf(node === b ? '172.16.8.0/22' : '172.16.12.0/22')]
+        const claims = [makeClaim(node === b ? '172.16.8.0/22' : '172.16.12.0/22')]
         host.receive(
-          node.seal(recordOf(node, { claims, certificate: certificateFromToken(token, node) })),
+          node.seal(makeRecord(node, { claims, certificate: certificateFromToken(token, node) })),
         )
         table.pass(1_000)
       }
@@ -554,7 +556,7 @@ describe('a join token', () => {
       assert.deepEqual(names(host), [a.name, note?.admittedName].sort())
       assert.equal(host.routes.length, 1)
       const refused = note?.refused === b.id ? b : c
-      asked(table, host, { type: 'install', credentials: [revocationOf(refused, 9)] })
+      asked(table, host, { type: 'install', credentials: [makeRevocation(refused, 9)] })
       assert.ok(!codes(host).includes('token-used-twice'), 'the operator has decided')
       return note?.admitted
     })
@@ -572,7 +574,7 @@ describe('a join token', () => {
     assert.ok(
       typeof credential === 'object' && credential.kind === 'certificate' && credential.token,
     )
-    const out = revocationOf({ id: credential.token })
+    const out = makeRevocation({ id: credential.token })
     asked(table, first, { type: 'install', credentials: [out] })
     table.pass(100)
     assert.deepEqual(first.routes, [])

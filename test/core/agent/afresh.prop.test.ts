@@ -5,7 +5,7 @@ import { it } from 'node:test'
 import { formatIpRoute } from '../../../src/core/kernel/route-text.ts'
 import type { Entry } from '../../../src/core/records/record.ts'
 import { fc } from '../../seed.ts'
-import { addressOf, claimOf, prefixOf, recordOf, testNode, tombstoneOf } from '../fixtures.ts'
+import { addressOf, makeClaim, makeRecord, makeTombstone, prefixOf, testNode } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 const tunnel = { device: 'starling-x', id: 83, port: 4790, isAlways: false }
@@ -55,17 +55,17 @@ it('next hops, tunnels and evictions equal those built afresh', () => {
         { index, kind, lan, isClaiming, extras, offer, pauseMs },
       ] of changes.entries()) {
         const node = testNode(300 + index)
-        const record = recordOf(node, {
+        const record = makeRecord(node, {
           version: { incarnation: 1 + seqno, seqno: 1 },
           nextHops: [addressOf(`${lan}.${1 + index}`)],
-          claims: isClaiming ? [claimOf(subnets[index] ?? '', { fence: seqno })] : [],
+          claims: isClaiming ? [makeClaim(subnets[index] ?? '', { fence: seqno })] : [],
           extras: extras.map(prefixOf),
           ...(offer && { tunnel: { port: 4790, ...offer } }),
         })
         const entries: Entry[] = [node.seal(record)]
         const author = kind === 'left' ? node : testNode(400)
         if (kind !== 'record')
-          entries.push(author.seal({ ...tombstoneOf(record), reason: kind, author: author.id }))
+          entries.push(author.seal({ ...makeTombstone(record), reason: kind, author: author.id }))
         latest.set(index, entries)
         grown.host.receive(...entries)
         grown.table.pass(pauseMs)

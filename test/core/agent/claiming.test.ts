@@ -3,14 +3,14 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import {
-  claimOf,
+  makeClaim,
+  makeRecord,
+  makeTombstone,
   type NodeFixture,
   nodesInIdOrder,
   poolOf,
   prefixOf,
-  recordOf,
   testNode,
-  tombstoneOf,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
@@ -156,10 +156,10 @@ describe('agents that start at the same moment', () => {
 const subnet = (index: number) => `172.${16 + (index >> 6)}.${(index & 63) * 4}.0/22`
 
 describe('a tentative claim', () => {
-  const rival = (host: TestHost, more: Parameters<typeof claimOf>[1] = {}) => {
+  const rival = (host: TestHost, more: Parameters<typeof makeClaim>[1] = {}) => {
     const node = [testNode(500), testNode(501), testNode(502)].find(({ id }) => id !== host.node.id)
     assert.ok(node)
-    return node.seal(recordOf(node, { claims: [claimOf('172.16.0.0/22', more)] }))
+    return node.seal(makeRecord(node, { claims: [makeClaim('172.16.0.0/22', more)] }))
   }
 
   it('yields to a confirmed one and continues with the next subnet', () => {
@@ -194,7 +194,7 @@ describe('a tentative claim', () => {
     host.receive(rivals)
     cluster.pass(5)
     const node = testNode(500)
-    host.receive(node.seal(tombstoneOf(recordOf(node, { claims: [] }))))
+    host.receive(node.seal(makeTombstone(makeRecord(node, { claims: [] }))))
     cluster.pass(400)
     assert.ok(!host.claims.includes('172.16.0.0/22'), 'confirmed by the time before it was lost')
     cluster.pass(2_000)
@@ -222,7 +222,7 @@ describe('a confirmed claim', () => {
     const host = cluster.running(b)
     cluster.pass(1_000)
     const late = { confirmedAtMs: 1_700_000_000_000 + 90_000 }
-    host.receive(a.seal(recordOf(a, { claims: [claimOf('172.16.0.0/22', late)] })))
+    host.receive(a.seal(makeRecord(a, { claims: [makeClaim('172.16.0.0/22', late)] })))
     cluster.pass(3_600_000)
     assert.deepEqual(host.claims, ['172.16.0.0/22'])
     assert.equal(host.notes('claim-lost').length, 0)
@@ -286,9 +286,9 @@ describe('a full pool', () => {
   it('with one subnet left stays open to newcomers after a losing node died', () => {
     const cluster = new TestCluster()
     const host = cluster.host(c, { pools, seeded: true })
-    const winner = a.seal(recordOf(a, { pools, claims: [claimOf('172.16.0.0/24')] }))
+    const winner = a.seal(makeRecord(a, { pools, claims: [makeClaim('172.16.0.0/24')] }))
     const dead = b.seal(
-      recordOf(b, { pools, claims: [claimOf('172.16.0.0/24', { state: 'tentative' })] }),
+      makeRecord(b, { pools, claims: [makeClaim('172.16.0.0/24', { state: 'tentative' })] }),
     )
     host.start().receive(winner, dead).push({ type: 'seeds-are-self' })
     cluster.pass(10_000)
@@ -349,7 +349,7 @@ describe('local networks inside the pool', () => {
     const exclusions = Array.from({ length: 10 }, (_, bit) =>
       prefixOf(subnet(2 ** bit).replace('/22', `/${22 - bit}`)),
     )
-    host.receive(testNode(60).seal(recordOf(testNode(60), { exclusions })))
+    host.receive(testNode(60).seal(makeRecord(testNode(60), { exclusions })))
     const other = cluster.running(b, { seeded: true })
     cluster.connectAll()
     cluster.pass(2_000)
@@ -391,7 +391,7 @@ describe('local networks inside the pool', () => {
     host.receive(
       ...['172.16.0.0/13', '172.24.0.0/13'].map((half, index) => {
         const node = testNode(60 + index)
-        return node.seal(recordOf(node, { exclusions: [prefixOf(half)] }))
+        return node.seal(makeRecord(node, { exclusions: [prefixOf(half)] }))
       }),
     )
     cluster.pass(1_000)
@@ -425,7 +425,7 @@ describe('nodes with different pools', () => {
 describe('the networks that other nodes exclude', () => {
   const small = poolOf('172.16.0.0/20', 22)
   const excluding = (node: NodeFixture, ...exclusions: string[]) =>
-    node.seal(recordOf(node, { claims: [], exclusions: exclusions.map(prefixOf) }))
+    node.seal(makeRecord(node, { claims: [], exclusions: exclusions.map(prefixOf) }))
 
   it('are avoided if there is a choice, but keep nobody out of the last subnets', () => {
     const cluster = new TestCluster()
@@ -445,8 +445,8 @@ describe('the networks that other nodes exclude', () => {
     cluster.pass(3_000)
     const held = host.claims
     const half = poolOf('128.0.0.0/1', 2)
-    const claims = [claimOf('128.0.0.0/2', { used: true, confirmedAtMs: 1 })]
-    host.receive(b.seal(recordOf(b, { pools: [half], claims })))
+    const claims = [makeClaim('128.0.0.0/2', { used: true, confirmedAtMs: 1 })]
+    host.receive(b.seal(makeRecord(b, { pools: [half], claims })))
     cluster.pass(5_000)
     assert.deepEqual(host.claims, held)
     const late = cluster.host(testNode(7), { seeded: true }).start()

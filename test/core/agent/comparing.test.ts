@@ -4,13 +4,13 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { Entry } from '../../../src/core/records/record.ts'
 import {
-  claimOf,
+  makeClaim,
+  makeRecord,
+  makeTombstone,
   type NodeFixture,
   nodesInIdOrder,
   prefixOf,
-  recordOf,
   testNode,
-  tombstoneOf,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
@@ -119,7 +119,7 @@ describe('agents that compare', () => {
     const { table, hosts } = chain()
     const [first, second, third] = hosts
     const far = testNode(800)
-    const entry = far.seal(recordOf(far, { claims: [claimOf('172.20.0.0/22')] }))
+    const entry = far.seal(makeRecord(far, { claims: [makeClaim('172.20.0.0/22')] }))
     const carried = [{ entry, remainMs: Number.POSITIVE_INFINITY }]
     const message = { type: 'delta', carried, want: [], last: true } as const
     first.push({ type: 'sync-received', peer: testNode(801).id, message })
@@ -169,7 +169,7 @@ describe('agents that compare', () => {
     const { table, hosts } = chain()
     const [first] = hosts
     const node = testNode(800)
-    const bad: Entry = node.seal(recordOf(node, { claims: [claimOf('172.20.0.0/24')] }))
+    const bad: Entry = node.seal(makeRecord(node, { claims: [makeClaim('172.20.0.0/24')] }))
     first.push({ type: 'peer-connected', peer: node.id, address: 'x' })
     for (let times = 0; times < 3; times += 1) first.gossip(bad, node.id)
     table.settle()
@@ -193,11 +193,14 @@ describe('the verdict on gossip', () => {
     const { table, hosts } = chain()
     const [first] = hosts
     const node = testNode(800)
-    const at = (seqno: number) => node.seal(recordOf(node, { version: { incarnation: 1, seqno } }))
+    const at = (seqno: number) =>
+      node.seal(makeRecord(node, { version: { incarnation: 1, seqno } }))
     const own = first.stored.own.entry
     assert.ok(own)
     first.receive(at(2), at(2), at(1), at(3), own)
-    first.receive(node.seal(tombstoneOf(recordOf(node, { version: { incarnation: 1, seqno: 3 } }))))
+    first.receive(
+      node.seal(makeTombstone(makeRecord(node, { version: { incarnation: 1, seqno: 3 } }))),
+    )
     table.settle()
     assert.deepEqual(
       first

@@ -6,11 +6,11 @@ import { earliestValidClockMs } from '../../../src/core/claims/ownership.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import { recordLimits } from '../../../src/core/records/record.ts'
 import {
-  claimOf,
+  makeClaim,
+  makeRecord,
   type NodeFixture,
   nodesInIdOrder,
   prefixOf,
-  recordOf,
   testNode,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
@@ -45,8 +45,8 @@ const strangers = (count: number): NodeFixture[] =>
 /** Claims the subnet of `victim` with a false time. */
 const thief = (node: NodeFixture, victim: TestHost) =>
   node.seal(
-    recordOf(node, {
-      claims: [claimOf(victim.claims[0] ?? '', earliest)],
+    makeRecord(node, {
+      claims: [makeClaim(victim.claims[0] ?? '', earliest)],
       witnessed: [{ prefix: prefixOf(victim.claims[0] ?? ''), holder: node.id }],
     }),
   )
@@ -128,7 +128,7 @@ describe('a claim that pretends to be first', () => {
     const before = stateOf(hosts)
     const prefix = prefixOf(victim.claims[0] ?? '')
     const friends = strangers(3).map((node) =>
-      node.seal(recordOf(node, { witnessed: [{ prefix, holder: stranger.id }] })),
+      node.seal(makeRecord(node, { witnessed: [{ prefix, holder: stranger.id }] })),
     )
     for (const host of hosts) host.receive(...friends, thief(stranger, victim))
     testCluster.pass(5 * minute)
@@ -209,7 +209,7 @@ describe('a claim that pretends to be first', () => {
     const thieves = Array.from({ length: count }, (_, index) => testNode(2_000 + index))
     const reported = (nodes: readonly NodeFixture[], more: object) =>
       nodes.map((node, index) =>
-        node.seal(recordOf(node, { claims: [claimOf(subnets[index] ?? '', more)] })),
+        node.seal(makeRecord(node, { claims: [makeClaim(subnets[index] ?? '', more)] })),
       )
     for (const host of [one, two]) host.receive(...reported(holders, {}))
     testCluster.pass(2 * minute)

@@ -4,13 +4,13 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { Entry } from '../../../src/core/records/record.ts'
 import {
-  claimOf,
+  makeClaim,
+  makeRecord,
+  makeTombstone,
   type NodeFixture,
   nodesInIdOrder,
   prefixOf,
-  recordOf,
   testNode,
-  tombstoneOf,
 } from '../fixtures.ts'
 import { type DeliveryFaults, TestCluster, type TestHost } from './harness.ts'
 
@@ -32,24 +32,24 @@ function history(): Entry[] {
     NodeFixture,
     NodeFixture,
   ]
-  const claimed = (text: string, confirmedAtMs: number) => [claimOf(text, { confirmedAtMs })]
-  const gone = recordOf(third, { claims: claimed('172.16.12.0/22', 3), ...at(4) })
+  const claimed = (text: string, confirmedAtMs: number) => [makeClaim(text, { confirmedAtMs })]
+  const gone = makeRecord(third, { claims: claimed('172.16.12.0/22', 3), ...at(4) })
   return [
-    first.seal(recordOf(first, { claims: [claimOf('172.16.4.0/22', { state: 'tentative' })] })),
-    first.seal(recordOf(first, { claims: claimed('172.16.4.0/22', 5), ...at(2) })),
-    second.seal(recordOf(second, { claims: claimed('172.16.4.0/22', 9) })),
+    first.seal(makeRecord(first, { claims: [makeClaim('172.16.4.0/22', { state: 'tentative' })] })),
+    first.seal(makeRecord(first, { claims: claimed('172.16.4.0/22', 5), ...at(2) })),
+    second.seal(makeRecord(second, { claims: claimed('172.16.4.0/22', 9) })),
     second.seal(
-      recordOf(second, {
+      makeRecord(second, {
         claims: claimed('172.16.8.0/22', 9),
         ...at(2),
         extras: [prefixOf('192.168.1.0/24')],
       }),
     ),
     third.seal(gone),
-    first.seal(tombstoneOf(gone, first.id)),
-    fourth.seal(recordOf(fourth, { claims: claimed('172.16.16.0/22', 2) })),
-    fourth.seal(tombstoneOf(recordOf(fourth, { claims: claimed('172.16.16.0/22', 2) }))),
-    fourth.seal(recordOf(fourth, { version: { incarnation: 2, seqno: 1 }, nextHops: [] })),
+    first.seal(makeTombstone(gone, first.id)),
+    fourth.seal(makeRecord(fourth, { claims: claimed('172.16.16.0/22', 2) })),
+    fourth.seal(makeTombstone(makeRecord(fourth, { claims: claimed('172.16.16.0/22', 2) }))),
+    fourth.seal(makeRecord(fourth, { version: { incarnation: 2, seqno: 1 }, nextHops: [] })),
   ]
 }
 

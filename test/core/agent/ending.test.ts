@@ -5,19 +5,19 @@ import { describe, it, mock } from 'node:test'
 import type { CommandResult } from '../../../src/core/effect.ts'
 import type { Command } from '../../../src/core/event.ts'
 import {
-  tombstoneOf as endOf,
+  createTombstoneFor as endOf,
   isRecord,
   versionNumberLimits,
 } from '../../../src/core/records/record.ts'
 import { decodeEntry } from '../../../src/wire/codec.ts'
 import {
-  claimOf,
+  makeClaim,
+  makeRecord,
+  makeTombstone,
   type NodeFixture,
   nodesInIdOrder,
   prefixOf,
-  recordOf,
   testNode,
-  tombstoneOf,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
@@ -281,10 +281,10 @@ describe('an eviction', () => {
     const { table, hosts } = cluster([a, b])
     const [first, second] = hosts as [TestHost, TestHost]
     const far = testNode(300)
-    const record = recordOf(far, { claims: [claimOf('172.16.40.0/22')] })
+    const record = makeRecord(far, { claims: [makeClaim('172.16.40.0/22')] })
     for (const host of hosts) host.receive(far.seal(record))
     table.pass(1_000)
-    const entry = c.seal(tombstoneOf(record, c.id))
+    const entry = c.seal(makeTombstone(record, c.id))
     const carried = [{ entry, remainMs: 1_000_000 }]
     first.push({
       type: 'sync-received',
@@ -325,8 +325,8 @@ describe('an eviction', () => {
     const host = testCluster.running(a)
     testCluster.pass(5_000)
     const [subnet = ''] = host.claims
-    const top = recordOf(c, { claims: [claimOf(subnet, { fence: versionNumberLimits.fence })] })
-    const known = [{ entry: c.seal(tombstoneOf(top)), remainMs: 1_000_000 }]
+    const top = makeRecord(c, { claims: [makeClaim(subnet, { fence: versionNumberLimits.fence })] })
+    const known = [{ entry: c.seal(makeTombstone(top)), remainMs: 1_000_000 }]
     host.stored = { ...host.stored, known }
     host.restart()
     testCluster.pass(5_000)
@@ -431,7 +431,7 @@ describe('two different entries with one version', () => {
     const testCluster = new TestCluster()
     const host = testCluster.running(a)
     const send = (name: string, seqno: number) =>
-      host.receive(b.seal(recordOf(b, { name, version: { incarnation: 2, seqno } })))
+      host.receive(b.seal(makeRecord(b, { name, version: { incarnation: 2, seqno } })))
     const isTwice = () => host.agent.view().problems.some(({ code }) => code === 'node-twice')
     send('one', 1)
     testCluster.pass(1_000)
@@ -454,8 +454,8 @@ describe("a node's own record, received from others,", () => {
     const { incarnation, own } = first.agent.view()
     const entry = first.stored.own.entry
     assert.ok(entry)
-    first.receive(entry, a.seal(recordOf(a, { ...own, version: { incarnation: 0, seqno: 9 } })))
-    first.receive(a.seal(tombstoneOf(recordOf(a, { version: { incarnation: 0, seqno: 1 } }))))
+    first.receive(entry, a.seal(makeRecord(a, { ...own, version: { incarnation: 0, seqno: 9 } })))
+    first.receive(a.seal(makeTombstone(makeRecord(a, { version: { incarnation: 0, seqno: 1 } }))))
     table.pass(1_000)
     assert.equal(first.agent.view().incarnation, incarnation)
     assert.deepEqual(first.notes('refuted'), [])

@@ -7,13 +7,13 @@ import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
 import { masqueradeTable } from '../../../src/core/kernel/tables/masquerade.ts'
 import {
   addressOf,
-  claimOf,
+  makeClaim,
+  makeRecord,
+  makeTombstone,
   type NodeFixture,
   nodesInIdOrder,
   prefixOf,
-  recordOf,
   testNode,
-  tombstoneOf,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
@@ -107,9 +107,9 @@ describe('masquerading', () => {
     const others = Array.from({ length: 1_000 }, (_, index) => {
       // The first two subnets belong to the hosts.
       const number = index + 2
-      const claims = [claimOf(`172.${16 + (number >> 6)}.${(number & 63) * 4}.0/22`)]
+      const claims = [makeClaim(`172.${16 + (number >> 6)}.${(number & 63) * 4}.0/22`)]
       const node = testNode(100 + index)
-      return { node, record: recordOf(node, { claims }) }
+      return { node, record: makeRecord(node, { claims }) }
     })
     for (const { node, record } of others) {
       first.receive(node.seal(record))
@@ -120,7 +120,7 @@ describe('masquerading', () => {
     assert.equal(inside().length, 1_002)
     const times = first.desired(masqueradeTable).length - before
     assert.ok(times <= 5, `${times} times in 4 s`)
-    for (const { node, record } of others.slice(10)) first.receive(node.seal(tombstoneOf(record)))
+    for (const { node, record } of others.slice(10)) first.receive(node.seal(makeTombstone(record)))
     table.pass(2_000)
     assert.equal(inside().length, 12)
   })

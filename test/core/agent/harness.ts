@@ -45,7 +45,13 @@ import type { EffectRunnerDeps } from '../../../src/runtime/effect-runner.ts'
 import { EffectRunner } from '../../../src/runtime/effect-runner.ts'
 import { EventLoop } from '../../../src/runtime/event-loop.ts'
 import { decodeMessage, encodeMessage } from '../../../src/wire/codec.ts'
-import { configOf, defaultPool, findNodeFixture, type NodeFixture, testNode } from '../fixtures.ts'
+import {
+  defaultPool,
+  findNodeFixture,
+  makeCoreConfig,
+  type NodeFixture,
+  testNode,
+} from '../fixtures.ts'
 import { AgentInvariants } from './contract.ts'
 
 /** The limit on steps without time passing. No test needs this many, so reaching it indicates an endless loop. */
@@ -477,7 +483,7 @@ export class TestHost {
       ...core
     } = { ...this.#options, ...changed }
     const config: AgentConfig = {
-      ...configOf(this.node),
+      ...makeCoreConfig(this.node),
       ...core,
       timing: { ...defaultTiming, ...timing },
       limits: { ...defaultLimits, ...limits },

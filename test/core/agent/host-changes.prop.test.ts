@@ -8,7 +8,7 @@ import type { Prefix } from '../../../src/core/ip/prefix.ts'
 import { isSameRouteTarget } from '../../../src/core/kernel/kernel-routes.ts'
 import type { KernelRoute, RouteTarget } from '../../../src/core/kernel/route.ts'
 import { fc } from '../../seed.ts'
-import { addressOf, claimOf, prefixOf, recordOf, testNode } from '../fixtures.ts'
+import { addressOf, makeClaim, makeRecord, prefixOf, testNode } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 /**
@@ -106,7 +106,7 @@ test("after any changes and a quiet period, the agent's beliefs are true", () =>
       const cluster = new TestCluster()
       const host = cluster.running(testNode(3), {})
       const extras = [prefixOf('192.168.7.0/24')]
-      host.receive(other.seal(recordOf(other, { claims: [claimOf('172.16.20.0/22')], extras })))
+      host.receive(other.seal(makeRecord(other, { claims: [makeClaim('172.16.20.0/22')], extras })))
       cluster.pass(2_000)
       for (const [happening, ms] of happenings) {
         happening(host)

@@ -5,17 +5,17 @@ import { describe, it } from 'node:test'
 import type { StoredState } from '../../../src/core/effect.ts'
 import { answerEntryRequest } from '../../../src/core/gossip/anti-entropy-messages.ts'
 import type { KernelRoute } from '../../../src/core/kernel/route.ts'
-import { bucketOf } from '../../../src/core/records/digest.ts'
+import { digestBucketOf } from '../../../src/core/records/digest.ts'
 import type { Entry } from '../../../src/core/records/record.ts'
 import { RecordMap } from '../../../src/core/records/record-map.ts'
 import { syncLimits, type VersionStamp } from '../../../src/core/sync-message.ts'
 import {
   addressOf,
-  claimOf,
+  makeClaim,
+  makeRecord,
   type NodeFixture,
   nodesInIdOrder,
   prefixOf,
-  recordOf,
   testNode,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
@@ -37,7 +37,7 @@ const knowing = (...entries: readonly Entry[]): StoredState => ({
 })
 
 const subnetOf = (node: NodeFixture, index: number): Entry =>
-  node.seal(recordOf(node, { claims: [claimOf(`172.16.${index * 4}.0/22`)] }))
+  node.seal(makeRecord(node, { claims: [makeClaim(`172.16.${index * 4}.0/22`)] }))
 
 describe('an agent that has not joined', () => {
   it('neither claims nor publishes, and removes nothing that an earlier run left', () => {
@@ -225,7 +225,12 @@ describe('an agent that has not joined', () => {
     const summaryOf = (stamp: VersionStamp, last: boolean) => ({
       type: 'sync-received' as const,
       peer: b.id,
-      message: { type: 'summary' as const, buckets: [bucketOf(stamp.id)], stamps: [stamp], last },
+      message: {
+        type: 'summary' as const,
+        buckets: [digestBucketOf(stamp.id)],
+        stamps: [stamp],
+        last,
+      },
     })
     /** The member's answers to each request that it has received. */
     const answers = () =>

@@ -3,15 +3,15 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { packAddresses } from '../../../src/core/ip/address-list.ts'
-import { requestOf } from '../addresses/allocator-fixture.ts'
+import { makeLeaseRequest } from '../addresses/allocator-fixture.ts'
 import {
   addressOf,
-  claimOf,
+  makeClaim,
+  makeRecord,
+  makeTombstone,
   type NodeFixture,
   nodesInIdOrder,
   prefixOf,
-  recordOf,
-  tombstoneOf,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
@@ -21,7 +21,7 @@ const [low, ...nodes] = nodesInIdOrder(5) as [NodeFixture, ...NodeFixture[]]
 let containers = 0
 function grant(cluster: TestCluster, host: TestHost, addresses: readonly string[] = []): string {
   containers += 1
-  const request = requestOf(`c${containers}`, { addresses })
+  const request = makeLeaseRequest(`c${containers}`, { addresses })
   const id = host.command({ type: 'allocate', request })
   cluster.settle()
   const result = host.replies.get(id)
@@ -84,7 +84,7 @@ describe('an address of a lost subnet', () => {
 
   it('stays at its host after the holder has left', () => {
     const { table, holder, loser, third, address } = joined()
-    const liar = recordOf(low, { kept: [packAddresses(subnet, [addressOf(address)])] })
+    const liar = makeRecord(low, { kept: [packAddresses(subnet, [addressOf(address)])] })
     for (const host of [holder, loser, third]) host.receive(low.seal(liar))
     table.pass(5_000)
     holder.command({ type: 'leave', force: true })
@@ -101,11 +101,11 @@ describe('an address of a lost subnet', () => {
     const lost = prefixOf('172.16.8.0/22')
     const kept = [packAddresses(lost, [address])]
     const awarded = kept.map((list) => ({ ...list, node: second.id }))
-    const held = recordOf(holder, { claims: [claimOf(lost.text)], awarded })
+    const held = makeRecord(holder, { claims: [makeClaim(lost.text)], awarded })
     host.receive(
-      ...[first, second].map((node) => node.seal(recordOf(node, { kept }))),
+      ...[first, second].map((node) => node.seal(makeRecord(node, { kept }))),
       holder.seal(held),
-      holder.seal(tombstoneOf(held)),
+      holder.seal(makeTombstone(held)),
     )
     cluster.pass(5_000)
     assert.deepEqual(keptBy(host), [`${address.text}/32 ${second.name} via`])
@@ -142,7 +142,7 @@ describe('a dishonest member', () => {
       (a, b) => Number(addressOf(a).value) - Number(addressOf(b).value),
     )
     const before = keptBy(third)
-    const record = recordOf(low, { kept: [packAddresses(subnet, wanted.map(addressOf))] })
+    const record = makeRecord(low, { kept: [packAddresses(subnet, wanted.map(addressOf))] })
     for (const host of [holder, loser, third]) host.receive(low.seal(record))
     table.pass(5_000)
     assert.deepEqual(keptBy(third), before)
@@ -153,7 +153,7 @@ describe('a dishonest member', () => {
     const before = third.routes
     const wide = prefixOf('172.24.0.0/16')
     const all = Array.from({ length: 200 }, (_, at) => addressOf(`172.24.0.${at + 2}`))
-    const record = recordOf(low, { kept: [packAddresses(wide, all)] })
+    const record = makeRecord(low, { kept: [packAddresses(wide, all)] })
     for (const host of [holder, loser, third]) host.receive(low.seal(record))
     table.pass(5_000)
     assert.deepEqual(third.routes, before)

@@ -8,12 +8,12 @@ import type { KernelEvent } from '../../../src/ports/kernel.ts'
 import { describe as describeNote } from '../../product.ts'
 import {
   addressOf,
-  claimOf,
   defaultPool,
+  makeClaim,
+  makeRecord,
   type NodeFixture,
   nodesInIdOrder,
   prefixOf,
-  recordOf,
   testNode,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
@@ -29,8 +29,8 @@ const installed = [`172.16.20.0/22 via ${other.nextHop.text}`]
 const subnetOf = (
   node: NodeFixture,
   text: string,
-  more: Partial<Parameters<typeof recordOf>[1]> = {},
-) => node.seal(recordOf(node, { claims: [claimOf(text)], ...more }))
+  more: Partial<Parameters<typeof makeRecord>[1]> = {},
+) => node.seal(makeRecord(node, { claims: [makeClaim(text)], ...more }))
 
 const ours: RouteTarget = { type: 'via', nextHop: other.nextHop, ifindex: 2 }
 const elsewhere: RouteTarget = { type: 'other', ifindex: 7, text: '' }
@@ -180,7 +180,7 @@ describe('an owned route', () => {
 
   it('disappears with the claim', () => {
     const { table, host } = settled()
-    host.receive(other.seal(recordOf(other, { version: { incarnation: 1, seqno: 2 } })))
+    host.receive(other.seal(makeRecord(other, { version: { incarnation: 1, seqno: 2 } })))
     table.settle()
     assert.deepEqual(host.routes, [])
     assert.ok(host.agent.view().convergence.kernelEqual)

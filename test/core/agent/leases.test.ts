@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import { formatAllocationResult, requestOf } from '../addresses/allocator-fixture.ts'
+import { formatAllocationResult, makeLeaseRequest } from '../addresses/allocator-fixture.ts'
 import { testNode } from '../fixtures.ts'
 import { TestCluster } from './harness.ts'
 
@@ -10,7 +10,7 @@ it('grants only from a confirmed subnet, marks the claim as used, and knows its 
   const cluster = new TestCluster()
   const host = cluster.host(testNode(1)).start()
   const ask = () => {
-    const asked = host.command({ type: 'allocate', request: requestOf('a', {}) })
+    const asked = host.command({ type: 'allocate', request: makeLeaseRequest('a', {}) })
     cluster.settle()
     return formatAllocationResult(host.replies.get(asked))
   }

@@ -3,12 +3,12 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import {
-  claimOf,
+  makeClaim,
+  makeRecord,
+  makeTombstone,
   type NodeFixture,
   prefixOf,
-  recordOf,
   testNode,
-  tombstoneOf,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
@@ -19,7 +19,7 @@ const others = (from: number, count: number): NodeFixture[] =>
 const subnet = (index: number): string => `172.${20 + (index >> 6)}.${(index & 63) * 4}.0/22`
 
 const joined = (nodes: readonly NodeFixture[]) =>
-  nodes.map((node, index) => node.seal(recordOf(node, { claims: [claimOf(subnet(index))] })))
+  nodes.map((node, index) => node.seal(makeRecord(node, { claims: [makeClaim(subnet(index))] })))
 
 const codes = (host: TestHost): string[] => host.agent.view().problems.map(({ code }) => code)
 
@@ -39,7 +39,9 @@ describe('known nodes', () => {
     const before = { routes: host.routes, writes: host.writes.length, claims: host.claims }
     const strangers = others(100, 30)
     host.receive(
-      ...strangers.map((node) => node.seal(recordOf(node, { claims: [claimOf('172.31.0.0/22')] }))),
+      ...strangers.map((node) =>
+        node.seal(makeRecord(node, { claims: [makeClaim('172.31.0.0/22')] })),
+      ),
     )
     cluster.pass(1_000)
     assert.deepEqual(
@@ -53,7 +55,7 @@ describe('known nodes', () => {
     // News of known nodes still arrives.
     const known = testNode(10)
     host.receive(
-      known.seal(recordOf(known, { name: 'other', version: { incarnation: 1, seqno: 2 } })),
+      known.seal(makeRecord(known, { name: 'other', version: { incarnation: 1, seqno: 2 } })),
     )
     cluster.pass(1_000)
     assert.ok(host.agent.view().nodes.some(({ record }) => record.name === 'other'))
@@ -65,7 +67,7 @@ describe('known nodes', () => {
     host.receive(...joined(others(10, 15)), ...joined([testNode(100)]))
     cluster.pass(1_000)
     assert.ok(codes(host).includes('nodes-full'))
-    host.receive(testNode(10).seal(tombstoneOf(recordOf(testNode(10)))))
+    host.receive(testNode(10).seal(makeTombstone(makeRecord(testNode(10)))))
     cluster.pass(1_000)
     assert.ok(!codes(host).includes('nodes-full'))
     host.receive(...joined([testNode(100)]))
@@ -77,15 +79,15 @@ describe('known nodes', () => {
   it('that ended are remembered up to twice that number', () => {
     const cluster = new TestCluster()
     const host = cluster.running(self, { limits })
-    host.receive(...others(10, 50).map((node) => node.seal(tombstoneOf(recordOf(node)))))
+    host.receive(...others(10, 50).map((node) => node.seal(makeTombstone(makeRecord(node)))))
     cluster.pass(1_000)
     assert.equal(host.agent.view().tombstones, 32)
     // When a known node leaves, the agent still remembers it.
     const leaver = testNode(200)
-    const record = recordOf(leaver, { claims: [claimOf('172.20.0.0/22')] })
+    const record = makeRecord(leaver, { claims: [makeClaim('172.20.0.0/22')] })
     host.receive(leaver.seal(record))
     cluster.pass(1_000)
-    host.receive(leaver.seal(tombstoneOf(record)), leaver.seal(record))
+    host.receive(leaver.seal(makeTombstone(record)), leaver.seal(record))
     cluster.pass(1_000)
     assert.equal(host.agent.view().tombstones, 32)
     assert.deepEqual(host.routes, [])
@@ -118,7 +120,7 @@ describe('routes to announced prefixes', () => {
     const extras = (count: number, seqno: number) => {
       const node = testNode(10)
       const prefixes = Array.from({ length: count }, (_, at) => prefixOf(`10.50.${at}.0/24`))
-      return node.seal(recordOf(node, { extras: prefixes, version: { incarnation: 1, seqno } }))
+      return node.seal(makeRecord(node, { extras: prefixes, version: { incarnation: 1, seqno } }))
     }
     host.receive(extras(4, 1))
     cluster.pass(1_000)

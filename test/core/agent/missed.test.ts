@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { defaultTiming } from '../../../src/core/config.ts'
-import { claimOf, type NodeFixture, nodesInIdOrder, recordOf } from '../fixtures.ts'
+import { makeClaim, makeRecord, type NodeFixture, nodesInIdOrder } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 const [a, b, c, d] = nodesInIdOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
@@ -20,14 +20,14 @@ function reported({
   const host = cluster.running(a)
   cluster.pass(3_000)
   host.push({ type: 'peer-connected', peer: b.id, address })
-  host.receive(b.seal(recordOf(b, { claims: [claimOf('172.16.8.0/22')] })))
+  host.receive(b.seal(makeRecord(b, { claims: [makeClaim('172.16.8.0/22')] })))
   cluster.pass(defaultTiming.watchMs * 2)
   assert.deepEqual(host.routes, [route])
   if (since === 'heard') host.push({ type: 'digest-received', peer: b.id, root: '0'.repeat(16) })
   if (since === 'overdue') host.push({ type: 'peer-overdue', peer: b.id })
   if (since === 'closed') host.push({ type: 'peer-disconnected', peer: b.id })
   const observed = [{ node: b.id, incarnation: 1, observer: 1, state: 'host-down' }] as const
-  for (const watcher of [c, d]) host.receive(watcher.seal(recordOf(watcher, { observed })))
+  for (const watcher of [c, d]) host.receive(watcher.seal(makeRecord(watcher, { observed })))
   cluster.settle()
   return [cluster, host]
 }
@@ -45,7 +45,7 @@ describe('a node that others miss', () => {
   it('keeps them if it refutes that meanwhile', () => {
     const [cluster, host] = reported({ since: 'heard' })
     const version = { incarnation: 2, seqno: 1 }
-    host.receive(b.seal(recordOf(b, { version, claims: [claimOf('172.16.8.0/22')] })))
+    host.receive(b.seal(makeRecord(b, { version, claims: [makeClaim('172.16.8.0/22')] })))
     cluster.pass(10_000)
     assert.deepEqual(host.routes, [route])
     assert.deepEqual(host.notes('node-down'), [])

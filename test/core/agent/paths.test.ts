@@ -9,8 +9,8 @@ import { address } from '../../../src/core/ip/address.ts'
 import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
 import { type NodeRecord, recordOfEntry } from '../../../src/core/records/record.ts'
 import { describe as describeNote } from '../../product.ts'
-import { requestOf } from '../addresses/allocator-fixture.ts'
-import { addressOf, claimOf, defaultPool, prefixOf, recordOf, testNode } from '../fixtures.ts'
+import { makeLeaseRequest } from '../addresses/allocator-fixture.ts'
+import { addressOf, defaultPool, makeClaim, makeRecord, prefixOf, testNode } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
 const tunnel = { device: 'starling-x', id: 83, port: 4790, isAlways: false }
@@ -436,7 +436,7 @@ describe('a path between a host that keeps the gateway of a lost subnet and its 
     for (const [at, host] of [a, b].entries())
       host.command({
         type: 'allocate',
-        request: requestOf('old', { addresses: [`172.16.0.2${at}`] }),
+        request: makeLeaseRequest('old', { addresses: [`172.16.0.2${at}`] }),
       })
     cluster.pass(1_000)
     cluster.connect(a, b)
@@ -482,9 +482,11 @@ describe('a path that needed a tunnel, to a host that returns to a large cluster
     const { table, a, b } = pair({ checksSources: true })
     const { paths } = b.agent.view().own
     assert.ok(paths)
-    const claims = (n: number) => [claimOf(`172.17.${4 * n}.0/22`)]
+    const claims = (n: number) => [makeClaim(`172.17.${4 * n}.0/22`)]
     const seal = (n: number, more: Partial<NodeRecord> = {}) =>
-      testNode(n).seal(recordOf(testNode(n), { addresses: [], paths, claims: claims(n), ...more }))
+      testNode(n).seal(
+        makeRecord(testNode(n), { addresses: [], paths, claims: claims(n), ...more }),
+      )
     table.close(a, b)
     a.receive(...Array.from({ length: 40 }, (_, at) => seal(10 + at)))
     const { incarnation } = b.agent.view().own.version

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { Entry } from '../../../src/core/records/record.ts'
-import { claimOf, type NodeFixture, nodesInIdOrder, recordOf } from '../fixtures.ts'
+import { makeClaim, makeRecord, type NodeFixture, nodesInIdOrder } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 const [a, b, c, d] = nodesInIdOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
@@ -16,8 +16,8 @@ function returned(): [TestCluster, TestHost] {
   cluster.answers = () => 'unknown'
   const host = cluster.running(a)
   cluster.pass(3_000)
-  host.receive(b.seal(recordOf(b, { claims: [claimOf('172.16.8.0/22')] })))
-  host.receive(c.seal(recordOf(c)), d.seal(recordOf(d)))
+  host.receive(b.seal(makeRecord(b, { claims: [makeClaim('172.16.8.0/22')] })))
+  host.receive(c.seal(makeRecord(c)), d.seal(makeRecord(d)))
   host.push({ type: 'peer-connected', peer: c.id, address: c.nextHop.text })
   cluster.settle()
   assert.deepEqual(host.routes, routed)
@@ -28,7 +28,7 @@ function returned(): [TestCluster, TestHost] {
 function reports(seqno = 2): Entry[] {
   const observed = [{ node: b.id, incarnation: 1, observer: 1, state: 'host-down' }] as const
   const version = { incarnation: 1, seqno }
-  return [c, d].map((watcher) => watcher.seal(recordOf(watcher, { version, observed })))
+  return [c, d].map((watcher) => watcher.seal(makeRecord(watcher, { version, observed })))
 }
 
 function compare(host: TestHost, entries: readonly Entry[]): void {
@@ -78,7 +78,7 @@ describe('a node that has returned', () => {
     const [cluster, host] = returned()
     // These are between the host and b on the ring.
     const others = nodesInIdOrder(24).filter(({ id }) => ![a, b, c, d].some((one) => one.id === id))
-    host.receive(...others.map((other) => other.seal(recordOf(other))))
+    host.receive(...others.map((other) => other.seal(makeRecord(other))))
     const isWatched = () =>
       host
         .of('connect')

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { Entry, NodeId, NodeRecord } from '../../../src/core/records/record.ts'
 import { countExecutedCodeBlocks } from '../../steps.ts'
-import { addressOf, claimOf, poolOf, prefixOf, recordOf, testNode } from '../fixtures.ts'
+import { addressOf, makeClaim, makeRecord, poolOf, prefixOf, testNode } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 const count = 4_095
@@ -15,12 +15,12 @@ function entryOf(index: number, seqno: number): Entry {
   const number = (index * 2_654_435_761) >>> 0
   const origin = `12D3KooW${number.toString(36).padStart(44, 'x')}` as NodeId
   const hash = (number ^ (seqno << 8)).toString(16).replace('-', '').padStart(64, '7')
-  const body = recordOf(testNode(1), {
+  const body = makeRecord(testNode(1), {
     name: `node ${index}`,
     version: { incarnation: 1, seqno },
     nextHops: [addressOf(`10.0.${1 + (index >> 8)}.${index & 255}`)],
     pools,
-    claims: [claimOf(`172.${16 + (index >> 8)}.${index & 255}.0/24`)],
+    claims: [makeClaim(`172.${16 + (index >> 8)}.${index & 255}.0/24`)],
     draining: seqno % 2 === 0,
   })
   return { body: { ...body, origin }, envelope: new Uint8Array(), hash }

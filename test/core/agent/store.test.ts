@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import { requestOf } from '../addresses/allocator-fixture.ts'
+import { makeLeaseRequest } from '../addresses/allocator-fixture.ts'
 import { type NodeFixture, nodesInIdOrder, prefixOf } from '../fixtures.ts'
 import { TestCluster } from './harness.ts'
 
@@ -46,7 +46,7 @@ for (const state of ['hung', 'full'] as const) {
       type: 'announce',
       prefix: prefixOf('10.1.0.0/16'),
     })
-    const allocate = host.command({ type: 'allocate', request: requestOf('c1', {}) })
+    const allocate = host.command({ type: 'allocate', request: makeLeaseRequest('c1', {}) })
     other.command({ type: 'evict', node: a.name })
     cluster.pass(90_000)
     assert.ok(host.replies.has(announce))

@@ -4,15 +4,15 @@ import { join } from 'node:path'
 import { describe, it } from 'node:test'
 import {
   addressOf,
-  claimOf,
+  makeClaim,
+  makeRecord,
   type NodeFixture,
   nodesInIdOrder,
   prefixOf,
-  recordOf,
   testNode,
 } from '../fixtures.ts'
 import { TestCluster } from './harness.ts'
-import { transcriptOf } from './transcript.ts'
+import { formatTranscript } from './transcript.ts'
 
 const transcripts = join(import.meta.dirname, '../../transcripts')
 const [a, b, c] = nodesInIdOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
@@ -42,10 +42,10 @@ describe('the transcript', () => {
     cluster.pass(50)
     cluster.connect(host, member)
     cluster.pass(150)
-    host.receive(c.seal(recordOf(c, { name: 'node-c', claims: [claimOf('172.16.8.0/22')] })))
+    host.receive(c.seal(makeRecord(c, { name: 'node-c', claims: [makeClaim('172.16.8.0/22')] })))
     cluster.pass(1_300)
     t.assert.fileSnapshot(
-      transcriptOf(host.steps, names, startedAt),
+      formatTranscript(host.steps, names, startedAt),
       join(transcripts, 'cold-start.txt'),
       asText,
     )

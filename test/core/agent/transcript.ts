@@ -8,7 +8,7 @@ import type { SyncMessage } from '../../../src/core/sync-message.ts'
 import type { RecordedStep } from './harness.ts'
 
 /** Formats the steps, with node ids replaced by names for readability. */
-export function transcriptOf(
+export function formatTranscript(
   steps: readonly RecordedStep[],
   names: ReadonlyMap<NodeId, string>,
   startedAt: number,

@@ -10,13 +10,13 @@ import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
 import type { Entry, NodeRecord } from '../../../src/core/records/record.ts'
 import {
   addressOf,
-  claimOf,
   defaultPool,
+  makeClaim,
+  makeRecord,
   type NodeFixture,
   nodesInIdOrder,
   poolOf,
   prefixOf,
-  recordOf,
   testNode,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
@@ -30,8 +30,8 @@ const encap = `encap ip id 83 src ${a.nextHop.text} dst 10.9.0.1 ttl 64 dev star
 
 const wordOf = (more: Partial<NodeRecord> = {}): Entry =>
   far.seal(
-    recordOf(far, {
-      claims: [claimOf('172.16.20.0/22')],
+    makeRecord(far, {
+      claims: [makeClaim('172.16.20.0/22')],
       nextHops: [outer],
       tunnel: offer,
       ...more,
@@ -127,8 +127,8 @@ describe('a host behind a router', () => {
     const cluster = new TestCluster()
     const host = cluster.running(a, { tunnel, pools })
     const rival = testNode(301)
-    const record = recordOf(rival, { claims: [claimOf('172.16.21.0/24')], pools })
-    host.receive(wordOf({ claims: [claimOf('172.16.20.0/24')], pools }), rival.seal(record))
+    const record = makeRecord(rival, { claims: [makeClaim('172.16.21.0/24')], pools })
+    host.receive(wordOf({ claims: [makeClaim('172.16.20.0/24')], pools }), rival.seal(record))
     cluster.pass(10_000)
     assert.deepEqual(host.claims, [])
     assert.ok(routes(host).includes(`172.16.20.0/24 ${encap.replace(/ src [^ ]+$/, '')}`))
@@ -202,7 +202,7 @@ describe('a host behind a router', () => {
     const pools = [defaultPool, poolOf('fd00:10::/40', 64)]
     const { table, host } = apart(
       wordOf({
-        claims: [claimOf('172.16.20.0/22'), claimOf('fd00:10:1::/64')],
+        claims: [makeClaim('172.16.20.0/22'), makeClaim('fd00:10:1::/64')],
         nextHops: [outer, addressOf('fe80::1')],
         pools,
       }),

@@ -7,22 +7,22 @@ import { ClusterState } from '../../../src/core/claims/cluster.ts'
 import type { CoreConfig } from '../../../src/core/config.ts'
 import { packAddresses } from '../../../src/core/ip/address-list.ts'
 import { hostPrefix, type Prefix } from '../../../src/core/ip/prefix.ts'
-import { Peers } from '../../../src/core/records/peers.ts'
+import { ConnectedPeers } from '../../../src/core/records/peers.ts'
 import type { Entry, NodeRecord } from '../../../src/core/records/record.ts'
 import { RecordMap } from '../../../src/core/records/record-map.ts'
 import { Context } from '../../../src/core/step/context.ts'
 import { fc } from '../../seed.ts'
-import { certificateFor, revocationOf, signedAdmissionConfig } from '../admission/operator.ts'
+import { certificateFor, makeRevocation, signedAdmissionConfig } from '../admission/operator.ts'
 import { plainObjectArbitrary } from '../arbitraries.ts'
 import {
   addressOf,
-  claimOf,
-  configOf,
+  makeClaim,
+  makeCoreConfig,
+  makeRecord,
+  makeTombstone,
   type NodeFixture,
   prefixOf,
-  recordOf,
   testNode,
-  tombstoneOf,
 } from '../fixtures.ts'
 
 const subnets = ['172.16.0.0/22', '172.16.4.0/22', '172.16.0.0/21'].map(prefixOf)
@@ -32,10 +32,10 @@ const nodes = [1, 2, 3, 4, 5, 6].map(testNode)
 const tombstoneMs = 100
 
 const config: CoreConfig = {
-  ...configOf(testNode(9)),
+  ...makeCoreConfig(testNode(9)),
   ...signedAdmissionConfig(certificateFor(testNode(9))),
   // This excludes what the node has observed itself, which depends on time and not on the records.
-  timing: { ...configOf(testNode(9)).timing, tenureMs: Number.POSITIVE_INFINITY },
+  timing: { ...makeCoreConfig(testNode(9)).timing, tenureMs: Number.POSITIVE_INFINITY },
 }
 
 /** The state that an agent derives from records. Its limits are low, so that some records give way to others. */
@@ -55,7 +55,7 @@ class Derived {
       this.context,
       this.records,
       this.trust,
-      new Peers(),
+      new ConnectedPeers(),
       () => false,
     )
   }
@@ -74,7 +74,7 @@ class Derived {
   }
 
   revoke(node: NodeFixture, serial: number): void {
-    this.trust.learn(revocationOf(node, serial))
+    this.trust.learn(makeRevocation(node, serial))
     this.cluster.reevaluate(this.trust.pins)
     const { body } = this.records.get(node.id) ?? {}
     if (body && this.trust.refuses(body, 1, this.context.wallMs)) this.records.forget(node.id)
@@ -125,9 +125,9 @@ const record: fc.Arbitrary<Entry<NodeRecord>> = plainObjectArbitrary({
   const { claimed, awardee, witnessed } = published
   const inside = addresses.slice(claimed.text === '172.16.4.0/22' ? 1 : 0).slice(0, 1)
   return published.node.seal(
-    recordOf(published.node, {
+    makeRecord(published.node, {
       version: { incarnation: 1, seqno: published.seqno },
-      claims: [claimOf(claimed.text, { fence: published.fence })],
+      claims: [makeClaim(claimed.text, { fence: published.fence })],
       extras: published.extras,
       kept: published.kept.map((address) => packAddresses(subnetOf(address.text), [address])),
       awarded: awardee ? [{ ...packAddresses(claimed, inside), node: awardee.id }] : [],
@@ -152,7 +152,7 @@ const change = fc.oneof(
       const known = to.records.record(body.origin) ?? body
       const { certificate = new Uint8Array() } = known
       const ender = nodes.find(({ id }) => id === body.origin)
-      to.receive((ender ?? testNode(1)).seal({ ...tombstoneOf(known), certificate }))
+      to.receive((ender ?? testNode(1)).seal({ ...makeTombstone(known), certificate }))
     }),
   },
   { weight: 1, arbitrary: fc.constant((to: Derived) => to.pass(tombstoneMs)) },

@@ -7,12 +7,12 @@ import { packAddresses } from '../../../src/core/ip/address-list.ts'
 import type { Prefix } from '../../../src/core/ip/prefix.ts'
 import {
   addressOf,
-  claimOf,
+  makeClaim,
+  makeRecord,
+  makeTombstone,
   type NodeFixture,
   nodesInIdOrder,
   prefixOf,
-  recordOf,
-  tombstoneOf,
 } from '../fixtures.ts'
 
 const [self, low, high, holder] = nodesInIdOrder(4) as [
@@ -27,10 +27,10 @@ const list = (...texts: string[]) => packAddresses(subnet, texts.map(addressOf))
 
 const isOurs = (prefix: Prefix) => prefix.length === 22
 
-const keeps = (...texts: string[]) => recordOf(self, { claims: [], kept: [list(...texts)] })
+const keeps = (...texts: string[]) => makeRecord(self, { claims: [], kept: [list(...texts)] })
 const awards = (node: NodeFixture, ...texts: string[]) =>
-  recordOf(holder, {
-    claims: [claimOf(subnet.text, { state: 'confirmed' })],
+  makeRecord(holder, {
+    claims: [makeClaim(subnet.text, { state: 'confirmed' })],
     awarded: [{ node: node.id, ...list(...texts) }],
   })
 
@@ -105,7 +105,7 @@ describe('the node that keeps an address', () => {
     keepers.update(high.id, keeps('172.16.0.5'))
     const published = awards(high, '172.16.0.5')
     keepers.update(holder.id, published)
-    keepers.update(holder.id, tombstoneOf(published))
+    keepers.update(holder.id, makeTombstone(published))
     assert.equal(keepers.keeper(kept, undefined, self.id), high.id)
     assert.equal(keepers.formerAwardee(addressOf('172.16.0.5')), high.id)
   })
@@ -113,7 +113,7 @@ describe('the node that keeps an address', () => {
   it('is nobody if the address is in no subnet of ours, or its node does not claim it', () => {
     const keepers = new LostSubnetAddressIndex(isOurs)
     const wide = packAddresses(prefixOf('172.16.0.0/12'), [addressOf('172.16.0.5')])
-    keepers.update(low.id, recordOf(low, { claims: [], kept: [wide] }))
+    keepers.update(low.id, makeRecord(low, { claims: [], kept: [wide] }))
     assert.equal(keepers.keeper(kept, undefined, self.id), undefined)
     keepers.update(low.id, keeps('172.16.0.5'))
     keepers.update(high.id, { ...awards(low, '172.16.0.5'), claims: [] })

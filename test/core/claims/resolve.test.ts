@@ -17,7 +17,7 @@ import { overlaps, type Prefix } from '../../../src/core/ip/prefix.ts'
 import type { NodeId, SubnetClaim } from '../../../src/core/records/record.ts'
 import { fc } from '../../seed.ts'
 import { anyClaim, anyOverlappingSubnet } from '../arbitraries.ts'
-import { claimOf, defaultPool, nodesInIdOrder, prefixOf } from '../fixtures.ts'
+import { defaultPool, makeClaim, nodesInIdOrder, prefixOf } from '../fixtures.ts'
 
 const nodes = nodesInIdOrder(8).map(({ id }) => id)
 const node = fc.constantFrom(...nodes)
@@ -164,8 +164,8 @@ describe('the order of precedence', () => {
     it(`has ${rule}`, () => {
       const standings = resolveClaims(
         [
-          { origin: low, claim: claimOf('172.16.0.0/22', loser) },
-          { origin: high, claim: claimOf('172.16.0.0/22', winner) },
+          { origin: low, claim: makeClaim('172.16.0.0/22', loser) },
+          { origin: high, claim: makeClaim('172.16.0.0/22', winner) },
         ],
         rulesOf([]),
       )
@@ -180,7 +180,7 @@ describe('the order of precedence', () => {
   }
 
   it('accepts a claim below the fence if there is no other: a fence alone removes nobody', () => {
-    const lone = [{ origin: low, claim: claimOf('172.16.0.0/22') }]
+    const lone = [{ origin: low, claim: makeClaim('172.16.0.0/22') }]
     const [standing] = resolveClaims(
       lone,
       rulesOf([{ prefix: prefixOf('172.16.0.0/22'), fence: 9 }]),
@@ -193,7 +193,7 @@ describe('the order of precedence', () => {
     const [senior, witnessed, held, pinned] = holders
     const claims = holders.map((origin, index) => ({
       origin,
-      claim: claimOf('172.16.0.0/22', { used: index === 0, confirmedAtMs: at(index) }),
+      claim: makeClaim('172.16.0.0/22', { used: index === 0, confirmedAtMs: at(index) }),
     }))
     const rules = {
       ...plain,
@@ -224,8 +224,8 @@ describe('the order of precedence', () => {
   it('puts claims from another pool after all from ours', () => {
     const standings = resolveClaims(
       [
-        { origin: low, claim: claimOf('128.0.0.0/1', { used: true, confirmedAtMs: 1 }) },
-        { origin: high, claim: claimOf('172.16.0.0/22', { state: 'tentative' }) },
+        { origin: low, claim: makeClaim('128.0.0.0/1', { used: true, confirmedAtMs: 1 }) },
+        { origin: high, claim: makeClaim('172.16.0.0/22', { state: 'tentative' }) },
       ],
       { ...plain, isOurs: ({ length }) => length === 22 },
     )
@@ -239,7 +239,7 @@ describe('the order of precedence', () => {
   })
 
   it('puts the lower id last', () => {
-    const claim = claimOf('172.16.0.0/22')
+    const claim = makeClaim('172.16.0.0/22')
     const [winner, loser] = resolveClaims(
       [
         { origin: high, claim },
@@ -254,8 +254,8 @@ describe('the order of precedence', () => {
   it('puts a claim below the fence after all others', () => {
     const standings = resolveClaims(
       [
-        { origin: low, claim: claimOf('172.16.0.0/22', { used: true, confirmedAtMs: 1 }) },
-        { origin: high, claim: claimOf('172.16.0.0/22', { state: 'tentative', fence: 1 }) },
+        { origin: low, claim: makeClaim('172.16.0.0/22', { used: true, confirmedAtMs: 1 }) },
+        { origin: high, claim: makeClaim('172.16.0.0/22', { state: 'tentative', fence: 1 }) },
       ],
       rulesOf([{ prefix: prefixOf('172.16.0.0/22'), fence: 1 }]),
     )

@@ -10,18 +10,18 @@ import {
   versionNumberLimits,
 } from '../../../src/core/records/record.ts'
 import {
-  claimOf,
+  makeClaim,
+  makeRecord,
+  makeTombstone,
   poolOf,
   prefixOf,
-  recordOf,
   testClusterName,
   testNode,
-  tombstoneOf,
 } from '../fixtures.ts'
 
 const node = testNode(1)
 const author = testNode(2)
-const record = recordOf(node, { claims: [claimOf('172.16.4.0/22', { fence: 2 })] })
+const record = makeRecord(node, { claims: [makeClaim('172.16.4.0/22', { fence: 2 })] })
 
 function judge(
   body: EntryBody,
@@ -37,12 +37,12 @@ function judge(
   return admission.admitted ? 'admitted' : `${admission.verdict}: ${admission.why}`
 }
 
-const withClaims = (more: Partial<NodeRecord>) => judge(recordOf(node, more))
+const withClaims = (more: Partial<NodeRecord>) => judge(makeRecord(node, more))
 
 describe('a record', () => {
   it('of a node of this cluster is admitted', () => {
     assert.equal(judge(record), 'admitted')
-    assert.equal(judge(recordOf(node)), 'admitted')
+    assert.equal(judge(makeRecord(node)), 'admitted')
   })
 
   it('of another cluster is rejected', () => {
@@ -51,7 +51,7 @@ describe('a record', () => {
 
   it('may claim from its own pool', () => {
     const pools = [poolOf('10.0.0.0/8', 20)]
-    assert.equal(withClaims({ pools, claims: [claimOf('10.16.0.0/20')] }), 'admitted')
+    assert.equal(withClaims({ pools, claims: [makeClaim('10.16.0.0/20')] }), 'admitted')
   })
 
   it('that claims outside its pools, or a subnet of another size, is rejected', () => {
@@ -62,22 +62,22 @@ describe('a record', () => {
       '0.0.0.0/0',
       'fd00::/22',
     ]) {
-      assert.equal(withClaims({ claims: [claimOf(text)] }), 'reject: claim-outside-pool', text)
+      assert.equal(withClaims({ claims: [makeClaim(text)] }), 'reject: claim-outside-pool', text)
     }
   })
 
   it('has at most one claim of each family', () => {
-    const claims = [claimOf('172.16.0.0/22'), claimOf('172.16.4.0/22')]
+    const claims = [makeClaim('172.16.0.0/22'), makeClaim('172.16.4.0/22')]
     assert.equal(withClaims({ claims }), 'reject: two-claims-of-a-pool')
     const pools = [poolOf('172.16.0.0/12', 22), poolOf('fd00::/40', 64)]
-    const both = [claimOf('172.16.0.0/22'), claimOf('fd00::/64')]
+    const both = [makeClaim('172.16.0.0/22'), makeClaim('fd00::/64')]
     assert.equal(withClaims({ pools, claims: both }), 'admitted')
   })
 })
 
 describe('an entry of an unknown node', () => {
   it('is left out if there is no room, which is no fault', () => {
-    const eviction = tombstoneOf(record, author.id)
+    const eviction = makeTombstone(record, author.id)
     for (const body of [record, eviction]) {
       assert.equal(judge(body, { isFull: true }), 'ignore: no-room')
       assert.equal(judge(body, { isFull: true, known: record }), 'admitted')
@@ -86,7 +86,7 @@ describe('an entry of an unknown node', () => {
 })
 
 describe('an eviction', () => {
-  const eviction = tombstoneOf(record, author.id)
+  const eviction = makeTombstone(record, author.id)
 
   it('is admitted whether its victim is known or not', () => {
     assert.equal(judge(eviction, { known: record }), 'admitted')
@@ -103,21 +103,21 @@ describe('an eviction', () => {
   })
 
   it('of an invalid record is rejected', () => {
-    const outside = recordOf(node, { claims: [claimOf('10.0.0.0/22')] })
-    assert.equal(judge(tombstoneOf(outside, author.id)), 'reject: claim-outside-pool')
+    const outside = makeRecord(node, { claims: [makeClaim('10.0.0.0/22')] })
+    assert.equal(judge(makeTombstone(outside, author.id)), 'reject: claim-outside-pool')
   })
 
   it('may raise a fence by any amount, so that nodes that missed earlier ones end up equal', () => {
-    const claims = [claimOf('172.16.4.0/22', { fence: versionNumberLimits.fence })]
-    assert.equal(judge(tombstoneOf(recordOf(node, { claims }), author.id)), 'admitted')
+    const claims = [makeClaim('172.16.4.0/22', { fence: versionNumberLimits.fence })]
+    assert.equal(judge(makeTombstone(makeRecord(node, { claims }), author.id)), 'admitted')
   })
 
   it('raises fences by one for what its victim held, and for nothing else', () => {
     const claims = [
-      claimOf('172.16.4.0/22', { fence: 7 }),
-      claimOf('fd00::/64', { state: 'tentative' }),
+      makeClaim('172.16.4.0/22', { fence: 7 }),
+      makeClaim('fd00::/64', { state: 'tentative' }),
     ]
-    const { fences, version } = tombstoneOf(recordOf(node, { claims }), author.id)
+    const { fences, version } = makeTombstone(makeRecord(node, { claims }), author.id)
     assert.deepEqual(fences, [{ prefix: prefixOf('172.16.4.0/22'), fence: 8 }])
     assert.deepEqual(version, record.version)
   })
@@ -129,6 +129,6 @@ describe('an eviction', () => {
 
 describe('a leave', () => {
   it('is admitted although its node is still connected', () => {
-    assert.equal(judge(tombstoneOf(record), { known: record, alive: true }), 'admitted')
+    assert.equal(judge(makeTombstone(record), { known: record, alive: true }), 'admitted')
   })
 })

@@ -15,7 +15,7 @@ import { type EntryWithTtl, type SyncMessage, syncLimits } from '../../../src/co
 import { decodeMessage, encodeMessage } from '../../../src/wire/codec.ts'
 import { fc } from '../../seed.ts'
 import { anyEntry } from '../arbitraries.ts'
-import { claimOf, recordOf, testNode, tombstoneOf } from '../fixtures.ts'
+import { makeClaim, makeRecord, makeTombstone, testNode } from '../fixtures.ts'
 
 const tombstoneMs = 60_000
 const never = Number.POSITIVE_INFINITY
@@ -152,8 +152,8 @@ describe('a comparison', () => {
 
   it('brings an old fence whose tombstone was collected', () => {
     const node = testNode(1)
-    const record = recordOf(node, { claims: [claimOf('172.16.4.0/22')] })
-    const a = setOf([node.seal(tombstoneOf(record))])
+    const record = makeRecord(node, { claims: [makeClaim('172.16.4.0/22')] })
+    const a = setOf([node.seal(makeTombstone(record))])
     a.collect(tombstoneMs)
     const b = setOf([])
     compare(b, a)
@@ -165,7 +165,7 @@ describe('a comparison', () => {
 describe('a comparison in a cluster of 4096 nodes', () => {
   const everybody = Array.from({ length: 4_096 }, (_, index) => {
     const node = testNode(index + 1)
-    return node.seal(recordOf(node, { claims: [claimOf('172.16.4.0/22')] }))
+    return node.seal(makeRecord(node, { claims: [makeClaim('172.16.4.0/22')] }))
   })
 
   function assertBounded({ bytes, messages }: Exchange): void {
@@ -218,7 +218,7 @@ describe('a comparison in a cluster of 4096 nodes', () => {
     const a = setOf(everybody)
     const b = setOf(everybody)
     const node = testNode(7)
-    const changed = node.seal(recordOf(node, { version: { incarnation: 1, seqno: 2 } }))
+    const changed = node.seal(makeRecord(node, { version: { incarnation: 1, seqno: 2 } }))
     a.merge(carried(changed), 0)
     for (const [one, other] of [
       [a, b],

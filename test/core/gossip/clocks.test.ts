@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { PeerClockOffsets } from '../../../src/core/gossip/clocks.ts'
 import { TestCluster } from '../agent/harness.ts'
-import { recordOf, testNode } from '../fixtures.ts'
+import { makeRecord, testNode } from '../fixtures.ts'
 
 const year = 31_536_000_000
 
@@ -96,7 +96,7 @@ it('a host asks again for a clock that seems behind, because two messages may ha
   }
   host
     .push({ type: 'peer-connected', peer: b.id, address: '10.0.0.2' })
-    .receive(b.seal(recordOf(b)))
+    .receive(b.seal(makeRecord(b)))
   receiveClock(20_000)
   receiveClock(20_000)
   assert.equal(host.problems('clock-skew').length, 1)

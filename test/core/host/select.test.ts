@@ -6,13 +6,13 @@ import { type RoutePolicy, selectRoute } from '../../../src/core/host/rib.ts'
 import type { NodeRecord } from '../../../src/core/records/record.ts'
 import {
   addressOf,
-  claimOf,
   defaultPool,
+  makeClaim,
+  makeRecord,
   type NodeFixture,
   nodesInIdOrder,
   poolOf,
   prefixOf,
-  recordOf,
 } from '../fixtures.ts'
 
 const [self, low, high] = nodesInIdOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
@@ -47,7 +47,7 @@ function selected(text: string, situation: Situation) {
   const prefix = prefixOf(text)
   const holder = held && {
     origin: held.by.id,
-    claim: claimOf(held.prefix, { state: 'confirmed' as const }),
+    claim: makeClaim(held.prefix, { state: 'confirmed' as const }),
     standing: 'winner' as const,
   }
   const broader = within ? [{ prefix: prefixOf(within.prefix), nodes: [within.by.id] }] : []
@@ -56,7 +56,7 @@ function selected(text: string, situation: Situation) {
       prefix,
       winner: claim && {
         origin: claim.of.id,
-        claim: claimOf(text, { state: claim.state ?? 'confirmed' }),
+        claim: makeClaim(text, { state: claim.state ?? 'confirmed' }),
         standing: 'winner',
       },
       announcers: (announcers ?? []).map(({ id }) => id),
@@ -64,7 +64,7 @@ function selected(text: string, situation: Situation) {
       world: { holder: () => holder, broader: () => broader },
       record: (origin) => {
         const node = [self, low, high].find(({ id }) => id === origin)
-        return node && recordOf(node, record)
+        return node && makeRecord(node, record)
       },
     },
     { ...openPolicy, ...policy },

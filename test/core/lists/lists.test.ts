@@ -5,11 +5,11 @@ import { describe, it } from 'node:test'
 import type { Event } from '../../../src/core/event.ts'
 import type { Base, FeaturePartFactory } from '../../../src/core/feature-part.ts'
 import { defineLineBasedList } from '../../../src/core/lists/list-kind.ts'
-import { allLines, type PagedList } from '../../../src/core/lists/pages.ts'
+import { allLinesOfList, type PagedList } from '../../../src/core/lists/pages.ts'
 import { type NodeId, recordOfEntry } from '../../../src/core/records/record.ts'
 import { encodeMessage } from '../../../src/wire/codec.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from '../agent/harness.ts'
-import { type NodeFixture, nodesInIdOrder, recordOf, testNode } from '../fixtures.ts'
+import { makeRecord, type NodeFixture, nodesInIdOrder, testNode } from '../fixtures.ts'
 import { storedListLines } from './stored-lines.ts'
 
 const kind = defineLineBasedList({ name: 'test', bytesMax: 1_000 })
@@ -29,7 +29,7 @@ const createPart: FeaturePartFactory = ({ config }, { lists }) => {
   lists.own(kind)
   lists.follow(kind, ({ node, after }) => {
     feature.known.set(node, after)
-    feature.sizes.push(allLines(after).length)
+    feature.sizes.push(allLinesOfList(after).length)
   })
   const ignore = () => undefined
   return { view: {}, handle: ignore, changed: ignore, touched: ignore, flush: ignore }
@@ -69,7 +69,7 @@ function set(cluster: TestCluster, host: TestHost, lines: readonly string[], wai
 
 function known(host: TestHost, origin: TestHost): string[] {
   const list = featureOf(host).known.get(origin.node.id)
-  return list ? allLines(list).sort() : []
+  return list ? allLinesOfList(list).sort() : []
 }
 
 const isPages = (event: Event): boolean =>
@@ -206,7 +206,7 @@ describe('a list', () => {
     set(cluster, a, linesFrom(1, 1_000))
     a.restart()
     assert.deepEqual(
-      allLines(featureOf(a).lists.own(kind).current).sort(),
+      allLinesOfList(featureOf(a).lists.own(kind).current).sort(),
       linesFrom(1, 1_000).sort(),
     )
   })
@@ -255,7 +255,7 @@ it('a member that floods is not forwarded, and takes nothing from the share of t
   const forwarded = (changes: readonly (readonly [NodeFixture, number])[]): number => {
     for (const [node, seqno] of changes) {
       const lists = [{ name: 'test', root: `root${seqno}`, added: '', removed: '' }]
-      host.receive(node.seal(recordOf(node, { lists, version: { incarnation: 1, seqno } })))
+      host.receive(node.seal(makeRecord(node, { lists, version: { incarnation: 1, seqno } })))
     }
     cluster.settle()
     const verdicts = host.of('verdict').slice(-changes.length)
@@ -291,7 +291,7 @@ describe('a joining node', () => {
     const [cluster, a] = chain({})
     const dead = testNode(51)
     const lists = [{ name: 'test', root: 'unknown', added: '', removed: '' }]
-    a.receive(dead.seal(recordOf(dead, { lists })))
+    a.receive(dead.seal(makeRecord(dead, { lists })))
     const b = cluster.running(testNode(50), { parts: [createPart], seeded: true })
     cluster.connect(a, b)
     cluster.pass(4_000)

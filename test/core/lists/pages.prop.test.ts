@@ -5,14 +5,14 @@ import { it } from 'node:test'
 import { defineLineBasedList } from '../../../src/core/lists/list-kind.ts'
 import { PublishedList } from '../../../src/core/lists/own-list.ts'
 import {
-  allLines,
+  allLinesOfList,
   applyLineDiff,
-  changedLines,
+  diffListLines,
   emptyList,
-  lineKey,
-  linesOf,
+  keyOfListLine,
   listLimits,
   replaceLines,
+  splitPageIntoLines,
 } from '../../../src/core/lists/pages.ts'
 import { ListPageSearchIndex } from '../../../src/core/lists/word-index.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
@@ -23,7 +23,7 @@ const words = ['db', 'web', 'größe', 'cache']
 const line = fc
   .tuple(fc.nat(200), fc.subarray(words))
   .map(([key, some]) => [`k${key}`, ...some].join(' '))
-const lines = fc.uniqueArray(line, { selector: lineKey, maxLength: 150, size: 'max' })
+const lines = fc.uniqueArray(line, { selector: keyOfListLine, maxLength: 150, size: 'max' })
 const listOf = (all: readonly string[]) => replaceLines(emptyList, all, hashText)
 const ownList = () =>
   new PublishedList(defineLineBasedList({ name: 'test', bytesMax: 100 }), emptyList, {
@@ -36,8 +36,8 @@ it('a list has the same root however it came about, and other lines give another
     fc.property(lines, lines, (first, second) => {
       const before = listOf(first)
       const after = listOf(second.toReversed())
-      assert.deepEqual(allLines(after).sort(), second.toSorted())
-      assert.deepEqual(applyLineDiff(before, changedLines(before, after), hashText), after)
+      assert.deepEqual(allLinesOfList(after).sort(), second.toSorted())
+      assert.deepEqual(applyLineDiff(before, diffListLines(before, after), hashText), after)
       assert.equal(before.root === after.root, `${first.toSorted()}` === `${second.toSorted()}`)
     }),
   )
@@ -55,7 +55,7 @@ it('the change in a record turns the previous list into the present one', () => 
         const { root, added, removed } = own.takeHead(now)
         replica = applyLineDiff(
           replica,
-          { added: linesOf(added), removed: linesOf(removed) },
+          { added: splitPageIntoLines(added), removed: splitPageIntoLines(removed) },
           hashText,
         )
         assert.deepEqual(replica, listOf(all))

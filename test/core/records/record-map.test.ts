@@ -14,7 +14,7 @@ import { syncLimits } from '../../../src/core/sync-message.ts'
 import { fc } from '../../seed.ts'
 import { countExecutedCodeBlocks } from '../../steps.ts'
 import { anyEntry, anyOverlappingSubnet } from '../arbitraries.ts'
-import { claimOf, prefixOf, recordOf, testNode, tombstoneOf } from '../fixtures.ts'
+import { makeClaim, makeRecord, makeTombstone, prefixOf, testNode } from '../fixtures.ts'
 
 const tombstoneMs = 60_000
 const never = Number.POSITIVE_INFINITY
@@ -158,7 +158,7 @@ describe('the order of two entries of one origin', () => {
 
   const node = testNode(1)
   const at = (incarnation: number, seqno: number, name = 'a') =>
-    node.seal(recordOf(node, { name, version: { incarnation, seqno } }))
+    node.seal(makeRecord(node, { name, version: { incarnation, seqno } }))
 
   it('compares the incarnation before the seqno', () => {
     assert.ok(supersedes(at(2, 1), at(1, 9)))
@@ -166,8 +166,8 @@ describe('the order of two entries of one origin', () => {
   })
 
   it('puts a tombstone before a record of the same version', () => {
-    const record = recordOf(node)
-    const tombstone = testNode(2).seal(tombstoneOf(record, testNode(2).id))
+    const record = makeRecord(node)
+    const tombstone = testNode(2).seal(makeTombstone(record, testNode(2).id))
     assert.ok(supersedes(tombstone, node.seal(record)))
     assert.ok(!supersedes(node.seal(record), tombstone))
   })
@@ -192,8 +192,8 @@ describe('the order of two entries of one origin', () => {
 
 describe('a tombstone', () => {
   const node = testNode(1)
-  const record = recordOf(node, { claims: [claimOf('172.16.4.0/22')] })
-  const left = node.seal(tombstoneOf(record))
+  const record = makeRecord(node, { claims: [makeClaim('172.16.4.0/22')] })
+  const left = node.seal(makeTombstone(record))
 
   it('is forgotten after its remaining time, but its fence stays', () => {
     const set = setOf([node.seal(record)])
@@ -279,7 +279,7 @@ describe('a record set of 4096 nodes', () => {
 
   /** Signing would cost more than what is measured. */
   function entryOf(origin: Entry['body']['origin'], seqno: number): Entry {
-    const body = { ...recordOf(testNode(1)), origin, version: { incarnation: 1, seqno } }
+    const body = { ...makeRecord(testNode(1)), origin, version: { incarnation: 1, seqno } }
     const hash = (seqno * 2 ** 20 + origin.charCodeAt(20)).toString(16).padStart(64, '7')
     return { body, envelope: new Uint8Array(), hash }
   }
@@ -289,14 +289,14 @@ describe('a set of the maximum size', () => {
   const limits = { nodes: 2, remembered: 2, isOurs: ({ length }: Prefix) => length === 22 }
   const ended = (number: number, prefix: string, fence = 0) => {
     const node = testNode(number)
-    return node.seal(tombstoneOf(recordOf(node, { claims: [claimOf(prefix, { fence })] })))
+    return node.seal(makeTombstone(makeRecord(node, { claims: [makeClaim(prefix, { fence })] })))
   }
 
   it('has no room for more, and room again when one is gone', () => {
     const set = new RecordMap(tombstoneMs, limits)
     assert.ok(set.hasRoom('record') && set.hasRoom('tombstone'))
     for (const number of [1, 2])
-      set.merge(carried(testNode(number).seal(recordOf(testNode(number)))), 0)
+      set.merge(carried(testNode(number).seal(makeRecord(testNode(number)))), 0)
     assert.ok(!set.hasRoom('record'))
     assert.ok(set.takes(testNode(1).id) && set.takes('172.16.0.0/22') && !set.takes(testNode(3).id))
     set.forget(testNode(1).id)

@@ -20,7 +20,7 @@ import { listenForCni } from '../../../src/features/cni/listener.ts'
 import type { AgentControl } from '../../../src/ports/agent-control.ts'
 import type { ClosableListener } from '../../../src/ports/listener.ts'
 import { healthyView } from '../../cli/fake-agent.ts'
-import { configOf, prefixOf, testNode } from '../../core/fixtures.ts'
+import { makeCoreConfig, prefixOf, testNode } from '../../core/fixtures.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
 import { type EnvOverrides, encodeCniCall } from './wire/calls.ts'
 
@@ -169,7 +169,7 @@ export class CniListenerFixture {
   }
 
   #open(): Context {
-    const config = { ...configOf(testNode(1)), wallOffsetMs, bootId: hostBootId }
+    const config = { ...makeCoreConfig(testNode(1)), wallOffsetMs, bootId: hostBootId }
     this.#problems.clear()
     return new Context(config, () => 0, performance.now(), this.#problems)
   }

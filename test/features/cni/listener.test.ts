@@ -12,7 +12,7 @@ import {
   until,
   uptimeMs,
 } from './listener-fixture.ts'
-import { netconfWith } from './wire/calls.ts'
+import { makeNetworkConfig } from './wire/calls.ts'
 
 let fixture: CniListenerFixture
 beforeEach(async () => {
@@ -93,11 +93,12 @@ describe('an ADD', () => {
   })
 
   it("passes on the agent's refusal, and then holds nothing", async () => {
-    const asked = (ips: string[]) => fixture.ask('ADD', netconfWith({ runtimeConfig: { ips } }))
+    const asked = (ips: string[]) =>
+      fixture.ask('ADD', makeNetworkConfig({ runtimeConfig: { ips } }))
     assert.equal(errorOf((await asked(['10.0.0.1']))?.text).code, 7)
     assert.equal(errorOf((await asked(['172.16.0.1']))?.text).code, 7)
     assert.equal(errorOf((await asked(['172.16.0.9/24']))?.text).code, 7)
-    await fixture.ask('ADD', netconfWith({ runtimeConfig: { ips: ['172.16.0.9/22'] } }), {
+    await fixture.ask('ADD', makeNetworkConfig({ runtimeConfig: { ips: ['172.16.0.9/22'] } }), {
       CNI_CONTAINERID: 'other',
     })
     const taken = await asked(['172.16.0.8', '172.16.0.9'])
@@ -108,16 +109,16 @@ describe('an ADD', () => {
   })
 
   it('of a new container with the same name gets the same address, but its own witness', async () => {
-    await fixture.ask('ADD', netconfWith(), { STARLING_NETNS: '4:1' })
+    await fixture.ask('ADD', makeNetworkConfig(), { STARLING_NETNS: '4:1' })
     const before = fixture.held()
-    await fixture.ask('ADD', netconfWith(), { STARLING_NETNS: '4:2' })
+    await fixture.ask('ADD', makeNetworkConfig(), { STARLING_NETNS: '4:2' })
     assert.deepEqual(fixture.held(), before)
     assert.equal(fixture.leases[0]?.witness.inode, '4:2')
   })
 
   it('of such a container is undone by itself', async () => {
-    await fixture.ask('ADD', netconfWith(), { STARLING_NETNS: '4:1' })
-    const caller = await fixture.call('ADD', netconfWith(), { STARLING_NETNS: '4:2' })
+    await fixture.ask('ADD', makeNetworkConfig(), { STARLING_NETNS: '4:1' })
+    const caller = await fixture.call('ADD', makeNetworkConfig(), { STARLING_NETNS: '4:2' })
     await caller.answer()
     await caller.die()
     await until('it is released', () => fixture.held().length === 0)
@@ -141,7 +142,8 @@ describe('an ADD', () => {
     const slow = await fixture.call('ADD')
     await slow.answer()
     // The plugin is stopped and sends nothing.
-    const ask = (at: number) => fixture.ask('ADD', netconfWith(), { CNI_CONTAINERID: `n${at}` })
+    const ask = (at: number) =>
+      fixture.ask('ADD', makeNetworkConfig(), { CNI_CONTAINERID: `n${at}` })
     const all: Awaited<ReturnType<typeof ask>>[] = []
     // In batches: if all came at once on a busy machine, the last ones would wait longer than a plugin does.
     while (all.length < 200) {
@@ -178,7 +180,7 @@ describe('a DEL', () => {
 
   it('releases only its own interface', async () => {
     await fixture.ask('ADD')
-    await fixture.ask('ADD', netconfWith(), { CNI_IFNAME: 'net1' })
+    await fixture.ask('ADD', makeNetworkConfig(), { CNI_IFNAME: 'net1' })
     await fixture.ask('DEL')
     assert.deepEqual(
       fixture.leases.map(({ attachment }) => attachment.ifname),
@@ -224,7 +226,7 @@ describe('a DEL', () => {
     await fixture.ask('ADD')
     const late = new FakePluginClient(connect(fixture.socket))
     await late.send(
-      encodeTimestampedCniCall('DEL', netconfWith(), { STARLING_UPTIME_MS: uptimeMs(5_000) }),
+      encodeTimestampedCniCall('DEL', makeNetworkConfig(), { STARLING_UPTIME_MS: uptimeMs(5_000) }),
     )
     await late.die()
     await fixture.ask('STATUS')
@@ -232,7 +234,7 @@ describe('a DEL', () => {
   })
 
   it('is told what is wrong with it', async () => {
-    const answer = await fixture.ask('DEL', netconfWith(), { CNI_IFNAME: undefined })
+    const answer = await fixture.ask('DEL', makeNetworkConfig(), { CNI_IFNAME: undefined })
     assert.equal(answer?.exitCode, 1)
     assert.equal(errorOf(answer?.text).code, 4)
   })
@@ -240,7 +242,7 @@ describe('a DEL', () => {
 
 describe('a DEL that no agent answered', () => {
   const kept = (ago: number, reported: Record<string, string> = {}) =>
-    encodeTimestampedCniCall('DEL', netconfWith(), {
+    encodeTimestampedCniCall('DEL', makeNetworkConfig(), {
       STARLING_UPTIME_MS: uptimeMs(ago),
       ...reported,
     })
@@ -290,7 +292,7 @@ describe('a DEL that no agent answered', () => {
     assert.equal(errorOf(answer?.text).code, 11)
     assert.match(errorOf(answer?.text).msg, /earlier DEL/)
     assert.equal(fixture.aside.length, 1)
-    const other = await fixture.ask('ADD', netconfWith(), { CNI_CONTAINERID: 'other' })
+    const other = await fixture.ask('ADD', makeNetworkConfig(), { CNI_CONTAINERID: 'other' })
     assert.equal(errorOf(other?.text).code, 11, 'nor another one, for want of a disk')
     fixture.diskError = undefined
     assert.equal((await fixture.ask('ADD'))?.exitCode, 0)
@@ -302,7 +304,7 @@ describe('a DEL that no agent answered', () => {
     await adding.answer()
     fixture.queueDelete('0123', kept(-15))
     assert.equal(
-      (await fixture.ask('ADD', netconfWith(), { CNI_CONTAINERID: 'other' }))?.exitCode,
+      (await fixture.ask('ADD', makeNetworkConfig(), { CNI_CONTAINERID: 'other' }))?.exitCode,
       0,
     )
     assert.deepEqual(fixture.held(), [])
@@ -333,7 +335,7 @@ describe('a DEL that no agent answered', () => {
 
   it('that is longer than any real one is not done', async () => {
     await fixture.ask('ADD')
-    const config = `${JSON.stringify(netconfWith())}${' '.repeat(1_400_000)}`
+    const config = `${JSON.stringify(makeNetworkConfig())}${' '.repeat(1_400_000)}`
     fixture.queueDelete('0123', encodeTimestampedCniCall('DEL', config))
     fixture.clock.pass(30_000)
     await until('its file is gone', () => fixture.aside.length === 0)
@@ -370,12 +372,12 @@ describe('CHECK, STATUS and GC', () => {
     assert.equal(errorOf((await fixture.ask('CHECK'))?.text).code, 100)
     const { text } = (await fixture.ask('ADD')) ?? {}
     const prevResult = JSON.parse(text ?? '') as object
-    assert.deepEqual(await fixture.ask('CHECK', netconfWith({ prevResult })), {
+    assert.deepEqual(await fixture.ask('CHECK', makeNetworkConfig({ prevResult })), {
       exitCode: 0,
       text: '',
     })
     const other = { ips: [{ address: '172.16.3.3/22' }] }
-    const answer = await fixture.ask('CHECK', netconfWith({ prevResult: other }))
+    const answer = await fixture.ask('CHECK', makeNetworkConfig({ prevResult: other }))
     assert.equal(errorOf(answer?.text).code, 100)
   })
 
@@ -408,16 +410,16 @@ describe('CHECK, STATUS and GC', () => {
 
   it('GC releases leases of its network that are no longer valid', async () => {
     for (const id of ['a', 'b', 'c'])
-      await fixture.ask('ADD', netconfWith(), { CNI_CONTAINERID: id })
-    await fixture.ask('ADD', netconfWith({ name: 'other' }), { CNI_CONTAINERID: 'd' })
+      await fixture.ask('ADD', makeNetworkConfig(), { CNI_CONTAINERID: id })
+    await fixture.ask('ADD', makeNetworkConfig({ name: 'other' }), { CNI_CONTAINERID: 'd' })
     const ids = () => fixture.leases.map(({ attachment }) => attachment.id).sort()
     const later = { STARLING_UPTIME_MS: uptimeMs(-1_000) }
-    await fixture.ask('GC', netconfWith(), later)
+    await fixture.ask('GC', makeNetworkConfig(), later)
     assert.deepEqual(ids(), ['a', 'b', 'c', 'd'], 'nothing is said')
     const valid = [{ containerID: 'a', ifname: 'eth0' }]
-    await fixture.ask('GC', netconfWith({ 'cni.dev/valid-attachments': valid }), later)
+    await fixture.ask('GC', makeNetworkConfig({ 'cni.dev/valid-attachments': valid }), later)
     assert.deepEqual(ids(), ['a', 'd'])
-    await fixture.ask('GC', netconfWith({ 'cni.dev/valid-attachments': null }), later)
+    await fixture.ask('GC', makeNetworkConfig({ 'cni.dev/valid-attachments': null }), later)
     assert.deepEqual(ids(), ['d'])
   })
 
@@ -425,14 +427,14 @@ describe('CHECK, STATUS and GC', () => {
     const path = '/proc/self/ns/net'
     const { dev, ino } = statSync(path)
     const alive = { CNI_NETNS: path, STARLING_NETNS: `${dev}:${ino}` }
-    await fixture.ask('ADD', netconfWith(), { CNI_CONTAINERID: 'alive', ...alive })
-    await fixture.ask('ADD', netconfWith(), { CNI_CONTAINERID: 'reused', CNI_NETNS: path })
+    await fixture.ask('ADD', makeNetworkConfig(), { CNI_CONTAINERID: 'alive', ...alive })
+    await fixture.ask('ADD', makeNetworkConfig(), { CNI_CONTAINERID: 'reused', CNI_NETNS: path })
     const boot = { STARLING_BOOT_ID: 'another' }
-    await fixture.ask('ADD', netconfWith(), { CNI_CONTAINERID: 'former', ...alive, ...boot })
-    const making = await fixture.call('ADD', netconfWith(), { CNI_CONTAINERID: 'making' })
+    await fixture.ask('ADD', makeNetworkConfig(), { CNI_CONTAINERID: 'former', ...alive, ...boot })
+    const making = await fixture.call('ADD', makeNetworkConfig(), { CNI_CONTAINERID: 'making' })
     await making.answer()
     const later = { STARLING_UPTIME_MS: uptimeMs(-1_000) }
-    await fixture.ask('GC', netconfWith({ 'cni.dev/valid-attachments': [] }), later)
+    await fixture.ask('GC', makeNetworkConfig({ 'cni.dev/valid-attachments': [] }), later)
     assert.deepEqual(
       fixture.leases.map(({ attachment }) => attachment.id),
       ['alive', 'making'],

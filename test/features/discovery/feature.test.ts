@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { discovery } from '../../../src/features/discovery/feature.ts'
-import { configOf } from '../../config/configured.ts'
+import { loadTestConfig } from '../../config/configured.ts'
 
 test('a cluster key switches discovery on, unless the setting decides', () => {
-  const isOn = (...args: string[]) => discovery.isOn?.(configOf(...args))
+  const isOn = (...args: string[]) => discovery.isOn?.(loadTestConfig(...args))
   const key = ['--cluster-key', 'ab'.repeat(32)]
   assert.deepEqual(
     [isOn(), isOn('--discover'), isOn(...key), isOn('--discover', 'off', ...key)],

@@ -9,7 +9,7 @@ import { DockerEventWatcher } from '../../../src/features/docker/watch.ts'
 import { FeatureEffectDispatcher } from '../../../src/runtime/feature-effects.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
 import { startFakeDockerEngine } from '../../cli/fake-engine.ts'
-import { requestOf } from '../../core/addresses/allocator-fixture.ts'
+import { makeLeaseRequest } from '../../core/addresses/allocator-fixture.ts'
 import { prefixOf } from '../../core/fixtures.ts'
 import { FakeAgentControl } from './fake-operator.ts'
 
@@ -35,7 +35,7 @@ async function workloadFrom(
   const engine = await startFakeDockerEngine()
   const operator = new FakeAgentControl(prefixOf('172.16.8.0/22'))
   const attachment = { door: 'docker', network: '', id: 'm', ifname: '' } as const
-  await operator.command({ type: 'allocate', request: { ...requestOf('', {}), attachment } })
+  await operator.command({ type: 'allocate', request: { ...makeLeaseRequest('', {}), attachment } })
   const NetworkSettings = { Networks: { starling: { IPAddress: '172.16.8.2' } } }
   const container = { Id: 'c', Name: `/${name}`, Image: 'i', Config: { Labels }, NetworkSettings }
   engine.answers.set('/containers/json', [[200, [container]]])

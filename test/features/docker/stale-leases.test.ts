@@ -6,7 +6,7 @@ import type { LeaseSource } from '../../../src/core/addresses/lease.ts'
 import type { DockerNetwork } from '../../../src/features/docker/engine.ts'
 import { releaseStaleLeases } from '../../../src/features/docker/stale-leases.ts'
 import { prefixOf } from '../../cli/fake-agent.ts'
-import { requestOf } from '../../core/addresses/allocator-fixture.ts'
+import { makeLeaseRequest } from '../../core/addresses/allocator-fixture.ts'
 import { FakeAgentControl } from './fake-operator.ts'
 
 test('a lease ends only if Docker lists it neither before nor after it was silent', async () => {
@@ -14,7 +14,10 @@ test('a lease ends only if Docker lists it neither before nor after it was silen
   const operator = new FakeAgentControl(prefixOf(subnet))
   const grant = async (id: string, grantor: LeaseSource = 'docker', mac = '02:00:00:00:00:01') => {
     const attachment = { door: grantor, network: subnet, id, ifname: '' }
-    await operator.command({ type: 'allocate', request: { ...requestOf('', {}), attachment, mac } })
+    await operator.command({
+      type: 'allocate',
+      request: { ...makeLeaseRequest('', {}), attachment, mac },
+    })
     return operator.view().ipam.of(attachment)[0]?.address.text ?? ''
   }
   const listed = [await grant('listed')]

@@ -9,7 +9,7 @@ import { ContainerMetadataSync } from '../../../src/features/docker/descriptions
 import { createDockerClient } from '../../../src/features/docker/engine.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
 import { startFakeDockerEngine } from '../../cli/fake-engine.ts'
-import { requestOf } from '../../core/addresses/allocator-fixture.ts'
+import { makeLeaseRequest } from '../../core/addresses/allocator-fixture.ts'
 import { prefixOf } from '../../core/fixtures.ts'
 import { FakeAgentControl } from './fake-operator.ts'
 
@@ -23,7 +23,7 @@ async function running(t: TestContext, config: object = {}, State: object = {}) 
   t.after(fake.stop)
   const operator = new FakeAgentControl(prefixOf('172.16.8.0/22'))
   const attachment = { door: 'docker', network: '', id: 'm', ifname: '' } as const
-  await operator.command({ type: 'allocate', request: { ...requestOf('', {}), attachment } })
+  await operator.command({ type: 'allocate', request: { ...makeLeaseRequest('', {}), attachment } })
   const container = {
     Id: 'c',
     Name: '/api',

@@ -10,7 +10,7 @@ import { parsePrefix } from '../../../src/core/ip/prefix.ts'
 import type { Note } from '../../../src/core/note.ts'
 import type { AgentView } from '../../../src/core/view.ts'
 import { serveMetrics } from '../../../src/features/metrics/server.ts'
-import { addDuration, emptyHistogram } from '../../../src/ports/durations.ts'
+import { emptyHistogram, recordDuration } from '../../../src/ports/durations.ts'
 import type { ClosableListener } from '../../../src/ports/listener.ts'
 import { countMessages, emptyTrafficCounters } from '../../../src/ports/traffic.ts'
 import { freePort } from '../../adapters/free-port.ts'
@@ -155,8 +155,8 @@ describe('/metrics', () => {
     countMessages(traffic.gossip.sent, 900, 3)
     countMessages(traffic.sync.received.beat, 9)
     traffic.verdicts.reject += 1
-    addDuration(applied, 4)
-    addDuration(applied, 40)
+    recordDuration(applied, 4)
+    recordDuration(applied, 40)
     const after = await numbers()
     const grown = [...after].flatMap(([sample, value]) => {
       const growth = value - (before.get(sample) ?? 0)

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { lanPrefixLength } from '../../../simulations/sim/host.ts'
 import { encodeMessage } from '../../../src/wire/codec.ts'
-import { requestOf } from '../../core/addresses/allocator-fixture.ts'
+import { makeLeaseRequest } from '../../core/addresses/allocator-fixture.ts'
 import { TestCluster, type TestHost } from '../../core/agent/harness.ts'
 import { addressOf, nodesInIdOrder, poolOf } from '../../core/fixtures.ts'
 import { featureParts, featureTables, serviceBackendFixture } from './parts.ts'
@@ -18,7 +18,7 @@ const full = 4_093
 
 function start(host: TestHost, number: number): void {
   const request = {
-    ...requestOf(`c${number}`, {}),
+    ...makeLeaseRequest(`c${number}`, {}),
     ...serviceBackendFixture(`customer-site-${number}`),
   }
   host.command({ type: 'allocate', request })

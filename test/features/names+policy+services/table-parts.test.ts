@@ -11,7 +11,7 @@ import {
 import type { NftTableContents, NftTableObjects } from '../../../src/core/kernel/tables/table.ts'
 import { policyTable } from '../../../src/features/policy/core/table.ts'
 import { servicesTable } from '../../../src/features/services/core/table.ts'
-import { requestOf } from '../../core/addresses/allocator-fixture.ts'
+import { makeLeaseRequest } from '../../core/addresses/allocator-fixture.ts'
 import { TestCluster } from '../../core/agent/harness.ts'
 import { testNode } from '../../core/fixtures.ts'
 import { bridgeLinkSnapshotEvent } from '../policy/links.ts'
@@ -51,7 +51,7 @@ test('while containers come and go, the changed parts give all changes, and most
   for (let step = 0; step < 200; step += 1) {
     const [ended] = step > 100 && random.chance(0.6) ? random.sample([...running.keys()], 1) : []
     const id = ended ?? `c${step}`
-    const request = requestOf(id, {})
+    const request = makeLeaseRequest(id, {})
     const mac = `02:00:00:00:00:${step.toString(16).padStart(2, '0')}`
     if (running.delete(id))
       host.command({ type: 'release', attachment: request.attachment, address: undefined })

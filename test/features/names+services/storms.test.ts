@@ -13,7 +13,7 @@ import type { Address } from '../../../src/core/ip/address.ts'
 import { containsAddress } from '../../../src/core/ip/prefix.ts'
 import { createPart as createNames } from '../../../src/features/names/core/names.ts'
 import { seed as first } from '../../seed.ts'
-import { collidingServiceNames, createPart, workloadFor } from '../services/core/hosts.ts'
+import { collidingServiceNames, createPart, makeServiceWorkload } from '../services/core/hosts.ts'
 
 /** The two services of each pair want the same address. */
 const pairs = Array.from({ length: 20 }, (_, at) => collidingServiceNames(2, `p${at}`))
@@ -53,7 +53,7 @@ class ServedSwarm extends SimulatedCluster {
     const known = [...this.#agreed.keys()]
     const wanted = [fresh, ...random.sample(known, Math.min(known.length, 2))]
     for (const { attachment, address, workload } of host.agent?.view().ipam.leases() ?? []) {
-      const { state: _, ...ready } = workload ?? workloadFor(wanted.shift() ?? fresh)
+      const { state: _, ...ready } = workload ?? makeServiceWorkload(wanted.shift() ?? fresh)
       const details = {
         workload: random.chance(0.2) ? ({ ...ready, state: 'stopping' } as const) : ready,
       }

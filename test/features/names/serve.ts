@@ -10,9 +10,9 @@ import { type DnsTransport, rcode, rcodeOf } from '../../../src/features/names/m
 import { NameResponder } from '../../../src/features/names/responder.ts'
 import type { DockerContainers } from '../../../src/features/offers.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
-import { formatAllocationResult, requestOf } from '../../core/addresses/allocator-fixture.ts'
+import { formatAllocationResult, makeLeaseRequest } from '../../core/addresses/allocator-fixture.ts'
 import { TestCluster } from '../../core/agent/harness.ts'
-import { claimOf, defaultPool, poolOf, recordOf, testNode } from '../../core/fixtures.ts'
+import { defaultPool, makeClaim, makeRecord, poolOf, testNode } from '../../core/fixtures.ts'
 
 export const fakeUpstreamResponse = Buffer.from('the answer of a resolver')
 
@@ -40,20 +40,20 @@ export function createResponderFixture(
   let seqno = 0
   const receive = (text: string) => {
     seqno += 1
-    const claims = ['172.20.0.0/22', 'fd00:10:0:20::/64'].map((text) => claimOf(text))
+    const claims = ['172.20.0.0/22', 'fd00:10:0:20::/64'].map((text) => makeClaim(text))
     const more = {
       pools,
       claims,
       extensions: [['names', text] as const],
       version: { incarnation: 1, seqno },
     }
-    host.receive(testNode(2).seal(recordOf(testNode(2), more)))
+    host.receive(testNode(2).seal(makeRecord(testNode(2), more)))
     cluster.settle()
   }
   receive(list)
   const containerOf = (project: string, grantor: LeaseSource = 'cni', names = ['client']) => {
     const attachment = { door: grantor, network: '', id: `in-${project}`, ifname: '' }
-    const request = { ...requestOf('', {}), attachment, naming: { names, project } }
+    const request = { ...makeLeaseRequest('', {}), attachment, naming: { names, project } }
     const asked = host.command({ type: 'allocate', request })
     cluster.settle()
     return formatAllocationResult(host.replies.get(asked)).split(' ')[0] ?? ''

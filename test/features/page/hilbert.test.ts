@@ -2,13 +2,17 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { gridSizeFor, indexAt, pointAt } from '../../../src/features/page/browser/hilbert.ts'
+import {
+  gridSizeFor,
+  hilbertIndexAt,
+  hilbertPointAt,
+} from '../../../src/features/page/browser/hilbert.ts'
 
 for (const bits of [0, 1, 2, 3, 5, 6, 10, 11, 12]) {
   describe(`a map of 2^${bits} cells`, () => {
     const count = 2 ** bits
     const { columns, rows } = gridSizeFor(bits)
-    const points = Array.from({ length: count }, (_, index) => pointAt(index, bits))
+    const points = Array.from({ length: count }, (_, index) => hilbertPointAt(index, bits))
 
     test('has one place for each, and one cell for each place', () => {
       assert.equal(columns * rows, count)
@@ -25,7 +29,7 @@ for (const bits of [0, 1, 2, 3, 5, 6, 10, 11, 12]) {
 
     test('finds the number of each place', () => {
       assert.deepEqual(
-        points.map((point) => indexAt(point, bits)),
+        points.map((point) => hilbertIndexAt(point, bits)),
         points.map((_, index) => index),
       )
     })
@@ -33,7 +37,7 @@ for (const bits of [0, 1, 2, 3, 5, 6, 10, 11, 12]) {
 }
 
 test('shows a quarter of the pool as a square', () => {
-  const points = Array.from({ length: 256 }, (_, index) => pointAt(256 + index, 10))
+  const points = Array.from({ length: 256 }, (_, index) => hilbertPointAt(256 + index, 10))
   const span = (values: number[]): number => Math.max(...values) - Math.min(...values)
   assert.deepEqual([span(points.map(({ x }) => x)), span(points.map(({ y }) => y))], [15, 15])
 })

@@ -8,7 +8,7 @@ import type { Page } from 'playwright-core'
 import { buildPage } from '../../../packaging/page.ts'
 import { toClusterHealthResponse } from '../../../src/api/cluster-health.ts'
 import { explainPrefix } from '../../../src/api/explain-node.ts'
-import { eventMessage } from '../../../src/api/views.ts'
+import { toEventMessage } from '../../../src/api/views.ts'
 import type { NodeHealth } from '../../../src/core/health.ts'
 import type { Liveness } from '../../../src/core/liveness/failure-reports.ts'
 import type { Note } from '../../../src/core/note.ts'
@@ -90,7 +90,7 @@ async function show(view: AgentView, refresh: () => Promise<void>): Promise<void
   const page = await serveWebPage({
     endpoint: { host: '127.0.0.1', port, names: [], tls: undefined },
     follow: () => () => createSnapshotBuilder(catalogue.describe)(view, { links, inabilities: [] }),
-    event: (noted) => eventMessage(noted, catalogue.describe),
+    event: (noted) => toEventMessage(noted, catalogue.describe),
     recent: () => notes.map((note) => ({ note, timeMs: Date.now() })),
     watch: () => () => undefined,
     explainPrefix: (prefix) => explainPrefix(view, prefix, links),

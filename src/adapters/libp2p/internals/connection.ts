@@ -19,7 +19,7 @@ export function socketOf(connection: MultiaddrConnection): Socket {
  * Casts a stream to the connection that it really is. libp2p passes connections to protectors and encrypters, but types
  * them as streams without a remote address.
  */
-export function asConnection(stream: MessageStream): MultiaddrConnection {
+export function toMultiaddrConnection(stream: MessageStream): MultiaddrConnection {
   if ('remoteAddr' in stream) return stream as MultiaddrConnection
   throw new Error('libp2p has changed: it upgrades streams that have no remote address')
 }

@@ -8,7 +8,7 @@ import type { ConnectionEncrypter, PeerId, SecuredConnection } from '@libp2p/int
 import { type NoiseExtensions, noise } from '@libp2p/noise'
 import QuickLRU from 'quick-lru'
 import { type Address, parseAddress } from '../../../core/ip/address.ts'
-import { asConnection } from './connection.ts'
+import { toMultiaddrConnection } from './connection.ts'
 
 export type Encrypter = (components: Parameters<ReturnType<typeof noise>>[0]) => ConnectionEncrypter
 
@@ -40,7 +40,7 @@ export function noiseWithSelfDialDetection(copyMet: (address: Address) => void):
       protocol: inner.protocol,
       async secureInbound(below, options) {
         const secured = await shake(() => inner.secureInbound(below, options), peerId)
-        const { remoteAddr } = asConnection(below)
+        const { remoteAddr } = toMultiaddrConnection(below)
         const ip = remoteAddr.getComponents().find(({ name }) => name === 'ip4' || name === 'ip6')
         const address = parseAddress(ip?.value ?? '')
         // Report the clone here, because libp2p silently closes a connection from its own identity.

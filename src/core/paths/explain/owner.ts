@@ -25,7 +25,10 @@ export function findAddressOwner(view: AgentView, address: Address): NodeRecord 
 }
 
 /** Picks the route that the kernel would use among all that contain the address. */
-export const routeTo = (routes: readonly RouteView[], address: Address): RouteView | undefined =>
+export const longestMatchingRoute = (
+  routes: readonly RouteView[],
+  address: Address,
+): RouteView | undefined =>
   routes
     .filter(({ prefix }) => containsAddress(prefix, address))
     .sort((a, b) => b.prefix.length - a.prefix.length)[0]

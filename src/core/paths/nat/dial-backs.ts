@@ -6,7 +6,7 @@
 import type { Event } from '../../event.ts'
 import { type Address, address, includesAddress, isPrivate } from '../../ip/address.ts'
 import type { OwnRecord } from '../../records/own-record.ts'
-import type { Peers } from '../../records/peers.ts'
+import type { ConnectedPeers } from '../../records/peers.ts'
 import { agentMultiaddrsOf, type NodeId, type NodeRecord } from '../../records/record.ts'
 import type { RecordMap } from '../../records/record-map.ts'
 import { type Backoff, backoffMs } from '../../step/backoff.ts'
@@ -17,7 +17,7 @@ import { tunnelEndpointsOf } from '../candidates.ts'
 
 export interface DialBackProberDeps {
   readonly records: RecordMap
-  readonly peers: Peers
+  readonly peers: ConnectedPeers
   readonly own: OwnRecord
   isOnNetwork(address: Address): boolean
 }

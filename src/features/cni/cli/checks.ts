@@ -20,7 +20,9 @@ export interface CniFacts extends DoctorFacts {
   readonly cniConfDir: string
 }
 
-export async function gather({ setup }: DoctorFacts): Promise<Omit<CniFacts, keyof DoctorFacts>> {
+export async function gatherFeatureFacts({
+  setup,
+}: DoctorFacts): Promise<Omit<CniFacts, keyof DoctorFacts>> {
   const [cniConfDir = '', binDir] = ['cniConfDir', 'cniBinDir'].map((key) => setup.written.get(key))
   const cni = await inspectCniInstallation({
     confDir: cniConfDir || '/etc/cni/net.d',

@@ -6,13 +6,13 @@ import {
   nomadJobDnsNames,
 } from '../../../core/addresses/naming.ts'
 import {
+  createWorkload,
   hostnameAddedByRuntime,
   nomadWorkload,
   parseComposeName,
   starlingLabels,
   userDefinedAliases,
   type Workload,
-  workloadOf,
 } from '../../../core/addresses/workload.ts'
 import { asStrings, type JsonObject, objectOrEmpty } from '../../../wire/files/foreign-json.ts'
 import type { CniArguments } from './requested.ts'
@@ -41,7 +41,7 @@ export function parseContainerDescription(
   const labels = starlingLabels([...given, ...options])
   const isPodman = typeof ofPodman.name === 'string'
   const job = isPodman ? undefined : jobIn(given)
-  const workload = workloadOf({
+  const workload = createWorkload({
     ...(job ?? containerIn(given, ofPodman, id)),
     labels,
     podUid: given.get('K8S_POD_UID'),
@@ -67,7 +67,7 @@ function containerIn(given: CniArguments, ofPodman: JsonObject, id: string): Wor
   if (typeof name === 'string') {
     const aliases = asStrings(ofPodman.aliases) ?? []
     const place = parseComposeName(name, aliases)
-    return workloadOf({
+    return createWorkload({
       name,
       ...place,
       aliases: userDefinedAliases(aliases, { id, name, ...place }),

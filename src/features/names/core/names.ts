@@ -7,7 +7,7 @@ import type { Address } from '../../../core/ip/address.ts'
 import { type Pool, subnetAt, subnetIndex } from '../../../core/ip/pool.ts'
 import { containsAddress } from '../../../core/ip/prefix.ts'
 import type { PublishedList } from '../../../core/lists/own-list.ts'
-import { allLines } from '../../../core/lists/pages.ts'
+import { allLinesOfList } from '../../../core/lists/pages.ts'
 import { ListPageSearchIndex } from '../../../core/lists/word-index.ts'
 import { isHostGone } from '../../../core/liveness/failure-reports.ts'
 import type { NodeId } from '../../../core/records/record.ts'
@@ -137,7 +137,7 @@ class Names implements FeaturePart, ContainerNamesView {
   *all(): Generator<ContainerNameView> {
     for (const node of [...this.#index.nodes]) {
       if (this.#isGone(node)) continue
-      for (const container of allLines(this.#index.listOf(node)).map(parseNameLine)) {
+      for (const container of allLinesOfList(this.#index.listOf(node)).map(parseNameLine)) {
         const addresses = this.#routedTo(node, container.addresses)
         if (addresses.length > 0) yield { ...container, addresses, node }
       }

@@ -14,7 +14,7 @@ export interface Point {
   readonly y: number
 }
 
-export function pointAt(index: number, bits: number): Point {
+export function hilbertPointAt(index: number, bits: number): Point {
   const { rows: side } = gridSizeFor(bits)
   const square = Math.floor(index / (side * side))
   let rest = index % (side * side)
@@ -31,7 +31,7 @@ export function pointAt(index: number, bits: number): Point {
   return { x: x + square * side, y }
 }
 
-export function indexAt(point: Point, bits: number): number {
+export function hilbertIndexAt(point: Point, bits: number): number {
   const { rows: side } = gridSizeFor(bits)
   const square = Math.floor(point.x / side)
   let { x, y } = { x: point.x % side, y: point.y }

@@ -35,7 +35,7 @@ import {
   formatLocalTime,
   formatWithThousandsSeparators,
 } from './format.ts'
-import { tintIndexForNode } from './paint.ts'
+import { colourIndexForNode } from './paint.ts'
 import { Table, type WebPageTableColumn } from './table.tsx'
 
 /** A link that opens the explanation of an address, prefix or node. */
@@ -134,7 +134,7 @@ const nodeColumns: readonly WebPageTableColumn<PeerMessage>[] = [
     class: 'name',
     cell: ({ name, node }) => (
       <>
-        <i class="swatch" style={{ background: `var(--tint-${tintIndexForNode(node)})` }} />{' '}
+        <i class="swatch" style={{ background: `var(--tint-${colourIndexForNode(node)})` }} />{' '}
         <ExplainLink of={node}>{name}</ExplainLink>
       </>
     ),

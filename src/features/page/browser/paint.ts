@@ -10,21 +10,21 @@ export type Palette = Readonly<Record<(typeof colours)[number], string>> & {
   readonly tints: readonly string[]
 }
 
-export function paletteOf(element: Element): Palette {
+export function readColourPalette(element: Element): Palette {
   const style = getComputedStyle(element)
   const value = (name: string): string => style.getPropertyValue(`--${name}`).trim()
   return {
     ...(Object.fromEntries(colours.map((name) => [name, value(name)])) as Omit<Palette, 'tints'>),
-    tints: Array.from({ length: tintCount }, (_, index) => value(`tint-${index}`)),
+    tints: Array.from({ length: nodeColourCount }, (_, index) => value(`tint-${index}`)),
   }
 }
 
-export const tintCount = 6
+export const nodeColourCount = 6
 
-export function tintIndexForNode(node: string): number {
+export function colourIndexForNode(node: string): number {
   let sum = 0
   for (let at = 0; at < node.length; at += 1) sum = (sum * 31 + node.charCodeAt(at)) >>> 0
-  return sum % tintCount
+  return sum % nodeColourCount
 }
 
 export interface Square {

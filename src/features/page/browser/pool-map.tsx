@@ -15,8 +15,8 @@ import {
 import { showExplanation } from './explained.ts'
 import { claims, excludedPrefixes, formerSubnetHolders, nodes, pools } from './follow.ts'
 import { formatWithThousandsSeparators } from './format.ts'
-import { gridSizeFor, indexAt, type Point, pointAt } from './hilbert.ts'
-import { paintCell, paletteOf, tintIndexForNode } from './paint.ts'
+import { gridSizeFor, hilbertIndexAt, hilbertPointAt, type Point } from './hilbert.ts'
+import { colourIndexForNode, paintCell, readColourPalette } from './paint.ts'
 
 export function PoolMap({ index, pool }: { readonly index: number; readonly pool: PoolMapLayout }) {
   const cells = useComputed(() =>
@@ -65,7 +65,7 @@ export function PoolMap({ index, pool }: { readonly index: number; readonly pool
     const x = Math.floor(((event.clientX - box.left) / box.width) * columns)
     const y = Math.floor(((event.clientY - box.top) / box.height) * rows)
     const isInside = x >= 0 && x < columns && y >= 0 && y < rows
-    return isInside ? indexAt({ x, y }, pool.cellBits) : undefined
+    return isInside ? hilbertIndexAt({ x, y }, pool.cellBits) : undefined
   }
 
   const label = `Map of ${pool.prefix}, ${formatWithThousandsSeparators(2 ** pool.cellBits)} cells`
@@ -108,7 +108,7 @@ export function PoolMap({ index, pool }: { readonly index: number; readonly pool
 function Cursor({ at, bits }: { readonly at: number | undefined; readonly bits: number }) {
   if (at === undefined) return null
   const { columns, rows } = gridSizeFor(bits)
-  const { x, y } = pointAt(at, bits)
+  const { x, y } = hilbertPointAt(at, bits)
   const percent = (part: number, of: number): string => `${(part / of) * 100}%`
   const place = {
     left: percent(x, columns),
@@ -148,7 +148,7 @@ function Sample({ state }: { readonly state: CellState }) {
         const side = Math.round(14 * devicePixelRatio)
         const context = sized(canvas.current, { columns: 1, rows: 1, side })
         if (!context) return
-        const palette = paletteOf(context.canvas)
+        const palette = readColourPalette(context.canvas)
         paintCell(context, { x: 0, y: 0, size: side }, { state, tint: 0, palette })
       }),
     [state],
@@ -188,13 +188,13 @@ function paintAll(
   cells: readonly PoolCell[],
   { bits, side }: { bits: number; side: number },
 ): void {
-  const palette = paletteOf(context.canvas)
+  const palette = readColourPalette(context.canvas)
   const gap = side >= 8 ? Math.max(1, Math.round(side / 14)) : side >= 4 ? 1 : 0
   context.clearRect(0, 0, context.canvas.width, context.canvas.height)
   for (const [at, { state, claims }] of cells.entries()) {
-    const { x, y } = pointAt(at, bits)
+    const { x, y } = hilbertPointAt(at, bits)
     const square = { x: x * side, y: y * side, size: side - gap }
-    paintCell(context, square, { state, tint: tintIndexForNode(claims[0]?.node ?? ''), palette })
+    paintCell(context, square, { state, tint: colourIndexForNode(claims[0]?.node ?? ''), palette })
   }
 }
 
@@ -240,9 +240,9 @@ function moved(
   { at, cells, bits }: { at: number; cells: readonly PoolCell[]; bits: number },
 ): number | undefined {
   const { columns, rows } = gridSizeFor(bits)
-  const { x, y } = pointAt(at, bits)
+  const { x, y } = hilbertPointAt(at, bits)
   const to = (point: Point): number =>
-    indexAt(
+    hilbertIndexAt(
       {
         x: Math.min(columns - 1, Math.max(0, point.x)),
         y: Math.min(rows - 1, Math.max(0, point.y)),

@@ -16,7 +16,12 @@ import {
   removePlugin,
   socketsOfInstalledPlugins,
 } from '../../cni/installation.ts'
-import { containersOn, listStarlingNetworks, podmanDriver, removeNetwork } from '../networks.ts'
+import {
+  listContainersOnNetwork,
+  listStarlingNetworks,
+  podmanDriver,
+  removeNetwork,
+} from '../networks.ts'
 import { podmanPluginDir } from './commands.ts'
 
 export const runtime: ContainerRuntime = {
@@ -43,7 +48,7 @@ async function findLeftovers(agent: InstalledAgent): Promise<RuntimeLeftovers> {
   )
   const networks = isOwn ? await listStarlingNetworks() : []
   return {
-    users: (await Promise.all(networks.map(containersOn))).flat(),
+    users: (await Promise.all(networks.map(listContainersOnNetwork))).flat(),
     async remove(steps) {
       for (const name of networks)
         await steps.perform('podman', ['remove', `network ${name}`], () => removeNetwork(name))

@@ -9,9 +9,9 @@ import { nftFamilyKeyword } from '../../../core/kernel/tables/table.ts'
 import {
   type Interval,
   type IpBlock,
-  intervalsOf,
   isSingleAddress,
   mergeIntervals,
+  toAddressIntervals,
 } from './blocks.ts'
 import type { NodeGateway } from './gateways.ts'
 import type { AllowRule, PolicyPeer, PolicyPort } from './isolation.ts'
@@ -130,7 +130,7 @@ const knownNetworks = { 4: new WeakMap<object, Networks>(), 6: new WeakMap<objec
 function networksOf(blocks: readonly IpBlock[], v: Family): Networks {
   const known = knownNetworks[v].get(blocks)
   if (known) return known
-  const intervals = intervalsOf(blocks, v)
+  const intervals = toAddressIntervals(blocks, v)
   const elements = intervals.map(({ first, last }) =>
     [...new Set([first, last])].map((value) => address(v, value).text).join('-'),
   )

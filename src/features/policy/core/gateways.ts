@@ -18,7 +18,7 @@ export interface NodeGateway {
  * Returns the other hosts' gateways, sorted by `node`. Omits a gateway whose host has no routable address in that
  * family.
  */
-export const gatewaysOf = ({ cluster }: Base, self: NodeId): NodeGateway[] =>
+export const gatewaysOfOtherNodes = ({ cluster }: Base, self: NodeId): NodeGateway[] =>
   cluster.records
     .records()
     .flatMap(({ origin, claims, nextHops }) =>

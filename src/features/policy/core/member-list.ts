@@ -89,7 +89,7 @@ export function memberIndexKeysIn(page: string): string[] {
 }
 
 /** Returns the container's project in its DNS spelling, such as `@shop`. Older agents know only this form. */
-export const encodeProjectDnsName = ({ naming }: Lease): string | undefined =>
+export const formatLegacyProjectTag = ({ naming }: Lease): string | undefined =>
   naming?.project ? `@${naming.project}` : undefined
 
 export const encodedProjectAndNamesOf = memoized((lease: Lease): readonly string[] => [
@@ -99,7 +99,7 @@ export const encodedProjectAndNamesOf = memoized((lease: Lease): readonly string
 
 function projectWords(lease: Lease): string[] {
   const exact = encodeProjectName(lease.workload ?? {})
-  const plain = encodeProjectDnsName(lease)
+  const plain = formatLegacyProjectTag(lease)
   return [...(exact && exact !== plain ? [`=${exact}`] : []), ...(plain ? [plain] : [])]
 }
 

@@ -13,7 +13,7 @@
 import type { Base } from '../../../core/feature-part.ts'
 import { parseAddressFast } from '../../../core/ip/fast-parser.ts'
 import { containsAddress, type Prefix } from '../../../core/ip/prefix.ts'
-import { linesOf, type PagedList } from '../../../core/lists/pages.ts'
+import { type PagedList, splitPageIntoLines } from '../../../core/lists/pages.ts'
 import { ListPageSearchIndex, type PageId } from '../../../core/lists/word-index.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 import { nodeOwningAddress } from './address-owner.ts'
@@ -126,7 +126,7 @@ export class ProjectAddressGroups {
     for (const node of this.index.nodes) {
       for (const member of this.index
         .listOf(node)
-        .pages.flatMap(linesOf)
+        .pages.flatMap(splitPageIntoLines)
         .map(parseProjectMemberLine)) {
         for (const spelling of member.words.filter(fits).map(decodeNameForAllowLabel)) {
           const texts = this.#routedTo(node, member.addresses)
@@ -198,7 +198,7 @@ export class ProjectAddressGroups {
     const added = new Map<AddressGroup, Set<string>>()
     const page = this.index.at(place)
     if (!page || this.#wanted.size === 0) return added
-    for (const member of linesOf(page.text).map(parseProjectMemberLine)) {
+    for (const member of splitPageIntoLines(page.text).map(parseProjectMemberLine)) {
       for (const word of member.words) {
         const projects = isEncodedProjectName(word)
           ? this.#wanted.get(projectIndexKey(word, member))

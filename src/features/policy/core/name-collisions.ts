@@ -3,7 +3,7 @@
  * may return the other project's container, which does not admit the caller.
  */
 
-import { type LineDiff, linesOf } from '../../../core/lists/pages.ts'
+import { type LineDiff, splitPageIntoLines } from '../../../core/lists/pages.ts'
 import type { ListPageSearchIndex, PageId } from '../../../core/lists/word-index.ts'
 import { isEncodedProjectName, parseProjectMemberLine } from './member-list.ts'
 import { formatProject } from './member-tokens.ts'
@@ -63,7 +63,7 @@ export class NameCollisionDetector {
   }
 
   #rivalsOn(place: PageId): Holding[] {
-    return linesOf(this.#index.at(place)?.text ?? '').flatMap((line) => {
+    return splitPageIntoLines(this.#index.at(place)?.text ?? '').flatMap((line) => {
       const { isExact, words, plain } = parseProjectMemberLine(line)
       const project = isExact ? words.find(isEncodedProjectName) : undefined
       const isRival = (word: string) => {

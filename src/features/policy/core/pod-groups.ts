@@ -153,7 +153,7 @@ const selects = (meaning: Meaning | undefined, { labels }: SharedPodAttributes):
   meaning?.kind !== 'pods' || matchesSelector(meaning.pods, labels)
 
 const textOf = (meaning: Meaning): string =>
-  meaning.kind === 'name' ? portKey(meaning) : describePodSelection(meaning)
+  meaning.kind === 'name' ? namedPortKey(meaning) : describePodSelection(meaning)
 
-export const portKey = ({ name, protocol }: Pick<PortName, 'name' | 'protocol'>): string =>
+export const namedPortKey = ({ name, protocol }: Pick<PortName, 'name' | 'protocol'>): string =>
   `${name}/${protocol}`

@@ -13,7 +13,7 @@ import { parseAddress } from '../../../core/ip/address.ts'
 import { defineLineBasedList } from '../../../core/lists/list-kind.ts'
 import type { PublishedList } from '../../../core/lists/own-list.ts'
 import type { ListChangeUrgency } from '../../../core/lists/pacing.ts'
-import { allLines, type PagedList } from '../../../core/lists/pages.ts'
+import { allLinesOfList, type PagedList } from '../../../core/lists/pages.ts'
 import type { NodeId, NodeRecord } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
@@ -127,7 +127,7 @@ export class PodAddressPublisher {
   #placesIn(record: NodeRecord): Places {
     const { name, origin } = record
     const list = this.#lists.get(origin)
-    return (list ? allLines(list) : []).flatMap((line) => {
+    return (list ? allLinesOfList(list) : []).flatMap((line) => {
       const [text = '', key = '', seconds] = line.split(' ', 3)
       const address = parseAddress(text)
       if (!address || nodeOwningAddress(this.#base, address) !== origin) return []
@@ -136,7 +136,7 @@ export class PodAddressPublisher {
   }
 
   #sent(): void {
-    const texts = new Set(allLines(this.#list.published))
+    const texts = new Set(allLinesOfList(this.#list.published))
     for (const line of this.#own.values())
       if (texts.has(line.text)) line.sentAt ??= this.#context.now
   }

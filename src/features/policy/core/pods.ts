@@ -26,7 +26,7 @@ import {
   type SharedPodAttributes,
   valuesForKey,
 } from './objects.ts'
-import { PodAddressGroups, portKey } from './pod-groups.ts'
+import { namedPortKey, PodAddressGroups } from './pod-groups.ts'
 import { type PodIndex, podAddressesOf } from './pod-index.ts'
 import { PodAddressPublisher } from './pod-list.ts'
 import { PolicyEnforcer, type PolicySource } from './policy.ts'
@@ -265,7 +265,7 @@ export class PodPolicySource implements PolicySource {
       if (port.kind === 'range') return [port]
       const { protocol } = port
       if (!server) return [{ kind: 'named', protocol, group: this.#groups.use(port) }]
-      const numbers = valuesForKey(server.ports, portKey(port)).map(Number)
+      const numbers = valuesForKey(server.ports, namedPortKey(port)).map(Number)
       return numbers.map((first) => ({ kind: 'range', protocol, first, last: first }))
     })
     return { peers: resolved.length > 0 ? peers.map(peerOf) : [], ports: resolved, by }

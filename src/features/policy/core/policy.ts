@@ -28,7 +28,7 @@ import type { Millis } from '../../../core/step/rng.ts'
 import { buildPolicyTable } from './connection-rules.ts'
 import { ContainerProblemReporter } from './container-problems.ts'
 import { legacyProjectMembersField } from './fields.ts'
-import { gatewaysOf, type NodeGateway } from './gateways.ts'
+import { gatewaysOfOtherNodes, type NodeGateway } from './gateways.ts'
 import type { AddressGroups } from './groups.ts'
 import { allowedPorts, type ContainerIsolation, type LeasesOfContainer } from './isolation.ts'
 import type { LocalContainer } from './layout.ts'
@@ -206,7 +206,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
   /** The other hosts' gateways. The array keeps its identity until its contents change. */
   get gateways(): readonly NodeGateway[] {
     const { all, isStale } = this.#gateways
-    const fresh = isStale ? gatewaysOf(this.#base, this.#context.config.self) : all
+    const fresh = isStale ? gatewaysOfOtherNodes(this.#base, this.#context.config.self) : all
     this.#gateways = { all: isEqual(all, fresh) ? all : fresh, isStale: false }
     return this.#gateways.all
   }

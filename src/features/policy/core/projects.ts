@@ -4,7 +4,7 @@ import { isPlaceholderLease, type Lease } from '../../../core/addresses/lease.ts
 import type { Base, FeaturePartFactory } from '../../../core/feature-part.ts'
 import { hasPublishedList } from '../../../core/lists/list-kind.ts'
 import type { PublishedList } from '../../../core/lists/own-list.ts'
-import { allLines, type PagedList } from '../../../core/lists/pages.ts'
+import { allLinesOfList, type PagedList } from '../../../core/lists/pages.ts'
 import type { Problem } from '../../../core/note.ts'
 import { type NodeId, recordOfEntry } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
@@ -24,7 +24,7 @@ import { type AllowedClient, parseLabels, withoutClusterDomain } from './labels.
 import { LegacyAgentHosts } from './legacy-hosts.ts'
 import {
   encodedProjectAndNamesOf,
-  encodeProjectDnsName,
+  formatLegacyProjectTag,
   formatProjectMemberLines,
 } from './member-list.ts'
 import { projectMemberListDefinition } from './member-text.ts'
@@ -72,7 +72,7 @@ class Projects implements PolicySource {
     this.#collisions = new NameCollisionDetector(this.#members.index)
     this.#list = base.lists.own(kind)
     this.#list.isShownEmpty = true
-    this.#collisions.ownLinesChanged({ added: allLines(this.#list.current), removed: [] })
+    this.#collisions.ownLinesChanged({ added: allLinesOfList(this.#list.current), removed: [] })
     this.#firstLeases = leasesText(base.ipam.view().leases())
     base.lists.follow(kind, ({ node, after }) => {
       this.#update(node, after)
@@ -207,9 +207,9 @@ function isolationOf(
   const facts = { name, identity: identityOf(lease), egress, ignored }
   const rules: AllowRule[] = [published]
   if (project) {
-    const peers = [groups.project(project, encodeProjectDnsName(lease))]
+    const peers = [groups.project(project, formatLegacyProjectTag(lease))]
     rules.unshift({ peers, ports: 'all', by: 'its project' })
-    if (!encodeProjectDnsName(lease)) rules.push(...earlier.rules)
+    if (!formatLegacyProjectTag(lease)) rules.push(...earlier.rules)
   }
   // Labels inherited from the image are normally ignored, so that an image cannot grant access. A container without a
   // project is open by default, so its image's `starling.allow` can only restrict access and is safe to apply.

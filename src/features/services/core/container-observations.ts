@@ -6,7 +6,7 @@ import type { Context } from '../../../core/step/context.ts'
 import type { ServiceListing } from './listing.ts'
 import { type ContainerCheckResults, tcpReadinessCheckOf } from './own-containers.ts'
 
-export interface BridgeFacts {
+export interface ObservedBridgeState {
   readonly mac: string
   /** The MAC addresses of containers that had a lease when the agent started but are not on the bridge. */
   readonly absent: readonly string[]
@@ -15,13 +15,13 @@ export interface BridgeFacts {
 export class ContainerObservations {
   /** Replaced by a new object after each observation, so that cached evaluations of containers are discarded. */
   findings = this.#createFindings()
-  bridge: BridgeFacts
+  bridge: ObservedBridgeState
   readonly #context: Context
   /** Addresses that were ready in the previous run count as ready until their first check. */
   readonly #previouslyReady: readonly Address[]
   #openPorts: ReadonlyMap<string, boolean> = new Map()
 
-  constructor(context: Context, bridge: BridgeFacts, stored: readonly ServiceListing[]) {
+  constructor(context: Context, bridge: ObservedBridgeState, stored: readonly ServiceListing[]) {
     this.#context = context
     this.bridge = bridge
     this.#previouslyReady = stored
@@ -29,7 +29,7 @@ export class ContainerObservations {
       .flatMap(({ address, unready }) => (unready ? [] : address))
   }
 
-  bridgeRead(bridge: BridgeFacts): void {
+  bridgeRead(bridge: ObservedBridgeState): void {
     this.bridge = bridge
     this.findings = this.#createFindings()
   }

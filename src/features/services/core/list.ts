@@ -8,7 +8,11 @@
  */
 
 import type { LegacyListText, ReplicatedListDefinition } from '../../../core/lists/list-kind.ts'
-import { lineKey, linesOf, truncateLinesToLimit } from '../../../core/lists/pages.ts'
+import {
+  keyOfListLine,
+  splitPageIntoLines,
+  truncateLinesToLimit,
+} from '../../../core/lists/pages.ts'
 
 const bytesMax = 12_288
 
@@ -37,13 +41,13 @@ interface Service {
  * number of containers, so that a large service cannot crowd out the rest.
  */
 function toText(lines: readonly string[]): LegacyListText {
-  const byService = Map.groupBy(lines, (line) => serviceIdFromLineKey(lineKey(line)))
+  const byService = Map.groupBy(lines, (line) => serviceIdFromLineKey(keyOfListLine(line)))
   const all = [...byService].map(([name, own]): Service => {
     const containers = own.flatMap((line) =>
-      lineKey(line) === name ? [] : line.slice(lineKey(line).length + 1),
+      keyOfListLine(line) === name ? [] : line.slice(keyOfListLine(line).length + 1),
     )
     return {
-      line: own.find((line) => lineKey(line) === name) ?? name,
+      line: own.find((line) => keyOfListLine(line) === name) ?? name,
       // Put ready containers first, and otherwise keep the oldest first. The list may be truncated, and a container
       // that is cut from it loses its connections.
       containers: containers.sort((a, b) => Number(isReady(b)) - Number(isReady(a))),
@@ -86,7 +90,7 @@ function containersMaxOf(services: readonly Service[]): number {
  * appears twice, its first line is used.
  */
 function fromText(text: string): string[] {
-  const byService = Map.groupBy(linesOf(text), lineKey)
+  const byService = Map.groupBy(splitPageIntoLines(text), keyOfListLine)
   return [...byService].flatMap(([service, [line = '']]) => {
     if (serviceIdFromLineKey(service) !== service) return []
     const others: string[] = []

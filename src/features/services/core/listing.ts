@@ -103,7 +103,7 @@ export const emptyServiceGraceSeconds = 600
 export const compareByLastUse = (a: ServiceListing, b: ServiceListing): number =>
   Number(a.containers.length > 0) - Number(b.containers.length > 0) || a.until - b.until
 
-export const emptyListing = (service: string): ServiceListing => ({
+export const emptyServiceListing = (service: string): ServiceListing => ({
   service,
   claims: [],
   containers: [],

@@ -17,8 +17,8 @@ import type { Millis } from '../../../core/step/rng.ts'
 import type { ServiceDirectory } from './directory.ts'
 import { describeAddressReservation, serviceDisplayName } from './labels.ts'
 import {
-  emptyListing,
   emptyServiceGraceSeconds,
+  emptyServiceListing,
   formatListingLines,
   type ServiceAddressClaim,
   type ServiceListing,
@@ -87,13 +87,13 @@ export class LocalServicePublisher {
   /** Takes over a service's addresses from a node that has left, so that they are not forgotten. */
   inherit({ service, claims, until }: ServiceListing): void {
     if (!this.has(service) && claims.length > 0)
-      this.#set({ ...emptyListing(service), claims, until })
+      this.#set({ ...emptyServiceListing(service), claims, until })
   }
 
   forget(service: string): void {
     const listings = this.#deps.directory.get(service)?.listings ?? []
     const forgets = Math.max(0, ...listings.map(([, { until }]) => until))
-    this.#set({ ...emptyListing(service), forgets })
+    this.#set({ ...emptyServiceListing(service), forgets })
   }
 
   /**
@@ -109,7 +109,7 @@ export class LocalServicePublisher {
       const own = byService.get(service)
       const old = this.#listings.get(service)
       this.#onLan.delete(service)
-      if (own) this.#serve(old ?? emptyListing(service), own, lanOf)
+      if (own) this.#serve(old ?? emptyServiceListing(service), own, lanOf)
       else if (old) this.#remember(old)
     }
     this.#forgetOldest(byService.size)

@@ -10,14 +10,14 @@ import type { Address } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { ReplicatedListChange } from '../../../core/lists/lists.ts'
 import type { PublishedList } from '../../../core/lists/own-list.ts'
-import { allLines, changedLines } from '../../../core/lists/pages.ts'
+import { allLinesOfList, diffListLines } from '../../../core/lists/pages.ts'
 import { recordOfEntry } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import { ServiceBackends } from './backends.ts'
-import { type BridgeFacts, ContainerObservations } from './container-observations.ts'
+import { ContainerObservations, type ObservedBridgeState } from './container-observations.ts'
 import { ServiceDirectory } from './directory.ts'
 import { ServiceEffectEmitter } from './effects.ts'
 import { serviceDisplayName } from './labels.ts'
@@ -42,7 +42,7 @@ import { ServiceViewBuilder } from './views.ts'
 declare module '../../../core/event.ts' {
   interface FeatureEvents {
     services:
-      | ({ readonly type: 'bridge-read' } & BridgeFacts)
+      | ({ readonly type: 'bridge-read' } & ObservedBridgeState)
       /** `open` holds the result of each completed port check, indexed by the check's key. */
       | { readonly type: 'ports-checked'; readonly open: ReadonlyMap<string, boolean> }
       | LanEvent
@@ -64,7 +64,7 @@ interface LocalServices {
 }
 
 export const servicesPartFactory =
-  (facts: BridgeFacts & { readonly isolates: boolean }): FeaturePartFactory =>
+  (facts: ObservedBridgeState & { readonly isolates: boolean }): FeaturePartFactory =>
   (context, base) =>
     new Services(context, base, facts)
 
@@ -121,7 +121,7 @@ class Services implements FeaturePart {
     const list = base.lists.own(servicesListDefinition)
     // Publish the list even when empty, to show that this node supports services.
     list.isShownEmpty = true
-    directory.update(self, { added: allLines(list.current), removed: [] })
+    directory.update(self, { added: allLinesOfList(list.current), removed: [] })
     this.#observations = new ContainerObservations(context, facts, directory.listingsOf(self))
     this.#support = new NodeServiceSupportTracker(context, base)
     this.#list = list
@@ -216,7 +216,7 @@ class Services implements FeaturePart {
   #listChanged({ node, before, after }: ReplicatedListChange): void {
     const hasEnded = !this.#base.cluster.records.record(node)
     const orphans = hasEnded ? this.#directory.listingsOf(node) : []
-    this.#directory.update(node, changedLines(before, after))
+    this.#directory.update(node, diffListLines(before, after))
     if (orphans.length > 0) this.#inherit(orphans)
     this.#reviewSoon()
   }

@@ -30,7 +30,7 @@ import {
   type LanAddressObservation,
   lanAddressLifetimeMs,
 } from '../core/lan/election.ts'
-import type { LanFacts } from '../core/lan/lan.ts'
+import type { LanInterfaceInfo } from '../core/lan/lan.ts'
 import {
   type MacAddressSetKind,
   macSetName,
@@ -66,7 +66,7 @@ export class LanAddressKernelAdapter {
     this.#deps = deps
   }
 
-  async read(addresses: readonly Address[]): Promise<LanFacts> {
+  async read(addresses: readonly Address[]): Promise<LanInterfaceInfo> {
     const { socket } = this.#deps
     const gateways = new Set<Address>()
     for (const [family, wanted] of Map.groupBy(addresses, (each) => each.family)) {

@@ -17,7 +17,10 @@ import {
   type ConnectionGateLimits,
   connectionGateLimits,
 } from '../../../../src/adapters/libp2p/gate.ts'
-import { asConnection, socketOf } from '../../../../src/adapters/libp2p/internals/connection.ts'
+import {
+  socketOf,
+  toMultiaddrConnection,
+} from '../../../../src/adapters/libp2p/internals/connection.ts'
 import { createHandshakeTimeoutSetter } from '../../../../src/adapters/libp2p/internals/handshake-timeout.ts'
 import { staticIdentifyService } from '../../../../src/adapters/libp2p/internals/identify.ts'
 import { FakeClock } from '../fake-clock.ts'
@@ -98,7 +101,7 @@ test('a protector gets a connection with its remote address and socket', async (
   const client = await startNode(t, {
     connectionProtector: () => ({
       async protect(stream) {
-        const connection = asConnection(stream)
+        const connection = toMultiaddrConnection(stream)
         seen.push(
           connection.remoteAddr.getComponents()[0]?.value,
           socketOf(connection).remoteAddress,

@@ -27,7 +27,7 @@ import {
 import {
   addressesLeasedTo,
   fetchLeases,
-  ownSubnets,
+  fetchOwnSubnets,
   shell,
   startHosts,
   statusOf,
@@ -79,7 +79,7 @@ test('containers get addresses through the bridge plugin, reach each other, and 
         const attachment = await namespaceFor(runtime.host, 'ping')
         const result = await runtime.add(attachment)
         const addresses = addressesIn(result)
-        const subnets = (await ownSubnets(runtime.host)).map(parsePrefix)
+        const subnets = (await fetchOwnSubnets(runtime.host)).map(parsePrefix)
         for (const [index, { address, gateway }] of result.ips.entries()) {
           const parsed = parseInterfaceAddress(address)
           const subnet = subnets[index]

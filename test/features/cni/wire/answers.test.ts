@@ -30,13 +30,13 @@ import {
   ipv4Lease,
   ipv6Lease,
   makeLease,
-  netconfWith,
+  makeNetworkConfig,
   parseTestRequest,
   sampleNamespace,
 } from './calls.ts'
 
 const result = (leases: Parameters<typeof formatAddResult>[0], fields: object): unknown =>
-  JSON.parse(formatAddResult(leases, parseTestRequest('add', netconfWith(fields)).conf))
+  JSON.parse(formatAddResult(leases, parseTestRequest('add', makeNetworkConfig(fields)).conf))
 
 describe('the result of an ADD', () => {
   const routes = [

@@ -14,7 +14,7 @@ export interface EnvOverrides {
   readonly [variable: string]: string | undefined
 }
 
-export const netconfWith = (fields: object = {}): object => ({
+export const makeNetworkConfig = (fields: object = {}): object => ({
   cniVersion: '1.1.0',
   name: 'net',
   type: 'bridge',
@@ -25,7 +25,7 @@ export const netconfWith = (fields: object = {}): object => ({
 /** Encodes a call in the plugin's wire format, without the length prefix. */
 export function encodeCniCall(
   command: string,
-  config: object | string = netconfWith(),
+  config: object | string = makeNetworkConfig(),
   given: EnvOverrides = {},
 ): Buffer {
   const variables: EnvOverrides = {

@@ -13,7 +13,7 @@ import {
   encodeCniCall,
   expectCniFailure,
   makeCniCall,
-  netconfWith,
+  makeNetworkConfig,
   parseTestRequest,
   sampleNamespace,
 } from './calls.ts'
@@ -42,8 +42,10 @@ describe('the configuration of a call', () => {
   for (const [way, save] of textEncodings) {
     it(`may be saved ${way}`, () => {
       const entries = Buffer.from(encodeCniCall('ADD', ''))
-      const call = parseCall(Buffer.concat([entries, save(JSON.stringify(netconfWith(), null, 2))]))
-      assert.deepEqual(JSON.parse(call?.config ?? ''), netconfWith())
+      const call = parseCall(
+        Buffer.concat([entries, save(JSON.stringify(makeNetworkConfig(), null, 2))]),
+      )
+      assert.deepEqual(JSON.parse(call?.config ?? ''), makeNetworkConfig())
     })
   }
 })
@@ -60,17 +62,23 @@ describe('an ADD', () => {
 
   it('is accepted in every version, and without a version counts as the first', () => {
     for (const cniVersion of cniVersions) {
-      assert.equal(parseTestRequest('add', netconfWith({ cniVersion })).conf.version, cniVersion)
+      assert.equal(
+        parseTestRequest('add', makeNetworkConfig({ cniVersion })).conf.version,
+        cniVersion,
+      )
     }
     for (const cniVersion of [undefined, '']) {
-      assert.equal(parseTestRequest('add', netconfWith({ cniVersion })).conf.version, '0.1.0')
+      assert.equal(parseTestRequest('add', makeNetworkConfig({ cniVersion })).conf.version, '0.1.0')
     }
   })
 
   it('may have an id of up to 256 characters', () => {
     const id = 'a'.repeat(256)
-    assert.equal(parseTestRequest('add', netconfWith(), { CNI_CONTAINERID: id }).attachment.id, id)
-    const { kind, message } = expectCniFailure('ADD', netconfWith(), {
+    assert.equal(
+      parseTestRequest('add', makeNetworkConfig(), { CNI_CONTAINERID: id }).attachment.id,
+      id,
+    )
+    const { kind, message } = expectCniFailure('ADD', makeNetworkConfig(), {
       CNI_CONTAINERID: 'a'.repeat(10_000),
     })
     assert.equal(kind, 'environment')
@@ -83,7 +91,7 @@ describe('the requested addresses', () => {
     'io.kubernetes.cri.pod-annotations': { 'starling/ips': ips },
   })
   const asked = (config: object, args?: string): string[] =>
-    parseTestRequest('add', netconfWith(config), { CNI_ARGS: args }).requested.map(
+    parseTestRequest('add', makeNetworkConfig(config), { CNI_ARGS: args }).requested.map(
       ({ address }) => address.text,
     )
 
@@ -130,14 +138,17 @@ describe('the requested addresses', () => {
   ]
   for (const [kind, config, args] of wrong) {
     it(`are refused as ${kind}: ${JSON.stringify(config).slice(0, 80)} ${args ?? ''}`, () => {
-      assert.equal(expectCniFailure('ADD', netconfWith(config), { CNI_ARGS: args }).kind, kind)
+      assert.equal(
+        expectCniFailure('ADD', makeNetworkConfig(config), { CNI_ARGS: args }).kind,
+        kind,
+      )
     })
   }
 })
 
 describe('the name by which a container is recognised', () => {
   const name = (args: string, ifname = 'eth0') =>
-    parseTestRequest('add', netconfWith(), { CNI_ARGS: args, CNI_IFNAME: ifname }).name
+    parseTestRequest('add', makeNetworkConfig(), { CNI_ARGS: args, CNI_IFNAME: ifname }).name
 
   it("is its Pod's, with the namespace if there is one", () => {
     const pod = 'K8S_POD_INFRA_CONTAINER_ID=4f;K8S_POD_NAME=web-0;K8S_POD_NAMESPACE=shop'
@@ -162,13 +173,13 @@ describe('the name by which a container is recognised', () => {
 
 describe('the other commands', () => {
   it('DEL needs no namespace', () => {
-    const { attachment } = parseTestRequest('del', netconfWith(), { CNI_NETNS: '' })
+    const { attachment } = parseTestRequest('del', makeNetworkConfig(), { CNI_NETNS: '' })
     assert.equal(attachment.id, 'c1')
   })
 
   it('DEL names the addresses only of a container that still exists', () => {
     const addresses = (ips: unknown, given: EnvOverrides = {}) =>
-      parseTestRequest('del', netconfWith({ prevResult: { ips } }), given).previous.map(
+      parseTestRequest('del', makeNetworkConfig({ prevResult: { ips } }), given).previous.map(
         ({ text }) => text,
       )
     const ips = [{ address: '172.16.8.5/22' }]
@@ -180,7 +191,7 @@ describe('the other commands', () => {
   it('CHECK compares with the previous result, if there is one', () => {
     assert.equal(parseTestRequest('check').previous, undefined)
     const ips = [{ address: '172.16.8.5/22' }, { address: 'fd00::5/64', interface: 2 }]
-    const { previous } = parseTestRequest('check', netconfWith({ prevResult: { ips } }))
+    const { previous } = parseTestRequest('check', makeNetworkConfig({ prevResult: { ips } }))
     assert.deepEqual(
       previous?.map(({ text }) => text),
       ['172.16.8.5', 'fd00::5'],
@@ -189,7 +200,7 @@ describe('the other commands', () => {
 
   it('GC may have a list, an empty one, null, or none, with different meanings', () => {
     const valid = (fields: object) => {
-      const request = parseTestRequest('gc', netconfWith(fields))
+      const request = parseTestRequest('gc', makeNetworkConfig(fields))
       return request.valid && [...request.valid]
     }
     const one = [{ containerID: 'c1', ifname: 'eth0' }]
@@ -221,98 +232,108 @@ describe('a wrong call', () => {
       ['nothing', ['DEL', ''], 6, /not JSON/],
       [
         'a version of another time',
-        ['ADD', netconfWith({ cniVersion: '2.0.0' })],
+        ['ADD', makeNetworkConfig({ cniVersion: '2.0.0' })],
         1,
         /2\.0\.0.*0\.1\.0.*1\.1\.0/,
       ],
-      ['a version that is none', ['ADD', netconfWith({ cniVersion: 1 })], 1, /configuration is 1,/],
-      ['no name', ['ADD', netconfWith({ name: undefined })], 7, /no name/],
-      ['a name with a slash', ['ADD', netconfWith({ name: 'a/b' })], 7, /"a\/b"/],
-      ['an ipam that is none', ['ADD', netconfWith({ ipam: 'starling-ipam' })], 7, /ipam/],
+      [
+        'a version that is none',
+        ['ADD', makeNetworkConfig({ cniVersion: 1 })],
+        1,
+        /configuration is 1,/,
+      ],
+      ['no name', ['ADD', makeNetworkConfig({ name: undefined })], 7, /no name/],
+      ['a name with a slash', ['ADD', makeNetworkConfig({ name: 'a/b' })], 7, /"a\/b"/],
+      ['an ipam that is none', ['ADD', makeNetworkConfig({ ipam: 'starling-ipam' })], 7, /ipam/],
       [
         'resolvConf',
-        ['ADD', netconfWith({ ipam: { resolvConf: '/etc/resolv.conf' } })],
+        ['ADD', makeNetworkConfig({ ipam: { resolvConf: '/etc/resolv.conf' } })],
         2,
         /ipam\.resolvConf "\/etc/,
       ],
-      ['ranges', ['ADD', netconfWith({ ipam: { ranges: [[]] } })], 2, /ipam\.ranges \[\[\]\]/],
+      [
+        'ranges',
+        ['ADD', makeNetworkConfig({ ipam: { ranges: [[]] } })],
+        2,
+        /ipam\.ranges \[\[\]\]/,
+      ],
       [
         'a route that is none',
-        ['ADD', netconfWith({ ipam: { routes: [{ dst: 'x' }] } })],
+        ['ADD', makeNetworkConfig({ ipam: { routes: [{ dst: 'x' }] } })],
         7,
         /ipam\.routes/,
       ],
       [
         'a field of a route',
-        ['ADD', netconfWith({ ipam: { routes: [{ dst: '::/0', via: 1 }] } })],
+        ['ADD', makeNetworkConfig({ ipam: { routes: [{ dst: '::/0', via: 1 }] } })],
         2,
         /"via"/,
       ],
       [
         'a number of a route that is none',
-        ['ADD', netconfWith({ ipam: { routes: [{ dst: '::/0', mtu: '1400' }] } })],
+        ['ADD', makeNetworkConfig({ ipam: { routes: [{ dst: '::/0', mtu: '1400' }] } })],
         7,
         /"mtu":"1400"/,
       ],
       [
         'a dns that is none',
-        ['ADD', netconfWith({ dns: { nameservers: 'x' } })],
+        ['ADD', makeNetworkConfig({ dns: { nameservers: 'x' } })],
         7,
         /dns\.nameservers/,
       ],
       [
         'an id with a slash',
-        ['ADD', netconfWith(), { CNI_CONTAINERID: '../../etc' }],
+        ['ADD', makeNetworkConfig(), { CNI_CONTAINERID: '../../etc' }],
         4,
         /CNI_CONTAINERID "\.\./,
       ],
       [
         'an interface of 16',
-        ['ADD', netconfWith(), { CNI_IFNAME: 'a'.repeat(16) }],
+        ['ADD', makeNetworkConfig(), { CNI_IFNAME: 'a'.repeat(16) }],
         4,
         /CNI_IFNAME/,
       ],
       [
         'an interface with a colon',
-        ['ADD', netconfWith(), { CNI_IFNAME: 'eth0:1' }],
+        ['ADD', makeNetworkConfig(), { CNI_IFNAME: 'eth0:1' }],
         4,
         /CNI_IFNAME/,
       ],
-      ['the interface ..', ['ADD', netconfWith(), { CNI_IFNAME: '..' }], 4, /CNI_IFNAME/],
-      ['another command', ['GET', netconfWith()], 4, /unknown CNI_COMMAND "GET"/],
+      ['the interface ..', ['ADD', makeNetworkConfig(), { CNI_IFNAME: '..' }], 4, /CNI_IFNAME/],
+      ['another command', ['GET', makeNetworkConfig()], 4, /unknown CNI_COMMAND "GET"/],
       [
         'CHECK before it was there',
-        ['CHECK', netconfWith({ cniVersion: '0.3.1' })],
+        ['CHECK', makeNetworkConfig({ cniVersion: '0.3.1' })],
         1,
         /0\.3\.1 does not allow CHECK/,
       ],
       [
         'GC before it was there',
-        ['GC', netconfWith({ cniVersion: '1.0.0' })],
+        ['GC', makeNetworkConfig({ cniVersion: '1.0.0' })],
         1,
         /1\.0\.0 does not allow GC/,
       ],
       [
         'STATUS before it was there',
-        ['STATUS', netconfWith({ cniVersion: '1.0.0' })],
+        ['STATUS', makeNetworkConfig({ cniVersion: '1.0.0' })],
         1,
         /does not allow STATUS/,
       ],
       [
         'valid attachments that are none',
-        ['GC', netconfWith({ 'cni.dev/valid-attachments': 'x' })],
+        ['GC', makeNetworkConfig({ 'cni.dev/valid-attachments': 'x' })],
         7,
         /not a list/,
       ],
       [
         'one that names no interface',
-        ['GC', netconfWith({ 'cni.dev/attachments': [{ containerID: 'a' }] })],
+        ['GC', makeNetworkConfig({ 'cni.dev/attachments': [{ containerID: 'a' }] })],
         7,
         /ifname/,
       ],
       [
         'a previous result that is none',
-        ['CHECK', netconfWith({ prevResult: { ips: [{ address: 1 }] } })],
+        ['CHECK', makeNetworkConfig({ prevResult: { ips: [{ address: 1 }] } })],
         7,
         /prevResult/,
       ],
@@ -330,7 +351,9 @@ describe('a wrong call', () => {
   }
 
   it('names the command that replaces a plugin of another version', () => {
-    const { kind, message } = expectCniFailure('ADD', netconfWith(), { STARLING_PROTOCOL: '2' })
+    const { kind, message } = expectCniFailure('ADD', makeNetworkConfig(), {
+      STARLING_PROTOCOL: '2',
+    })
     assert.equal(kind, 'environment')
     assert.match(message, /starling cni install/)
   })
@@ -343,7 +366,7 @@ describe('a wrong call', () => {
       CNI_PATH: undefined,
     }
     const messages = ['ADD', 'CHECK', 'DEL', 'GC', 'STATUS'].map(
-      (command) => expectCniFailure(command, netconfWith(), none).message,
+      (command) => expectCniFailure(command, makeNetworkConfig(), none).message,
     )
     assert.deepEqual(messages, [
       'ADD needs CNI_CONTAINERID, CNI_NETNS, CNI_IFNAME, CNI_PATH',
@@ -357,10 +380,10 @@ describe('a wrong call', () => {
   it('never fails a DEL with words that go-cni takes for success', () => {
     for (const words of ['not found', 'no such file or directory', 'Not Found']) {
       for (const failure of [
-        expectCniFailure('DEL', netconfWith({ name: words })),
-        expectCniFailure('DEL', netconfWith({ ipam: { resolvConf: words } })),
-        expectCniFailure('DEL', netconfWith(), { CNI_CONTAINERID: words }),
-        expectCniFailure('DEL', netconfWith({ cniVersion: words })),
+        expectCniFailure('DEL', makeNetworkConfig({ name: words })),
+        expectCniFailure('DEL', makeNetworkConfig({ ipam: { resolvConf: words } })),
+        expectCniFailure('DEL', makeNetworkConfig(), { CNI_CONTAINERID: words }),
+        expectCniFailure('DEL', makeNetworkConfig({ cniVersion: words })),
       ]) {
         assert.doesNotMatch(failure.message, /not found|no such file or directory/i)
       }
@@ -380,9 +403,11 @@ describe('a wrong call', () => {
     for (const command of ['ADD', 'DEL', 'CHECK', 'GC', 'STATUS']) {
       for (const field of fields) {
         for (const value of values) {
-          const body = encodeCniCall(command, netconfWith({ [field]: value }))
+          const body = encodeCniCall(command, makeNetworkConfig({ [field]: value }))
           assert.doesNotThrow(() => makeCniCall(command, body.toString()))
-          assert.doesNotThrow(() => failureOrRequest(command, netconfWith({ [field]: value })))
+          assert.doesNotThrow(() =>
+            failureOrRequest(command, makeNetworkConfig({ [field]: value })),
+          )
         }
       }
     }

@@ -10,8 +10,8 @@ import { promisify } from 'node:util'
 import { executable, type LabHost } from '../../../../simulations/lab/host.ts'
 import type { Lab } from '../../../../simulations/lab/topology.ts'
 import {
+  fetchPeerNames,
   fetchProblems,
-  peerNames,
   shell,
   subnetOf,
   until,
@@ -52,8 +52,8 @@ test('agents without seeds find each other on their uplink, and nowhere else', (
     )
     blocker.kill()
     await until('the port is shared again', async () => !(await fetchProblems(stranger)).size)
-    assert.deepEqual(await peerNames(stranger), ['h3'])
-    assert.deepEqual(await peerNames(h1), ['h1', 'h2'])
+    assert.deepEqual(await fetchPeerNames(stranger), ['h3'])
+    assert.deepEqual(await fetchPeerNames(h1), ['h1', 'h2'])
 
     await moves(lab, [h1, h2])
     await rehearses(lab, h2)
@@ -82,7 +82,7 @@ test('hosts with only IPv6 find each other, too', () =>
 async function met(...hosts: readonly LabHost[]): Promise<void> {
   const names = hosts.map(({ name }) => name).join()
   for (const host of hosts) {
-    const isMet = async () => (await peerNames(host)).join() === names
+    const isMet = async () => (await fetchPeerNames(host)).join() === names
     await until(`${host.name} knows ${names}`, isMet)
   }
 }
@@ -108,11 +108,11 @@ async function rehearses(lab: Lab, member: LabHost): Promise<void> {
   await shell(host, 'sysctl -qw net.ipv4.ip_forward=0')
   await until('its addresses stand', async () => !(await stateOf(host)).includes('tentative'))
   const state = await stateOf(host)
-  const peers = await peerNames(member)
+  const peers = await fetchPeerNames(member)
   const plan = await rehearse(host)
   assert.equal(plan.heard, 'peers')
   assert.equal(await stateOf(host), state)
-  assert.deepEqual(await peerNames(member), peers)
+  assert.deepEqual(await fetchPeerNames(member), peers)
 
   await shell(copy, plan.commands.join('\n'))
   await host.startAgent(key)

@@ -7,14 +7,18 @@ import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { runtime } from '../../../../src/features/docker/cli/runtime.ts'
 import { startFakeDockerEngine } from '../../../cli/fake-engine.ts'
-import { configOf } from '../../../config/configured.ts'
+import { loadTestConfig } from '../../../config/configured.ts'
 
 test('up leaves a rootless Docker alone, and says why', async (t) => {
   const engine = await startFakeDockerEngine()
   const empty = await mkdtemp(join(tmpdir(), 'starling-user-'))
   t.after(() => Promise.all([engine.stop(), rm(empty, { recursive: true })]))
   const socket = engine.host.slice('unix://'.length)
-  const config = { ...configOf(), dockerPlugin: '/run/starling.sock', dockerSocket: undefined }
+  const config = {
+    ...loadTestConfig(),
+    dockerPlugin: '/run/starling.sock',
+    dockerSocket: undefined,
+  }
   const find = async (DOCKER_HOST: string, XDG_RUNTIME_DIR: string) => {
     Object.assign(process.env, { DOCKER_HOST, XDG_RUNTIME_DIR })
     return JSON.stringify(await runtime.find(config))

@@ -17,9 +17,9 @@ import { parseAddress } from '../../../../src/core/ip/address.ts'
 import { containsAddress, parsePrefix } from '../../../../src/core/ip/prefix.ts'
 import {
   fetchLeases,
+  fetchOwnSubnets,
   fetchProblems,
   isHealthy,
-  ownSubnets,
   shell,
   subnetOf,
   until,
@@ -266,7 +266,7 @@ test('both families on one network', () =>
     ['--pool', '10.77.0.0/16', '--prefix-length', '24', '--pool', 'fd00:77::/40'],
     async ([host], [dockerd]) => {
       assert.ok(host && dockerd)
-      const [v4 = '', v6 = ''] = await ownSubnets(host)
+      const [v4 = '', v6 = ''] = await fetchOwnSubnets(host)
       await makeNetwork(host, dockerd)
       await dockerd.docker.run('run', '--detach', '--name', 'both', ...onPods, ...sleeps)
       const format =

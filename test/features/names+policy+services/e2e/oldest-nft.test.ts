@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import { nftOf } from '../../../../setup/other-nft.ts'
 import { dig } from '../../../../simulations/lab/dns.ts'
 import { run } from '../../../../simulations/lab/programs.ts'
-import { ownTablesOf } from '../../../../src/adapters/firewall/own-tables.ts'
+import { listOwnNftTables } from '../../../../src/adapters/firewall/own-tables.ts'
 import { kernelTableNames } from '../../../../src/adapters/firewall/table.ts'
 import { scriptToReplaceTable } from '../../../../src/adapters/firewall/table-script.ts'
 import { trafficActivityTable } from '../../../../src/core/kernel/tables/activity.ts'
@@ -124,7 +124,7 @@ test('with the oldest nft', (t) =>
       const file = join(lab.directory, 'paths.nft')
       await writeFile(file, scriptToReplaceTable('inet starling-paths', contents))
       tables += await shell(outside, `${nft.join(' ')} -f ${file}; nft list tables`)
-      const all = ownTablesOf(features).flatMap((table) => kernelTableNames('starling', table))
+      const all = listOwnNftTables(features).flatMap((table) => kernelTableNames('starling', table))
       assert.deepEqual(
         all.filter((name) => !tables.includes(`table ${name}\n`)),
         [],

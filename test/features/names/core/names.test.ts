@@ -16,16 +16,19 @@ import {
 } from '../../../../src/features/names/core/name-list.ts'
 import { createPart } from '../../../../src/features/names/core/names.ts'
 import { dnsRedirectTable } from '../../../../src/features/names/core/table.ts'
-import { formatAllocationResult, requestOf } from '../../../core/addresses/allocator-fixture.ts'
+import {
+  formatAllocationResult,
+  makeLeaseRequest,
+} from '../../../core/addresses/allocator-fixture.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from '../../../core/agent/harness.ts'
 import {
   addressOf,
-  claimOf,
+  makeClaim,
+  makeRecord,
+  makeTombstone,
   type NodeFixture,
   nodesInIdOrder,
   prefixOf,
-  recordOf,
-  tombstoneOf,
 } from '../../../core/fixtures.ts'
 
 const [a, b, c, d] = nodesInIdOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
@@ -39,14 +42,18 @@ function started(options: TestHostOptions = dns): [TestCluster, TestHost] {
 }
 
 function run(cluster: TestCluster, host: TestHost, id: string, ...names: string[]): string {
-  const request = { ...requestOf(id, {}), naming: toDnsNames(names) }
+  const request = { ...makeLeaseRequest(id, {}), naming: toDnsNames(names) }
   const asked = host.command({ type: 'allocate', request })
   cluster.settle()
   return formatAllocationResult(host.replies.get(asked))
 }
 
 const stop = (host: TestHost, id: string) =>
-  host.command({ type: 'release', attachment: requestOf(id, {}).attachment, address: undefined })
+  host.command({
+    type: 'release',
+    attachment: makeLeaseRequest(id, {}).attachment,
+    address: undefined,
+  })
 
 const resolved = (host: TestHost, name: string, project = '', turn = 0) =>
   host.agent
@@ -76,8 +83,8 @@ function publish(
   more: Partial<NodeRecord>,
   seqno = 1,
 ): void {
-  const claims = [claimOf(subnets.get(node) ?? '')]
-  host.receive(node.seal(recordOf(node, { claims, version: { incarnation: 1, seqno }, ...more })))
+  const claims = [makeClaim(subnets.get(node) ?? '')]
+  host.receive(node.seal(makeRecord(node, { claims, version: { incarnation: 1, seqno }, ...more })))
   cluster.settle()
 }
 
@@ -105,7 +112,7 @@ describe('a name', () => {
     const [cluster, host] = started()
     const address = addressOf(run(cluster, host, 'one'))
     const name = (id: string, names: string[]) => {
-      const { attachment } = requestOf(id, {})
+      const { attachment } = makeLeaseRequest(id, {})
       host.command({
         type: 'describe',
         attachment,
@@ -201,7 +208,7 @@ describe('publishing', () => {
       more: Partial<NodeRecord>,
     ) => {
       const version = { incarnation: 1, seqno }
-      host.receive(...nodes.map((node) => node.seal(recordOf(node, { version, ...more }))))
+      host.receive(...nodes.map((node) => node.seal(makeRecord(node, { version, ...more }))))
       cluster.settle()
       return host
         .of('verdict')
@@ -228,7 +235,7 @@ describe('publishing', () => {
   it('among 1,000 nodes, publishes a container a minute at once, although its list is long and others end', () => {
     const [cluster, host] = started()
     const others = nodesInIdOrder(1_000).filter((node) => node !== a)
-    host.receive(...others.map((node) => node.seal(recordOf(node, { addresses: [] }))))
+    host.receive(...others.map((node) => node.seal(makeRecord(node, { addresses: [] }))))
     const long = (count: number) => `${'n'.repeat(55)}${count}`
     for (let count = 0; count < 160; count += 1) run(cluster, host, `c${count}`, long(count))
     cluster.pass(60_000)
@@ -293,7 +300,7 @@ describe('a lookup', () => {
     host.push({ type: 'peer-connected', peer: c.id, address: c.nextHop.text })
     const report = (state: 'agent-down' | 'host-down', seqno: number) => {
       const observed = [{ node: b.id, incarnation: 1, observer: 1, state }]
-      host.receive(d.seal(recordOf(d, { observed, version: { incarnation: 1, seqno } })))
+      host.receive(d.seal(makeRecord(d, { observed, version: { incarnation: 1, seqno } })))
       publish(cluster, host, c, { observed, ...named('172.21.0.2 web db') }, seqno)
     }
     report('agent-down', 1)
@@ -305,7 +312,7 @@ describe('a lookup', () => {
     assert.deepEqual(resolved(host, 'web'), ['172.21.0.2'])
     assert.deepEqual(resolved(host, 'db', 'shop'), [], 'the db outside the project is another')
     assert.equal(host.agent.view().names?.nameOf(addressOf('172.20.0.2')), undefined)
-    host.receive(c.seal(tombstoneOf(recordOf(c, { version: { incarnation: 1, seqno: 3 } }))))
+    host.receive(c.seal(makeTombstone(makeRecord(c, { version: { incarnation: 1, seqno: 3 } }))))
     cluster.settle()
     assert.deepEqual(resolved(host, 'db'), [])
   })

@@ -10,7 +10,7 @@ import type { Page } from 'playwright-core'
 import { startAgentWithDns } from '../../../../simulations/lab/dns.ts'
 import { PortForwarder } from '../../../../simulations/lab/forward.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
-import { pointAt } from '../../../../src/features/page/browser/hilbert.ts'
+import { hilbertPointAt } from '../../../../src/features/page/browser/hilbert.ts'
 import {
   addressesLeasedTo,
   startHosts,
@@ -196,13 +196,13 @@ async function cellBox(page: Page, index: number) {
   const box = await page.locator('.map canvas').boundingBox()
   assert.ok(box)
   const side = box.width / 8
-  const { x, y } = pointAt(index, 5)
+  const { x, y } = hilbertPointAt(index, 5)
   return { x: box.x + x * side, y: box.y + y * side, width: side }
 }
 
 /** Returns the colour of a pixel in the corner of that cell. */
 async function corner(page: Page, index: number): Promise<string> {
-  const { x, y } = pointAt(index, 5)
+  const { x, y } = hilbertPointAt(index, 5)
   return String(
     await page.evaluate(`(() => {
       const canvas = document.querySelector('.map canvas')

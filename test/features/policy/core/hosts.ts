@@ -8,14 +8,17 @@ import { rulesAllowing } from '../../../../src/features/policy/core/isolation.ts
 import type { LocalContainer } from '../../../../src/features/policy/core/layout.ts'
 import { createPart } from '../../../../src/features/policy/core/projects.ts'
 import { policyTable } from '../../../../src/features/policy/core/table.ts'
-import { formatAllocationResult, requestOf } from '../../../core/addresses/allocator-fixture.ts'
+import {
+  formatAllocationResult,
+  makeLeaseRequest,
+} from '../../../core/addresses/allocator-fixture.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from '../../../core/agent/harness.ts'
 import {
   addressOf,
-  claimOf,
+  makeClaim,
+  makeRecord,
   type NodeFixture,
   nodesInIdOrder,
-  recordOf,
 } from '../../../core/fixtures.ts'
 import { bridgeLinkSnapshotEvent } from '../links.ts'
 
@@ -67,14 +70,18 @@ export function runContainer(
   const described = id ? describeNomadJob(id, { group }) : describeContainer({ name })
   const commandId = host.command({
     type: 'allocate',
-    request: { ...requestOf(name, {}), ...described, ...more },
+    request: { ...makeLeaseRequest(name, {}), ...described, ...more },
   })
   cluster.settle()
   return formatAllocationResult(host.replies.get(commandId))
 }
 
 export const stopContainer = (host: TestHost, name: string): number =>
-  host.command({ type: 'release', attachment: requestOf(name, {}).attachment, address: undefined })
+  host.command({
+    type: 'release',
+    attachment: makeLeaseRequest(name, {}).attachment,
+    address: undefined,
+  })
 
 /** Returns the isolation rules that the host has applied for a container. `name` is the container's name or address. */
 export const installedPolicyOf = (host: TestHost, name: string): LocalContainer | undefined =>
@@ -96,8 +103,8 @@ export const signedRecordWithMembers = (
   seqno = 1,
 ) =>
   node.seal(
-    recordOf(node, {
-      claims: [claimOf(subnet)],
+    makeRecord(node, {
+      claims: [makeClaim(subnet)],
       version: { incarnation: 1, seqno },
       extensions: [['members', members]],
     }),

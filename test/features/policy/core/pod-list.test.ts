@@ -12,7 +12,7 @@ import {
   createPodConverter,
 } from '../../../../src/features/policy/kubernetes-facts.ts'
 import type { TestHost } from '../../../core/agent/harness.ts'
-import { claimOf, recordOf } from '../../../core/fixtures.ts'
+import { makeClaim, makeRecord } from '../../../core/fixtures.ts'
 import { c, isConnectionAllowed, runContainer, startHostPair, stopContainer } from './hosts.ts'
 
 const selecting = (app: string) => ({ podSelector: { matchLabels: { app } } })
@@ -123,7 +123,7 @@ test('an older Pod counts again once the stale one is deleted, although its node
 test('a node can list only its own Pods, at its own addresses', () => {
   const { table, near, far, put, start, isAdmitted } = cluster()
   const blog = start(far, 'blog')
-  const { name } = recordOf(c, {})
+  const { name } = makeRecord(c, {})
   put('own', 'web', name)
   put('foreign', 'web', nameOf(far))
   const seconds = Date.parse('2026-01-01') / 1_000
@@ -135,8 +135,8 @@ test('a node can list only its own Pods, at its own addresses', () => {
   ]
   near.receive(
     c.seal(
-      recordOf(c, {
-        claims: [claimOf('172.20.0.0/22')],
+      makeRecord(c, {
+        claims: [makeClaim('172.20.0.0/22')],
         extensions: [['pods', [...lines, 'junk', ''].join('\n')]],
       }),
     ),

@@ -7,15 +7,18 @@ import { legacyListTextOf, recordOfEntry } from '../../../../src/core/records/re
 import { legacyProjectMembersField } from '../../../../src/features/policy/core/fields.ts'
 import { decideContainerStart } from '../../../../src/features/policy/core/start.ts'
 import { policyTable } from '../../../../src/features/policy/core/table.ts'
-import { formatAllocationResult, requestOf } from '../../../core/addresses/allocator-fixture.ts'
+import {
+  formatAllocationResult,
+  makeLeaseRequest,
+} from '../../../core/addresses/allocator-fixture.ts'
 import { TestCluster } from '../../../core/agent/harness.ts'
 import {
   addressOf,
-  claimOf,
   defaultPool,
+  makeClaim,
+  makeRecord,
+  makeTombstone,
   poolOf,
-  recordOf,
-  tombstoneOf,
 } from '../../../core/fixtures.ts'
 import { bridgeLinkSnapshotEvent } from '../links.ts'
 import {
@@ -66,7 +69,7 @@ test('a node lists only addresses that are routed to it, and none once it has go
     ],
     [true, false],
   )
-  host.receive(b.seal(tombstoneOf(entry.body)))
+  host.receive(b.seal(makeTombstone(entry.body)))
   cluster.pass(100)
   assert.ok(!isConnectionAllowed(host, 'db.shop', '172.20.0.2'))
 })
@@ -80,7 +83,7 @@ test('a full subnet fits into the record by project, and a flood is published wi
       aliases: [`service${at % 20}`],
       project: 'project',
     })
-    host.command({ type: 'allocate', request: { ...requestOf(`${at}`, {}), ...described } })
+    host.command({ type: 'allocate', request: { ...makeLeaseRequest(`${at}`, {}), ...described } })
   }
   cluster.pass(1_000)
   const lines =
@@ -97,7 +100,7 @@ test("Docker's container is closed until Docker has described it", () => {
   const [cluster, host] = startHost()
   const attachment = { door: 'docker', network: 'n', id: 'm', ifname: '' } as const
   const { workload: _, ...request } = {
-    ...requestOf('', {}),
+    ...makeLeaseRequest('', {}),
     attachment,
     naming: toDnsNames(['plain']),
   }
@@ -130,7 +133,7 @@ test('the rules of the last run stay until the agent has joined, even if a runti
   const address = addressOf(runContainer([cluster, host], 'db.shop'))
   host.restart().push(bridgeLinkSnapshotEvent())
   const before = host.desired(policyTable).length
-  const { attachment } = requestOf('db.shop', {})
+  const { attachment } = makeLeaseRequest('db.shop', {})
   host.command({
     type: 'describe',
     attachment,
@@ -146,10 +149,10 @@ test('the rules of the last run stay until the agent has joined, even if a runti
 
 test('a host counts by its own address, unless that is link-local', () => {
   const [cluster, host] = startHost({ pools: [defaultPool, poolOf('fd00::/48', 64)] })
-  const claims = ['172.20.0.0/22', 'fd00:0:0:7::/64'].map((text) => claimOf(text))
+  const claims = ['172.20.0.0/22', 'fd00:0:0:7::/64'].map((text) => makeClaim(text))
   const { pools } = host.agent.view().own
   host.receive(
-    b.seal(recordOf(b, { claims, pools, nextHops: ['10.0.1.72', 'fe80::72'].map(addressOf) })),
+    b.seal(makeRecord(b, { claims, pools, nextHops: ['10.0.1.72', 'fe80::72'].map(addressOf) })),
   )
   cluster.pass(100)
   const gateways = host.agent

@@ -132,5 +132,5 @@ export const eventually = (check: () => Promise<unknown>): Promise<unknown> => {
   return until(() => String(last), holds)
 }
 
-export const policyOf = async (host: LabHost, name: string) =>
+export const fetchContainerPolicy = async (host: LabHost, name: string) =>
   (await host.ask('Policy')).containers.find((each) => each.name === name)

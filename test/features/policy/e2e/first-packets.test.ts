@@ -7,7 +7,7 @@ import { json } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { ConnectivityTester } from '../../../../simulations/lab/connectivity-tester.ts'
 import { addNamespace } from '../../../../simulations/lab/iproute.ts'
-import { ownSubnets, shell, waitUntilReady, withLab } from '../../../e2e/lab.ts'
+import { fetchOwnSubnets, shell, waitUntilReady, withLab } from '../../../e2e/lab.ts'
 import { dualStackPoolFlags } from '../../../e2e/pair.ts'
 import { assertOpenPorts, PolicyTestRuntime, testedPorts } from './containers.ts'
 
@@ -40,7 +40,7 @@ test("Docker's container calls out before the agent has found its port, and nobo
     const db = await near.run('db.shop')
     const remote = await far.run('remote')
     await ConnectivityTester.start(h1.namespace, testedPorts)
-    const subnets = await ownSubnets(h1)
+    const subnets = await fetchOwnSubnets(h1)
     const gateways = subnets.map((subnet) => subnet.replace(/0?\/\d+$/, '1'))
     const granted: string[] = []
     for (const subnet of subnets) granted.push(await requestAddress(plugin, subnet))

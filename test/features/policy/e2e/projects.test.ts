@@ -5,8 +5,8 @@ import { test } from 'node:test'
 import { ConnectivityTester } from '../../../../simulations/lab/connectivity-tester.ts'
 import { addNamespace } from '../../../../simulations/lab/iproute.ts'
 import {
+  fetchOwnSubnets,
   fetchProblems,
-  ownSubnets,
   shell,
   subnetOf,
   until,
@@ -19,9 +19,9 @@ import {
   assertOpenPorts,
   canConnect,
   eventually,
+  fetchContainerPolicy,
   type PolicyTestContainer,
   PolicyTestRuntime,
-  policyOf,
   testedPorts,
 } from './containers.ts'
 
@@ -117,7 +117,7 @@ test('projects', (t) =>
       async () => {
         const portMappings = [{ hostPort: 8080, containerPort: 80, protocol: 'tcp' }]
         const front = await near.run('front.shop', '', { capabilities: { portMappings } })
-        assert.notEqual((await policyOf(h1, 'front.shop'))?.port, '')
+        assert.notEqual((await fetchContainerPolicy(h1, 'front.shop'))?.port, '')
         await Promise.all([
           assertOpenPorts(blog, front, 'none'),
           assertOpenPorts(front, app, 'all'),
@@ -223,7 +223,7 @@ test('projects', (t) =>
     })
 
     await t.test('cut off and report a port until it gets a lease', async () => {
-      const [subnet = ''] = await ownSubnets(h1)
+      const [subnet = ''] = await fetchOwnSubnets(h1)
       const gateway = subnet.replace(/0\/22/, '1')
       const address = await unusedAddress('a')
       const ofMachine = await unusedAddress('b')

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { shell, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
-import { assertOpenPorts, PolicyTestRuntime, policyOf } from './containers.ts'
+import { assertOpenPorts, fetchContainerPolicy, PolicyTestRuntime } from './containers.ts'
 
 test('the rules of network policy', (t) =>
   withLab('policy-repair', async (lab) => {
@@ -24,7 +24,8 @@ test('the rules of network policy', (t) =>
 
     await t.test('are written again by resync, which keeps the count of drops', async () => {
       const handles = () => shell(host, 'nft -as list chain inet starling-policy ingress')
-      const dropped = async () => (await policyOf(host, 'db.shop'))?.ingress?.droppedPackets ?? 0
+      const dropped = async () =>
+        (await fetchContainerPolicy(host, 'db.shop'))?.ingress?.droppedPackets ?? 0
       const before = await handles()
       const count = await dropped()
       assert.ok(count > 0)

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
-  allLines,
-  changedLines,
+  allLinesOfList,
+  diffListLines,
   emptyList,
   type PagedList,
   replaceLines,
@@ -67,11 +67,11 @@ test('the directory equals one that is built afresh, and gives each address once
           hashText,
         )
         latest.set(node, after)
-        directory.update(node, changedLines(before, after))
+        directory.update(node, diffListLines(before, after))
         if (settles) directory.settle()
       }
       for (const [node, list] of [...latest].reverse())
-        fresh.update(node, { added: allLines(list), removed: [] })
+        fresh.update(node, { added: allLinesOfList(list), removed: [] })
       for (const each of [directory, fresh]) each.settle()
       assert.deepEqual(resultOf(directory), resultOf(fresh))
       const addresses = [...directory.all()].flatMap(({ claims }) =>

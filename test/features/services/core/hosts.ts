@@ -8,9 +8,9 @@ import { fnv1aWithFinalizer } from '../../../../src/core/text/fnv1a.ts'
 import { servicesPartFactory } from '../../../../src/features/services/core/services.ts'
 import { lanAddressTable, servicesTable } from '../../../../src/features/services/core/table.ts'
 import {
-  attachmentOf,
   formatAllocationResult,
-  requestOf,
+  makeAttachment,
+  makeLeaseRequest,
 } from '../../../core/addresses/allocator-fixture.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from '../../../core/agent/harness.ts'
 import { addressOf, nodesInIdOrder } from '../../../core/fixtures.ts'
@@ -37,7 +37,7 @@ export function startCluster(
 }
 
 /** Describes a container with a service address. `name` has the form SERVICE.PROJECT. */
-export function workloadFor(name: string, labels: Record<string, string> = {}): Workload {
+export function makeServiceWorkload(name: string, labels: Record<string, string> = {}): Workload {
   const [service = '', project = ''] = name.split('.')
   const all = Object.entries({ address: 'auto', ...labels })
   return {
@@ -63,7 +63,7 @@ export function runContainer(
   name: string,
   labels: Record<string, string> = {},
 ): FakeServiceContainer {
-  return runWorkload(cluster, host, workloadFor(name, labels))
+  return runWorkload(cluster, host, makeServiceWorkload(name, labels))
 }
 
 export function runWorkload(
@@ -72,8 +72,12 @@ export function runWorkload(
   workload: Workload,
 ): FakeServiceContainer {
   count += 1
-  const attachment = attachmentOf(`c${count}`)
-  const request = { ...requestOf(attachment.id, {}), workload, naming: containerDnsNames(workload) }
+  const attachment = makeAttachment(`c${count}`)
+  const request = {
+    ...makeLeaseRequest(attachment.id, {}),
+    workload,
+    naming: containerDnsNames(workload),
+  }
   const commandId = host.command({ type: 'allocate', request })
   cluster.pass(100)
   const address = formatAllocationResult(host.replies.get(commandId))

@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Workload } from '../../../../src/core/addresses/workload.ts'
 import {
+  createWorkload,
   hostnameAddedByRuntime,
   userDefinedAliases,
-  workloadOf,
 } from '../../../../src/core/addresses/workload.ts'
 import {
   describeUnknownLabel,
@@ -112,7 +112,11 @@ test('a host name that the runtime has added as an alias does not name the servi
   const serviceWith = (...aliases: string[]) => {
     const chosen = userDefinedAliases(aliases, { id, name: 'web' })
     return serviceIdOf(
-      workloadOf({ name: 'web', aliases: chosen, hostname: hostnameAddedByRuntime(aliases, id) }),
+      createWorkload({
+        name: 'web',
+        aliases: chosen,
+        hostname: hostnameAddedByRuntime(aliases, id),
+      }),
     )
   }
   assert.equal(serviceWith('0123456789ab', 'box'), 'web')

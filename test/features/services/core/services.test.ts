@@ -6,7 +6,14 @@ import { type NodeRecord, recordOfEntry } from '../../../../src/core/records/rec
 import { createPart as createDormant } from '../../../../src/features/services/core/dormant.ts'
 import { servicesTable } from '../../../../src/features/services/core/table.ts'
 import type { TestCluster, TestHost } from '../../../core/agent/harness.ts'
-import { addressOf, claimOf, poolOf, prefixOf, recordOf, testNode } from '../../../core/fixtures.ts'
+import {
+  addressOf,
+  makeClaim,
+  makeRecord,
+  poolOf,
+  prefixOf,
+  testNode,
+} from '../../../core/fixtures.ts'
 import { storedListLines } from '../../../core/lists/stored-lines.ts'
 import {
   collidingServiceNames,
@@ -35,7 +42,7 @@ function receive(
   more: Partial<NodeRecord> = {},
 ): void {
   const version = { incarnation: 1, seqno: Math.round(cluster.now) }
-  const record = recordOf(stranger, { claims: [claimOf('172.20.0.0/22')], version, ...more })
+  const record = makeRecord(stranger, { claims: [makeClaim('172.20.0.0/22')], version, ...more })
   host.receive(stranger.seal({ ...record, extensions: [['services', list]] }))
   cluster.pass(100)
 }
@@ -222,7 +229,7 @@ describe('the address of a service', () => {
     const own = runContainer(cluster, a, 'api.shop')
     const before = addressOf(serviceAddressOn(a, 'api.shop') ?? '')
     const subnet = `172.31.${Number((before.value >> 8n) & 0xfcn)}.0/22`
-    receive(cluster, a, '', { claims: [claimOf(subnet)] })
+    receive(cluster, a, '', { claims: [makeClaim(subnet)] })
     assert.equal(dnatTargetsOn(a, before.text), undefined)
     assert.deepEqual(dnatTargetsOn(a, serviceAddressOn(a, 'api.shop')), [own.address])
     assert.ok(!a.routes.includes('172.31.192.0/18'))
@@ -385,7 +392,7 @@ describe('an agent', () => {
   it('among 1,000 idle nodes, publishes each stop of a rolling update at once', () => {
     const [cluster, a] = startCluster(1)
     const others = Array.from({ length: 1_000 }, (_, at) => testNode(100 + at))
-    a.receive(...others.map((node) => node.seal(recordOf(node, { addresses: [], lists: [] }))))
+    a.receive(...others.map((node) => node.seal(makeRecord(node, { addresses: [], lists: [] }))))
     const old = Array.from({ length: 12 }, (_, at) => runContainer(cluster, a, `api${at}.shop`))
     for (const [at, container] of old.entries()) {
       runContainer(cluster, a, `api${at}.shop`)

@@ -28,11 +28,11 @@ export type LanEvent =
       readonly type: 'lan-elected'
       readonly outcomes: ReadonlyMap<string, LanAddressElectionOutcome>
     }
-  | ({ readonly type: 'lan-read' } & LanFacts)
+  | ({ readonly type: 'lan-read' } & LanInterfaceInfo)
   /** Lists the containers whose replies to LAN clients are dropped. */
   | { readonly type: 'lan-answers-checked'; readonly dropped: readonly Address[] }
 
-export interface LanFacts {
+export interface LanInterfaceInfo {
   /** The MAC address of each interface, by ifindex. */
   readonly macs: ReadonlyMap<number, string>
   /** The requested LAN addresses that this host's routes use as a next hop. */
@@ -71,7 +71,7 @@ export class LanAddressPlanner {
    */
   readonly #added = new Map<string, Address>()
   #outcomes: ReadonlyMap<string, LanAddressElectionOutcome>
-  #facts: LanFacts = { macs: new Map(), gateways: [] }
+  #facts: LanInterfaceInfo = { macs: new Map(), gateways: [] }
   #dropped: readonly Address[] = []
   #containers: readonly LocalServiceContainer[] = []
   #plans: readonly LanAddressPlan[] = []

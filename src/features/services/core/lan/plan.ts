@@ -24,7 +24,7 @@ import {
   compareElectionCandidates,
   type LanAddressPortAllocation,
   type LanAddressRequester,
-  lanAddressRequestTimestampsOf,
+  seniorityOfLanRequest,
 } from './sharing.ts'
 
 export interface LanAddressPlan {
@@ -152,7 +152,7 @@ function ownRequests(
       .flatMap((each) => (each.address.text === address.text ? each.ports : []))
     const request = {
       address,
-      ...lanAddressRequestTimestampsOf(service, applicants, Math.floor(context.wallMs / 1_000)),
+      ...seniorityOfLanRequest(service, applicants, Math.floor(context.wallMs / 1_000)),
       ports: [...new Map(ports.map((port) => [formatPortWithProtocol(port), port])).values()],
       mac: mac ?? old?.mac ?? '',
       takenAt: outcome?.takenAt ?? 0,

@@ -49,7 +49,7 @@ export function allocateLanAddressPorts(
  * Returns the timestamps that rank a service's request for a LAN address, where older wins. A new request is dated
  * after all others, even if clocks are skewed.
  */
-export function lanAddressRequestTimestampsOf(
+export function seniorityOfLanRequest(
   service: string,
   requests: readonly LanAddressRequester[],
   seconds: number,
