@@ -256,7 +256,8 @@ export class Agent {
     admission.peerAdmitted(peer, address, certificate)
     this.#parts.rotation.connected(peer, keyId)
     this.#context.note({ code: 'peer-connected', peer, address })
-    // Send the subnet offer first, because a joining node chooses its subnet as soon as its first record exchange ends.
+    // Offer the peer free subnets before exchanging records with it, because a joining node chooses its subnet as soon
+    // as that exchange ends.
     sponsor.connected(peer)
     comparison.connected(peer)
     this.#parts.lists.connected()
@@ -386,7 +387,7 @@ export class Agent {
     this.#parts.keeping.flush()
   }
 
-  /** Restores what an earlier run knew, without publishing it. */
+  /** Restores the state that the agent stored before it restarted, without publishing it. */
   #restore(restored: StoredState): void {
     const { cache, admission, rotation, cluster, liveness } = this.#parts
     const { witnessed = [], observed = [] } = recordOfEntry(restored.own.entry) ?? {}

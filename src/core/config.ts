@@ -74,7 +74,7 @@ export interface CoreConfig {
   readonly timing: CoreTiming
   readonly limits: CoreLimits
   readonly admission?: AdmissionConfig
-  /** Absent without a cluster key. */
+  /** The cluster's shared key and its recent rotations. Absent if the cluster has no key. */
   readonly keyring?: Keyring
   /** The settings that take full effect only once all nodes are ready for them. */
   readonly staged?: readonly string[]

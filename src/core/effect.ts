@@ -37,7 +37,7 @@ export interface OwnNodeState {
   readonly incarnation: number
   /** Extra prefixes announced by command, without the configured ones. */
   readonly announced: readonly Prefix[]
-  /** The addresses that this agent added to the host's interfaces, as gateways for containers. */
+  /** The addresses that this agent added to the host's interfaces. Containers use them as their gateways. */
   readonly gateways: readonly LinkAddress[]
   readonly detours?: readonly StoredRelayChoice[]
   readonly certificate?: Uint8Array
@@ -88,7 +88,7 @@ export const refusalResult = (code: FailureCode, message: string): CommandRefusa
 export interface WantedPeer {
   readonly id: NodeId
   readonly addresses: readonly string[]
-  /** This node watches the peer and must notice its loss within seconds. */
+  /** True if this node monitors the peer for failure, and so must notice a lost connection within seconds. */
   readonly watched: boolean
   /**
    * Normally the node with the lower id dials. If this is set, this node dials anyway, because the peer may be unable
@@ -114,7 +114,7 @@ export type Effect =
   | { readonly type: 'persist-own'; readonly own: OwnNodeState }
   /** Writes the cache of known records. The write may be lost, but must be atomic. Nothing waits for it. */
   | { readonly type: 'persist-known'; readonly known: readonly EntryWithTtl[] }
-  /** Replaces the stored lists of one node. The next write is issued only after `lists-persisted`. */
+  /** Replaces the stored container lists of one node. The next write is issued only after `lists-persisted`. */
   | ({ readonly type: 'persist-lists' } & StoredContainerLists)
   /**
    * Stores the changes atomically. The next write is issued only after `leases-persisted`. Other effects do not wait
@@ -126,7 +126,7 @@ export type Effect =
       /** True if the stored leases are unreadable, and must be moved aside and replaced by `changes`. */
       readonly anew: boolean
     }
-  /** Answered by `containers-inspected`. */
+  /** Checks whether these containers still exist. Answered by `containers-inspected`. */
   | { readonly type: 'inspect-containers'; readonly questions: readonly ContainerLivenessQuery[] }
   /** Probes these addresses on the bridge by ARP or NDP. Answered by `addresses-probed`. */
   | { readonly type: 'probe-addresses'; readonly questions: readonly NeighbourQuery[] }
@@ -142,7 +142,7 @@ export type Effect =
   /** Closes all connections to a peer that is not admitted to the cluster, or that this node no longer needs. */
   | { readonly type: 'disconnect'; readonly peer: NodeId }
   | { readonly type: 'digest'; readonly root: string }
-  /** The complete list of peers to stay connected to. Others are not redialled. */
+  /** The complete list of peers to stay connected to. If a connection to any other peer closes, it is not reopened. */
   | { readonly type: 'connect'; readonly peers: readonly WantedPeer[] }
   /**
    * Discovers other nodes on the interface `link`, which is empty if there is no uplink. Answered by
@@ -165,9 +165,9 @@ export type Effect =
   | { readonly type: 'dial-back'; readonly peer: NodeId; readonly addresses: readonly string[] }
   /** Answered by `routes-applied`. */
   | { readonly type: 'apply-routes'; readonly changes: readonly RouteChange[] }
-  /** Answered by `kernel-dumped` or `kernel-unreadable`. */
+  /** Reads the kernel's routes, interfaces and addresses. Answered by `kernel-dumped` or `kernel-unreadable`. */
   | { readonly type: 'dump-kernel' }
-  /** Answered by `next-hops-looked-up`. */
+  /** Asks the kernel which interface leads to each next hop. Answered by `next-hops-looked-up`. */
   | { readonly type: 'look-up-next-hops'; readonly questions: readonly NextHopQuery[] }
   /** Asks the kernel which route it actually uses for each destination. Answered by `usage-looked-up`. */
   | { readonly type: 'look-up-usage'; readonly questions: readonly EffectiveRouteQuery[] }

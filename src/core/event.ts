@@ -42,7 +42,7 @@ export type Command =
   /** Removes all of the agent's routes from the kernel, and writes none until the next `resync`. */
   | { readonly type: 'purge' }
   | { readonly type: 'resync' }
-  /** Installs this node's certificate, or revocations. */
+  /** Installs credentials that the operator has signed: this node's certificate, or revocations of certificates. */
   | { readonly type: 'install'; readonly credentials: readonly Uint8Array[] }
   /** Switches to the cluster key that the operator has just written. */
   | { readonly type: 'switch-key'; readonly keyring: Keyring }
@@ -117,13 +117,19 @@ export type Event =
     }
   /** The complete list of nodes found on the LAN recently. It is unverified, and good only for dialling them. */
   | { readonly type: 'neighbours-found'; readonly neighbours: readonly DiscoveredHost[] }
-  /** The complete list of the orchestrator's hosts. */
+  /** The complete list of hosts known to the orchestrator, such as Kubernetes. */
   | { readonly type: 'hosts-listed'; readonly hosts: readonly InventoryHost[] }
   /** Another process at this address has this node's own identity. */
   | { readonly type: 'self-met'; readonly address: Address }
-  /** All configured seeds are this node itself, so there is nobody to wait for. */
+  /**
+   * Every configured seed (an address to join through) leads to this node itself, so it need not wait for another node
+   * to answer.
+   */
   | { readonly type: 'seeds-are-self' }
-  /** A complete entry with a valid signature came by gossip. The answer is one `verdict` effect with the same id. */
+  /**
+   * A node's record or tombstone arrived by gossip, complete and validly signed. The core answers with one `verdict`
+   * effect with the same id.
+   */
   | {
       readonly type: 'gossip-received'
       readonly id: number
@@ -136,7 +142,10 @@ export type Event =
   /** The kernel could not be read. Another attempt follows. */
   | { readonly type: 'kernel-unreadable'; readonly reason: string }
   | { readonly type: 'kernel-changed'; readonly changes: readonly KernelChange[] }
-  /** Notifications were lost, because the socket overflowed or its reader died. Only a dump shows the present state. */
+  /**
+   * Netlink notifications were lost, because the socket overflowed or its reader died. The kernel's state must be read
+   * again in full.
+   */
   | { readonly type: 'kernel-overrun'; readonly reason: string }
   | { readonly type: 'routes-applied'; readonly results: readonly RouteResult[] }
   | { readonly type: 'next-hops-looked-up'; readonly answers: readonly NextHopAnswer[] }
@@ -158,7 +167,7 @@ export type Event =
   | ({ readonly type: 'activity-read'; readonly error?: string } & RecentlyActivePrefixes)
   /** Another program changed the host's firewall and may have removed our rules. */
   | { readonly type: 'firewall-changed' }
-  /** The last `persist-own` is stored, unless there is an `error`. */
+  /** The result of the last `persist-own` effect. This node's state is on disk unless `error` is set. */
   | { readonly type: 'own-persisted'; readonly error?: string | undefined }
   | { readonly type: 'lists-persisted'; readonly error?: string | undefined }
   /**

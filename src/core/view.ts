@@ -29,7 +29,7 @@ export interface AgentView {
   /** The interface that leads to other hosts. Empty until one is found. */
   readonly uplink: string
   readonly discovery: DiscoveryView | undefined
-  /** The node has neither seeds nor discovery, so others must find it. */
+  /** True if the node has no seed addresses to join through and LAN discovery is off, so other nodes must dial it. */
   readonly looksForNobody: boolean
   /** The node starts as `joining`. After `starling purge`, it is `purged` until `starling resync`. */
   readonly phase: 'joining' | 'in-sync' | 'purged' | 'left'
@@ -41,7 +41,7 @@ export interface AgentView {
   /** Lazy versions of `routes` and `nodes`, which compute each item when it is read. */
   lazily?(): { readonly routes: Iterable<RouteView>; readonly nodes: Iterable<NodeView> }
   readonly problems: readonly Problem[]
-  /** Digest of all records. Nodes with equal digests have equal records. */
+  /** The digest of all node records known here. Nodes with equal digests have the same records. */
   readonly root: string
   readonly tombstones: number
   readonly fences: number

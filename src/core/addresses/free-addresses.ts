@@ -140,7 +140,7 @@ export class FreeAddresses {
     return this.rest(rest)
   }
 
-  /** Like `release`, for an address that is not in use. */
+  /** Queues an address for reuse like `release`, but for an address that is not currently counted as in use. */
   rest(rest: ReleasedAddress): Address | undefined {
     const { address: rested } = rest.lease
     if (this.isReserved(rested) || this.isWithheld(rested)) return rested

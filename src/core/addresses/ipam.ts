@@ -89,7 +89,7 @@ export class Ipam {
     return this.#leaseIndex.revision
   }
 
-  /** True if the leases are unreadable, so that the containers' addresses are unknown. */
+  /** True if the leases on disk cannot be read, so the agent does not know which addresses containers have. */
   get isUnreadable(): boolean {
     return this.#readError !== undefined
   }
@@ -180,7 +180,8 @@ export class Ipam {
       if (!free || this.allocator.refusal(found.address)) continue
       this.allocator.vacate(found.address)
       takes.push(free.claim(found.address))
-      // The container is running, so tag its lease with the current boot id. The lease is then released after a reboot.
+      // The container is running, so tag its lease with the host's current boot id. After a reboot the id differs, and
+      // the lease is released.
       const witness = { ...found.witness, bootId: this.#context.config.bootId }
       const lease = { ...found, witness, subnet: free.subnet, sinceMs: this.#wallMs, seenBy: '' }
       leases.push(lease)

@@ -53,7 +53,10 @@ interface Kept {
   readonly lists: readonly PackedAddressList[]
 }
 
-/** An address in this node's subnet that another node still uses. `owner` is the node that gets the address. */
+/**
+ * An address in this node's subnet that a container on another node still uses. `owner` is the node chosen to keep the
+ * address.
+ */
 interface AssignedAddress {
   readonly address: Address
   readonly owner: NodeId
@@ -287,8 +290,8 @@ export class LostSubnetAddressTracker {
     for (const [index, node] of [self, ...inOrder].entries()) {
       const most = known.has(node) ? room : room / (inOrder.length + 1 - index)
       const addresses = sorted.filter(({ owner }) => owner === node).map(({ address }) => address)
-      // For IPv6, publish all addresses that this node uses. Other nodes that still have containers in this subnet
-      // answer NDP for them, and proxy NDP needs an entry for each address.
+      // For IPv6, publish all addresses that this node uses. A node that lost this subnet may still have containers in
+      // it, and must proxy NDP so that they can reach ours. Proxy NDP needs an entry for each address.
       const isAll = node === self && prefix.family === 6
       const list = isAll
         ? this.#deps.ipam.taken(prefix, room / 2)

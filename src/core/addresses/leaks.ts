@@ -234,7 +234,8 @@ export class LeaseLivenessProber {
   take(held: readonly Lease[], now: Millis): readonly Lease[] {
     if (now < this.#dueAt) return []
     this.#dueAt = now + this.#everyMs
-    // Skip Docker leases without a MAC address, because their containers are not on a starling network.
+    // Skip Docker leases without a MAC address. Their containers are not on a starling network, and so cannot answer a
+    // probe on its bridge.
     this.#probed = held.filter(
       (lease) =>
         isPlaceholderLease(lease) || (lease.attachment.door === 'docker' && lease.mac !== ''),

@@ -73,7 +73,7 @@ export class LeaseIndex {
     return this.#leases.get(text)
   }
 
-  /** Returns the lease that makes the address unavailable. */
+  /** Returns the lease that occupies the address, even if that lease is still being granted or released. */
   holder(text: string): Lease | undefined {
     return this.#leases.get(text) ?? this.#granting.get(text) ?? this.#leaving.get(text)
   }

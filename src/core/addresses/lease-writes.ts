@@ -9,7 +9,7 @@ import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { Lease, LeaseChange } from './lease.ts'
 
-/** How long a caller waits for the disk. */
+/** How long a lease request waits for its disk write before it gets an error. */
 const writeTimeoutMs = 2_000
 
 export interface PendingLeaseReply {

@@ -136,7 +136,7 @@ export type LeaseRefusalReason =
   | 'other-address'
   /** The lease could not be stored, so nothing was granted or released. */
   | 'leases-unwritable'
-  /** The disk write timed out. The addresses stay reserved until it finishes. */
+  /** Writing the lease to disk timed out. Its addresses stay reserved until the write finishes. */
   | 'leases-slow'
   /** The stored leases cannot be read. No address is granted until they are repaired. */
   | 'leases-unreadable'
@@ -195,8 +195,8 @@ export interface ContainerLivenessResult {
    */
   readonly life: 'alive' | 'elsewhere' | 'gone' | 'unknown'
   /**
-   * Identifies the scope that was searched for the namespace, such as a directory or a process tree. A container counts
-   * as gone only if it was seen alive earlier in the same scope. Empty if the agent can see no namespaces.
+   * Identifies where the agent looked for the container's network namespace, such as a directory or a process tree. A
+   * container counts as gone only if it was seen alive there earlier. Empty if the agent can see no namespaces.
    */
   readonly by: string
 }

@@ -50,8 +50,8 @@ export function containerDnsNames({
 }
 
 /**
- * Returns the DNS names of a Nomad workload. Each launch of a job gets separate names, so that its task groups resolve
- * each other and not the groups of another launch.
+ * Returns the DNS names of a Nomad workload. A periodic or dispatched job is launched many times. Each launch gets
+ * separate names, so that a task group finds the other groups of its own launch.
  */
 export function nomadJobDnsNames({
   name = '',

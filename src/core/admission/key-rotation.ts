@@ -29,8 +29,8 @@ import {
 } from './keyring.ts'
 
 /**
- * How long the roster of permitted nodes is still enforced after the last host has switched keys. Records may still be
- * in transit during that time.
+ * During a key rotation, only existing members and nodes with the new key are admitted. The restriction lasts this long
+ * after the last host has switched keys, because node records may still be in transit.
  */
 const lingerMs = 60_000
 
@@ -42,7 +42,7 @@ export interface KeyRotationDeps {
   readonly store: OwnStateStore
   /** Schedules a non-urgent publication of this node's record. */
   publishLater(): void
-  /** Called when nodes were removed. */
+  /** Called after nodes that the key rotation locks out have been removed. */
   expelled(): void
 }
 
@@ -195,7 +195,7 @@ export class KeyRotation {
   /** Retires the old keys once no node needs them. */
   review(): void {
     if (!this.#keyring || this.#unfinished.length === 0 || this.#unswitched.size > 0) return
-    // This node has no records of the nodes that it still waits for, so it cannot see them switch keys. It relies on
+    // This node has no records of the nodes that have yet to switch keys, so it cannot see them switch. It relies on
     // its peers instead: if any node has finished the rotation, nobody needs the old key.
     const isVouchedFor = this.#finished.size > 0 && this.#context.isInSync
     if (this.#awaited.size > 0 && !isVouchedFor) return

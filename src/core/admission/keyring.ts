@@ -51,14 +51,14 @@ export interface NodeAwaitingNewKey {
 }
 
 /**
- * The length of a `keyedNodeIdHash` in characters, which gives 48 bits. That is enough, because tags are derived from the
- * new cluster key: an attacker without it cannot search offline for a node id with a matching tag.
+ * The length of a `keyedNodeIdHash` in characters, which gives 48 bits. That is enough, because the hash depends on the
+ * new cluster key: an attacker without the key cannot search offline for a node id with a matching hash.
  */
 export const keyedNodeIdHashLength = 8
 
 /**
- * Returns a short, keyed hash of the node's id. A key rotation lists members by these tags, so that a list of a
- * thousand nodes fits into a command line.
+ * Returns a short, keyed hash (tag) of the node's id. The operator passes a key rotation's member list on the command
+ * line, and these hashes are short enough for a thousand nodes to fit.
  */
 export const keyedNodeIdHash = (key: ClusterKey, node: NodeId): string =>
   key.proofFor(node).slice(0, keyedNodeIdHashLength)

@@ -280,7 +280,7 @@ export class TrustStore {
   }
 }
 
-/** True if the fault implies that the node was once a valid member. */
+/** True if this reason for refusing a node implies that the node was once a valid member. */
 const wasOnceAdmitted = (fault: DistrustReason): boolean =>
   fault === 'revoked' || fault === 'expired' || fault === 'token-used'
 

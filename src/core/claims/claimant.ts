@@ -32,7 +32,7 @@ interface OwnClaim {
   readonly settlesAt: Millis
   /** The latest time to which confirmation may be postponed. */
   readonly settlesAtMost: Millis
-  /** Set once every live node has seen the claim without a rival. */
+  /** Set once every live node has seen the claim, and no other node claims the same subnet. */
   readonly isAgreed?: true
 }
 
@@ -277,7 +277,9 @@ export class SubnetClaimant {
     return !own.isAgreed && this.#postponeConfirmation(pool, own) ? false : this.#confirm(own)
   }
 
-  /** True if the claim is behind in the vote on who held the subnet first, but more votes may still arrive. */
+  /**
+   * True if this node is losing the other nodes' vote on who held the subnet first, but more votes may still arrive.
+   */
   #mayStillWin(prefix: Prefix): boolean {
     const { now, config } = this.#context
     const standings = this.#deps.cluster.ownership.standings(prefix)

@@ -58,7 +58,7 @@ export class ClusterState implements AnnouncedPrefixLookups {
   readonly #contestTimer: Timer
   /** Prefixes whose holder may have changed since `flush`. */
   readonly #reevaluated = new Map<string, Prefix>()
-  /** Prefixes whose route must be re-evaluated in the next `flush`, although their claims have not changed. */
+  /** Prefixes whose route must be re-evaluated in the next `flush`, although no node's claim to them has changed. */
   readonly #touched = new Map<string, Prefix>()
   /** When `timePassed` last re-evaluated the contested prefixes. */
   #checkedAt = Number.NEGATIVE_INFINITY

@@ -9,7 +9,10 @@ import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { NodeId } from '../records/record.ts'
 import type { ResolvedClaim } from './ownership.ts'
 
-/** The lookups needed to validate an announcement. Their results depend only on the shared records. */
+/**
+ * The lookups needed to validate a prefix that a node announces. Their results depend only on the replicated node
+ * records.
+ */
 export interface AnnouncedPrefixLookups {
   holder(prefix: Prefix): ResolvedClaim | undefined
   /** Returns the announced prefixes that strictly contain `prefix`, with their announcers. */

@@ -124,8 +124,8 @@ export class PrefixOwnership {
     const was = this.#standings.has(prefix.text)
     const slot = this.#ours.get(prefix)
     this.#evaluateSlots(slot ? [slot] : [], evaluated)
-    // Overlapping claims that are not subnets of our pools lose to any claim to this subnet. They need re-evaluating
-    // only if it has just become claimed or unclaimed.
+    // A claim to this pool subnet beats every overlapping claim to a prefix that is not a pool subnet. Those other
+    // claims therefore need re-evaluating only if this subnet has just become claimed or unclaimed.
     if (was === (slot !== undefined)) return
     for (const other of [...this.#others.overlapping(prefix)]) {
       if (!evaluated.has(other.prefix.text)) this.#evaluateForeign(other.prefix, evaluated)

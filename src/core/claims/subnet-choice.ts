@@ -23,9 +23,9 @@ export interface SubnetChooserDeps {
 }
 
 /**
- * Nodes publish exclusions: parts of the pool that they ask others not to claim. If that leaves no subnet free, the
- * search is repeated with each of these thresholds in turn. It ignores any node that excludes more than that fraction
- * of the pool, so the largest exclusions are dropped first.
+ * Thresholds for ignoring exclusions: the parts of the pool that nodes ask others not to claim. The search for a free
+ * subnet tries each threshold in turn until it succeeds. It ignores any node that excludes more than that fraction of
+ * the pool, so the largest exclusions are dropped first.
  */
 const respectedShares = [1, 15 / 16, 1 / 2, 0] as const
 

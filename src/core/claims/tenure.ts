@@ -82,8 +82,8 @@ export class PrefixHolderTracker {
   }
 
   /**
-   * Restores the votes on contested prefixes that this node published before it restarted. Nodes known from before the
-   * restart are treated as long known, and holders without a rival as long-standing.
+   * Restores this node's votes on who holds contested prefixes, as published before it restarted. Nodes known before
+   * the restart count as established members, and unchallenged holders as long-standing.
    */
   restored(published: readonly PrefixWitnessReport[], now: Millis): void {
     const since = Number.NEGATIVE_INFINITY
@@ -167,7 +167,10 @@ export class PrefixHolderTracker {
     }
   }
 
-  /** Returns the conflict over the prefix if a long-standing holder needs this node's vote to keep it. */
+  /**
+   * Returns the conflict over the prefix, if its long-standing holder is challenged and needs this node's vote to keep
+   * the prefix.
+   */
   #contest(prefix: Prefix, now: Millis): ContestedClaim | undefined {
     const standings = this.#deps.ownership.standings(prefix)
     if (standings.length < 2) return undefined

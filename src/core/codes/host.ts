@@ -77,7 +77,7 @@ export const hostEventDefinitions = {
     describe: ({ name, addresses }) =>
       info(`bridge ${name} has ${addresses.join(', ') || 'no address'}`),
   }),
-  /** `ports` are the ports that were reattached to the bridge `name`. */
+  /** `ports` names the container interfaces that were reattached to the bridge `name`. */
   'ports-restored': defineEvent<{ name: string; ports: readonly string[] }>({
     meaning:
       'Another program took containers off the bridge. The agent put them back within a second.',

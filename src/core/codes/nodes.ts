@@ -149,7 +149,7 @@ export const nodeEventDefinitions = {
     examples: [{ peer: exampleNodeId }],
     describe: ({ peer }) => info(`connection to ${peer} closed`),
   }),
-  /** `reason`: what the peer sent too much of. */
+  /** `reason` names the kind of traffic of which the peer sent too much. */
   'peer-flooding': defineProblem<ReportedProblemFields>({
     meaning: 'A host sends more than a healthy agent does. This node ignores the excess.',
     examples: [{ subject: exampleHostAddress, reason: 'forged signatures' }],

@@ -40,7 +40,7 @@ type PathSilence = Readonly<
     port: number
     /** Why no tunnel was tried. */
     lack?: NoTunnelReason
-    /** The MTU of the underlay, if it is too small for a tunnel. */
+    /** The MTU of the network between the hosts, if it is too small for a tunnel. */
     mtu?: number
   } & PathProblemDestination &
     Partial<DetectedNat>

@@ -4,7 +4,7 @@ import { unreachable } from '../step/invariant.ts'
 
 /** Why this host does not install a route that another node announces. */
 export type RouteRefusalReason =
-  /** The prefix is outside the accept list, or too broad. */
+  /** The prefix is too broad, or outside the ranges that this host's `accept` setting allows. */
   | 'accept-list'
   /** The claimed subnet is outside this node's pools, or its prefix length differs from that of the pool's subnets. */
   | 'other-pool'

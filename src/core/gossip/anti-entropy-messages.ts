@@ -97,7 +97,8 @@ export function buildDeltaMessages(
   }
   const carried = [...byHash.values()]
   const parts = chunk(carried, ({ entry }) => entry.envelope.length + 16, syncLimits.targetBytes)
-  // Requests go in a message of their own: together with entries they would exceed the size limit.
+  // Put the requests (`want`) in a separate message. A message with both requests and entries could exceed the size
+  // limit.
   if (parts.length === 0 || exchange.want.length > 0) parts.push([])
   return parts.map((part, index) => ({
     type: 'delta',

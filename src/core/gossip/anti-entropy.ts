@@ -43,9 +43,9 @@ import type { JoiningNodeSponsor } from './sponsor.ts'
 const agreementMs = 1_000
 const spreadMs = 200
 /**
- * Records include container lists, so digests rarely match while containers start and stop. If only those lists have
- * changed since a peer's digest last matched, the peer counts as in sync for `agreesMs`, and is not compared again for
- * `askMs`.
+ * Tolerance for digest mismatches caused by containers starting and stopping, which keeps changing the container lists
+ * in node records. It applies if only those lists have changed since a peer's digest last matched ours. The peer then
+ * counts as in sync for `agreesMs`, and is not compared again for `askMs`.
  */
 const listChurnTolerance = { askMs: 20_000, agreesMs: 60_000 }
 
@@ -67,7 +67,7 @@ export class AntiEntropy {
   readonly #agreementTimer: Timer
   readonly #antiEntropyTimer: Timer
   readonly #clocks = new PeerClockOffsets()
-  /** The digest last sent to peers. */
+  /** The digest of this node's records that was last sent to peers. */
   #sentRoot = ''
   /** The current delay before comparing again with peers whose digests still differ. It grows with each attempt. */
   #agreementMs = agreementMs

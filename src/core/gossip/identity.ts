@@ -28,7 +28,10 @@ const probesMin = { silent: 2, refused: 5, hung: 5, unknown: 1, displaced: 1 } a
  * Higher than `probesMin`, because that host may just be rebooting.
  */
 const probesAfterwards = 6
-/** A clone keeps probing this host, so a clone that has been silent for this long is gone. */
+/**
+ * How long a clone (another host with this node's identity) must be silent to count as gone. A running clone keeps
+ * probing this host.
+ */
 const cloneTimeoutMs = 3 * laterMs
 /**
  * How long a host must run at new IP addresses before it counts as having moved, in multiples of `tenureMs`. Until then
@@ -54,7 +57,7 @@ export class DuplicateIdentityGuard {
    * addresses are known.
    */
   #former: NodeRecord | undefined
-  /** The record of another host that may use this identity. */
+  /** The node record of another host that may be using this node's identity. */
   #rival: NodeRecord | undefined
   /** The host's last known addresses in this run. */
   #lastAddresses: readonly Address[] = []
@@ -62,8 +65,8 @@ export class DuplicateIdentityGuard {
   /** True while this host stays offline because another host has the same identity. */
   isYielding = false
   /**
-   * Whether the transport was last told to be online or offline. Undefined until the first `go-online` effect is
-   * emitted.
+   * Whether the transport was last told to allow connections to other nodes. Undefined until the first `go-online`
+   * effect is emitted.
    */
   #isOnline: boolean | undefined
   /** Clones of this node by address, and when each was last seen. */
@@ -111,7 +114,8 @@ export class DuplicateIdentityGuard {
       return publisher.refute(foreign, 'eviction')
     }
     if (areDisjoint(foreign.nextHops, nextHops)) {
-      // The other host is a clone of this host, and will yield once it receives this node's record.
+      // The other host is a clone of this host. It will give up the shared identity once it receives this node's
+      // record.
       if (this.#isCloneOf(foreign) === false) return publisher.refute(foreign, 'twin')
       return this.#probeFor(foreign)
     }
@@ -146,8 +150,8 @@ export class DuplicateIdentityGuard {
   }
 
   /**
-   * Called when a peer connects. If it is the first peer, restarts any running wait after a change of this host's
-   * addresses. The change counts as complete only once peers have seen it for a while.
+   * Called when a peer connects. A change of this host's addresses becomes final only once peers have seen it for a
+   * while. If that wait is running, it therefore restarts when the first peer connects.
    */
   connected(): void {
     if (this.#deps.peers.size === 1 && this.#moveTimer.isSet) this.#beginMove()
@@ -229,7 +233,10 @@ export class DuplicateIdentityGuard {
     this.#beginMove()
   }
 
-  /** True if this host is the clone, and the rival is the original. Undefined if that is unknown. */
+  /**
+   * Decides which of two hosts with the same identity is the clone. Returns true for this host, false for `rival`, and
+   * undefined if that is unknown.
+   */
   #isCloneOf(rival: NodeRecord): boolean | undefined {
     const { moves, formerly, uplink } = this.#deps.own
     if (rival.moves !== undefined && rival.moves !== moves) return rival.moves > moves

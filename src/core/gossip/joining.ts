@@ -157,7 +157,8 @@ export class ClusterJoiner {
 
   #timeout(): void {
     const { joinTimeoutMs } = this.#context.config.timing
-    // Keep waiting until this node is admitted, because peers ignore it until then.
+    // Keep waiting to join until this node meets the cluster's admission requirements, because peers ignore it until
+    // then.
     if (!this.#context.isMet('admission')) return this.#joinTimer.dueIn(joinTimeoutMs)
     const isBlind = this.#asksInventory && this.#deps.inventory.isAwaited
     if (isBlind || this.#maySomebodyAnswer()) return this.#joinTimer.dueIn(recheckMs)

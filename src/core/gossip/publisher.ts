@@ -70,7 +70,7 @@ export class RecordPublisher {
     this.#calmTimer.dueIn(delayMs)
   }
 
-  /** True if the current claims are published, so that other nodes have had a chance to object. */
+  /** True if this node's current subnet claims are published, so that other nodes have had a chance to contest them. */
   get isSettled(): boolean {
     const isPending = this.#isHeldBack || this.#publishTimer.isSet
     return !isPending || !Number.isFinite(this.#publishedAt)
@@ -138,7 +138,8 @@ export class RecordPublisher {
   /** Overrides an entry about this node that came from elsewhere, such as an eviction, by publishing a newer record. */
   refute(foreign: EntryBody, what: 'eviction' | 'older-self' | 'twin'): void {
     const { now, isInSync } = this.#context
-    // Gossip does not reach a clone that has our identity, so the clone must get the refutation through anti-entropy.
+    // Trigger anti-entropy too. Gossip does not reach another host that uses our node id, so that host would otherwise
+    // miss our newer record.
     this.#deps.spreadSoon()
     if (!this.own.refute(foreign, what === 'twin', now)) return
     this.#context.note({ code: 'refuted', incarnation: this.own.incarnation, what })

@@ -23,7 +23,10 @@ import { buildDeltaMessages, digestProbeMessage } from './anti-entropy-messages.
 const sponsorMs = 10_000
 /** Minimum interval between rounds of messages, so that a burst of updates is relayed as one batch. */
 const relayIntervalMs = 20
-/** Limit on the updates queued for one peer. Anti-entropy delivers the rest. */
+/**
+ * Limit on the record updates queued for relaying to one peer. Updates beyond it reach the peer later, through
+ * anti-entropy.
+ */
 const queuedUpdatesMax = 2 * fullMeshNodeLimit
 
 export interface JoiningNodeSponsorDeps {

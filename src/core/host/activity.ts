@@ -31,9 +31,15 @@ const nodesMin = 5
  * after which the kernel expires them, so no traffic is missed.
  */
 const readMs = (activityWindowSeconds - 1) * 1_000
-/** Delay before traffic tracking starts, because startup has more urgent work than running nft. */
+/**
+ * Delay before traffic tracking starts, so that setting up its nftables table does not compete with more urgent startup
+ * work.
+ */
 const startMs = 10_000
-/** Minimum interval between updates of the nftables table when announced prefixes change. */
+/**
+ * Minimum interval between updates of the traffic-tracking nftables table when nodes change the prefixes that they
+ * announce.
+ */
 const followMs = 30_000
 
 interface PathActivityDeps {

@@ -72,8 +72,8 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
       this.#surveyOf(forwardingInterfaces, inbound),
     )
     this.#wasDesired ||= survey !== undefined
-    // If no check was ever needed, return `undecided` so that no request is made. The check writes nothing, so an
-    // earlier run cannot have left anything to clean up.
+    // If the firewall has never needed checking, return `undecided`, which makes the reconciler do nothing. No cleanup
+    // request is needed either, because the check only reads the firewall.
     return this.#wasDesired ? survey : 'undecided'
   }
 

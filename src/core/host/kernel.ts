@@ -208,7 +208,7 @@ export class HostKernel {
 
   /** Writes pending routes, and requests the dumps and lookups that they need. */
   flush(): void {
-    // Before the first dump nothing can be reconciled.
+    // Routes cannot be reconciled until the kernel's state has been read, so request that first.
     if (!this.#isKnown) return this.router.askDump()
     this.router.flush()
     const { reachableRevision } = this.router

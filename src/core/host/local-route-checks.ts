@@ -23,7 +23,10 @@ export interface LocalRouteCheckerDeps {
   poolOf(prefix: Prefix): string | undefined
 }
 
-/** An impossible route metric, which marks the lookups made by this class so that their results can be recognized. */
+/**
+ * A sentinel route metric that no real route has. It tags the route lookups made by this class, so that it can
+ * recognize their results.
+ */
 const metric = -1
 
 export class LocalRouteChecker {

@@ -53,8 +53,8 @@ export interface KernelResource<T = unknown> {
    */
   desired(): T | 'undecided'
   /**
-   * Compares the desired state with the latest kernel dump. Without this method, the last applied state is assumed to
-   * hold.
+   * True if the latest kernel dump shows the desired state. If a resource omits this method, the kernel is assumed to
+   * still have the state that was last applied.
    */
   isInKernel?(desired: T, observed: ObservedResourceState<T>): boolean
   /** True if the cached kernel state already matches `desired`, so that a write need not be verified by a dump. */

@@ -83,7 +83,10 @@ export class Rib {
     return selected !== undefined
   }
 
-  /** Refuses the route if the route limit is reached. Refused routes are reconsidered after the next kernel dump. */
+  /**
+   * Marks the route as refused if the limit on the number of routes is reached. Refused routes are reconsidered after
+   * the next kernel dump.
+   */
   #within(selected: SelectedRoute | undefined): SelectedRoute | undefined {
     const kind = limitedKind(selected)
     return selected && kind && this.#routed[kind] >= this.#routedMax
@@ -249,7 +252,7 @@ function evaluateRoute(
   const isWrapped = (policy.wraps && record.tunnel) || (policy.encrypts && record.wireguard)
   const hop =
     hops.find(({ address }) => address.family === prefix.family) ??
-    // A tunnel can use a next hop of either address family.
+    // If the traffic is tunnelled, fall back to a next hop of either address family.
     hops.find(({ address }) => isWrapped && !isLinkLocal(address))
   if (!hop) return { refusal: 'no-next-hop' }
   const isGone = policy.isGone(record.origin)
@@ -407,7 +410,7 @@ export class WantedFib {
     return path.isUndecided || (lacksDevice && path.wrapReason !== 'behind-router')
   }
 
-  /** True if the key has the configured metric, and not a metric left over from earlier settings. */
+  /** True if the route has the currently configured metric, rather than one left over from earlier settings. */
   #isCurrent({ prefix, metric }: RouteKey): boolean {
     return metric === this.#config.metric[prefix.family]
   }

@@ -249,8 +249,8 @@ export class Router {
 
   #touch(prefix: Prefix): void {
     this.writer.mark(this.wanted.keyOf(prefix))
-    // Choose no path to other hosts before the first kernel dump. The routes in it show which paths worked before this
-    // agent started.
+    // Wait until the kernel's routes have been read before choosing a path to another host. The installed routes show
+    // which paths worked before this agent started.
     if (!this.#context.isMet('kernel')) return
     const { outcome, kind } = this.rib.get(prefix) ?? {}
     const isReached = outcome && 'hop' in outcome && !outcome.isGone

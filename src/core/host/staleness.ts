@@ -10,7 +10,7 @@ import type { Timer } from '../step/timer.ts'
 /** A piece of cached kernel state, which can be refreshed with one request. */
 export type KernelCacheName =
   | 'fib'
-  /** The link that leads to each next hop. Checked by looking up all of them. */
+  /** The interface that leads to each next hop. Refreshed by a route lookup for every next hop. */
   | 'next-hops'
   /** Whether the kernel actually uses our routes. Checked by a route lookup for an address in each routed prefix. */
   | 'usage'

@@ -58,8 +58,8 @@ export function wireguardResource(
     desired() {
       if (!encryption || router.mode === 'purged') return undefined
       const { here, subnets, encryptedRevision: revision } = paths
-      // Leave the device alone until this node is in sync with the cluster. The records on disk may be incomplete, so
-      // configuring it from them could remove working peers.
+      // Leave the WireGuard device alone until this node is in sync with the cluster. The node records restored from
+      // disk may be incomplete, and a peer list built from them could omit working peers.
       if (!here || !router.knowsPaths) return 'undecided'
       return follow({ own: [here, subnets], revision }, () => ({
         port: encryption.offer.port,

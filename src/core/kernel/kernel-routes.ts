@@ -149,8 +149,8 @@ export class KernelRoutes {
         this.#fib.dropOwned(change.key)
         return
       case 'exists':
-        // The key is taken. Request a dump to find out whether another program's route holds it, or our cache was out
-        // of date.
+        // A route with this prefix and metric already exists. Request a dump to find out whether it is another
+        // program's, or our cache was out of date.
         this.#failures.set(key, { key: change.key, outcome: 'alien', error, target })
         this.#blockedTries.set(key, {
           key: change.key,
@@ -274,7 +274,7 @@ export function reconcileRoute(
   const changes: RouteChange[] = []
   if (owned && !(wanted && isSameRouteTarget(owned.target, wanted.target))) {
     if (options.removals === 'held') return []
-    // Removals first: the kernel refuses a second route with the same key.
+    // Remove the old route first, because the kernel refuses a second route with the same prefix and metric.
     changes.push(...removals(owned))
   } else if (owned) {
     return []

@@ -29,7 +29,7 @@ export class HostInterfaces {
   readonly #byName = new Map<string, Link>()
   /** Indexed by address and then by interface, since several interfaces may have the same address. */
   readonly #addresses = new PrefixTrie<Map<number, HostAddress>>()
-  /** By interface, then by address. */
+  /** The host's addresses, indexed by interface and then by address. */
   readonly #byLink = new Map<number, Map<string, HostAddress>>()
   /** The cached result of `addresses()`, against which every route is checked. Reset to undefined after a change. */
   #listed: readonly HostAddress[] | undefined

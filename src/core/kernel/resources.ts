@@ -123,8 +123,8 @@ export interface TunnelState {
   readonly port: number
   readonly mtu: number
   /**
-   * This host's container gateway addresses, to be assigned to the tunnel device too. Masquerading then picks them as
-   * source addresses. Other hosts would drop any source outside this node's subnets.
+   * This host's addresses on the container bridge, which are assigned to the tunnel device too, so that masquerading
+   * picks them as source addresses. Other hosts drop tunnelled packets whose source is outside this node's subnets.
    */
   readonly gateways: readonly Address[]
   /** The addresses used for probing alternative paths. The kernel must never pick them as a source by itself. */
@@ -137,7 +137,7 @@ export interface WireguardState extends TunnelState {
 }
 
 export interface WireguardPeer {
-  /** In base64. */
+  /** The peer's WireGuard public key, in base64. */
   readonly publicKey: string
   readonly allowed: readonly Prefix[]
   /** The peer's endpoints, best first. Empty if the peer must initiate the connection. */

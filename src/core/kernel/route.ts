@@ -70,7 +70,7 @@ export type EncapsulationReason =
   | 'always'
   /** The other host's settings require the tunnel. */
   | 'always-there'
-  /** Packets do not pass without the tunnel. */
+  /** Packets sent directly to the other host do not get through. */
   | 'direct-silent'
   /** Both hosts offer WireGuard. */
   | 'encrypted'
@@ -127,7 +127,7 @@ export interface RouteResult {
   readonly outcome:
     | 'done'
     | 'exists'
-    /** There was no owned route with this key. */
+    /** The route to remove did not exist, or was not ours. */
     | 'absent'
     | 'not-on-link'
     /** CAP_NET_ADMIN is missing. */
@@ -235,7 +235,7 @@ export interface BridgeNeighbourScan {
 
 /** The bridge's proxy ARP and proxy NDP settings, for addresses that are routed through this host. */
 export interface NeighbourProxyConfig {
-  /** Answer ARP for everything that is routed over another link. */
+  /** If true, the bridge answers ARP requests for every address that this host routes through another interface. */
   readonly arp: boolean
   /** The IPv6 addresses to proxy, in ascending order. */
   readonly neighbours: readonly Address[]

@@ -82,7 +82,8 @@ export class PersistedListCache {
     if (this.#writing) return
     let next: { node: NodeId; at: Millis } | undefined
     for (const [node, dueAt] of this.#dueAt) {
-      // This node's own lists skip the rate limit, because they may hold services that no other node knows.
+      // Store this node's own lists regardless of the rate limit on disk writes, because they may describe services
+      // that no other node knows.
       const at = node === config.self ? dueAt : Math.max(dueAt, this.#restsUntil)
       if (!next || at < next.at) next = { node, at }
     }

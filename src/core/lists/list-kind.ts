@@ -23,7 +23,7 @@ export interface ReplicatedListDefinition extends LegacyListField {
 
 export interface LegacyListText {
   readonly text: string
-  /** The number of items that did not fit. The feature decides what an item is. */
+  /** The number of items that did not fit into `text`. Each feature defines what counts as one item of its list. */
   readonly leftOut: number
 }
 

@@ -59,8 +59,8 @@ interface Follower {
  */
 const batchSize = 131_072
 /**
- * After startup, fetching pages waits until the routes are installed. The wait is limited, in case a route cannot be
- * written.
+ * After startup, other nodes' container lists are fetched only once the routes are installed. The wait is limited, in
+ * case a route cannot be written.
  */
 const routesFirst = { withinMs: 3_000, everyMs: 10 }
 /**
@@ -68,7 +68,10 @@ const routesFirst = { withinMs: 3_000, everyMs: 10 }
  * before any peer received the list.
  */
 const awaitedMs = 5_000
-/** How long to wait for a list's pages. After that, the possibly truncated copy in the node's record is used. */
+/**
+ * How long to wait for a node's container list to be fetched from peers. After that, the possibly truncated copy that
+ * its record embeds for older agents is used.
+ */
 const textAfterMs = 1_000
 const reportedAfterMs = 30_000
 
@@ -83,9 +86,9 @@ export class ListReplicator {
   readonly #cache: PersistedListCache
   readonly #followers: Follower[] = []
   readonly #timer: Timer
-  /** When this node began to fetch pages. */
+  /** When this node began to fetch other nodes' container lists. */
   #startedAt: Millis | undefined
-  /** Tracks the lists that were still missing when the initial exchange of records finished. */
+  /** Tracks the container lists that had yet to be fetched when this node finished its initial exchange of records. */
   #joining: { readonly at: Millis; progressAt: Millis; awaited: ListAwaitingFetch[] } | undefined
   #isInSync = false
 
@@ -174,7 +177,7 @@ export class ListReplicator {
 
   readonly seal: ListPublisher['seal'] = (record) => this.#own.seal(record)
 
-  /** Drops the stored lists that are outdated, or whose records were not restored. */
+  /** Drops the container lists on disk that are outdated, or whose node's record was not restored at startup. */
   start(): void {
     for (const node of [...this.#replicas.nodes])
       if (!this.#deps.records.record(node)) this.#replicas.review(node)

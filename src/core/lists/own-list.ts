@@ -58,7 +58,10 @@ export class PublishedList {
    * has no older agents.
    */
   leftOutOfText = 0
-  /** Set by a feature for which an empty list is meaningful. Otherwise empty lists are omitted from the record. */
+  /**
+   * If true, the list appears in this node's record even when it is empty. A feature sets this if other nodes must tell
+   * an empty list from a missing one.
+   */
   isShownEmpty = false
 
   /** `stored` is the previous run's list, which is used until the feature calls `set`. */
@@ -118,7 +121,7 @@ export class PublishedList {
     return change
   }
 
-  /** Requests a new record if the list has unpublished changes. */
+  /** If the list has unpublished changes, schedules the publication of a new version of this node's record. */
   publish(urgency: ListChangeUrgency): void {
     if (this.isPending) this.#changed(urgency)
   }

@@ -38,7 +38,7 @@ export class ListPublisher {
   readonly #context: Context
   readonly #deps: ListPublisherDeps
   readonly #timer: Timer
-  /** The lists, most important first. */
+  /** The container lists that this node publishes, most important first. */
   readonly #lists: PublishedList[] = []
   /** The nodes that run an older agent, which cannot fetch lists in pages. */
   readonly #older = new Set<NodeId>()

@@ -26,7 +26,7 @@ const spacingMsMin = 200
  * are slowest at `most`. The gossip rate limit is somewhat higher.
  */
 const load = { calm: 25, most: 50 }
-/** The load is an exponentially weighted average with this time constant. */
+/** The time constant of the exponentially weighted average that measures the cluster-wide rate of list changes. */
 const averageMs = 2_000
 /** The size that counts as one record in rate limits. Larger records cost proportionally more. */
 const bytesPerRecord = 6_000
@@ -62,7 +62,10 @@ export class ListPublishRateLimiter {
     this.#rng = rng
   }
 
-  /** Called for each record of another node in which only lists have changed. */
+  /**
+   * Accounts for another node's record in the rate limits. Called for each record in which only the container lists
+   * have changed.
+   */
   received(node: NodeId, cost: number, now: Millis): void {
     const origin = this.#origins.get(node) ?? {
       bucket: new TokenBucket(allowance),

@@ -41,8 +41,8 @@ const fetchedRate = { burst: 8 * 2 ** 20, perMinute: 8 * 2 ** 20 }
  */
 const appliedRate = { burst: 16 * 2 ** 20, perMinute: 60 * 2 ** 20 }
 /**
- * In the rate limit, each change costs at least this fraction of the list's size, because even a change without effect
- * may require reading every page.
+ * For rate limiting, each change to a list is charged at least this fraction of the list's size. Even a change that has
+ * no effect may require reading the whole list.
  */
 const touchedShare = 1 / 16
 const draftsMax = 32
@@ -62,7 +62,7 @@ export interface ListAwaitingFetch {
   readonly since: Millis
   /** The peer that is most likely to have the pages. */
   source: NodeId | undefined
-  /** When to ask next. Infinite while a request is under way. */
+  /** When to request the list's pages from a peer next. Infinite while a request is in progress. */
   dueAt: Millis
   failures: number
   /** The number of replies for this list that were truncated. */
@@ -123,7 +123,10 @@ export class ListReplicas {
     return missing !== undefined && !this.isStandingIn(missing)
   }
 
-  /** True while the pages are missing, and the copy of the list that is embedded in the record is used instead. */
+  /**
+   * True while the list has yet to be fetched, and the copy that the node's record embeds for older agents is used in
+   * its place.
+   */
   isStandingIn({ node, name }: ListAwaitingFetch): boolean {
     return this.of(node).get(name)?.text !== undefined && this.#textOf(node, name) !== undefined
   }

@@ -36,7 +36,9 @@ import type { LivenessTracker, NodeOutage } from './liveness.ts'
 const postponeMs = 5_000
 /** Delay before evicting a node whose host was reinstalled, in case the failure reports about it are wrong. */
 const replacedMs = 5_000
-/** The minimum time that a node gets to refute its eviction, as a share of `tenureMs`. */
+/**
+ * The minimum time that a node gets to cancel its eviction by showing that it is alive, as a fraction of `tenureMs`.
+ */
 const refutationShareMin = 1 / 6
 /** How often to retry evictions that are due but blocked, for example because this node is in a minority partition. */
 const retryMs = 10_000
@@ -50,7 +52,7 @@ export interface EvictionTrackerDeps {
   readonly cache: RecordCache
 }
 
-/** An eviction that the evicted node may still refute. */
+/** An eviction that has not taken effect yet. The evicted node can still cancel it by showing that it is alive. */
 interface PendingEviction {
   readonly carried: EntryWithTtl
   readonly from: NodeId | undefined
@@ -87,7 +89,7 @@ export class EvictionTracker {
     if (!isInSync || !records.record(node)) return 0
     const { tenureMs } = config.timing
     const answerMs = tenureMs * refutationShareMin
-    // The host was reinstalled, so the old node cannot refute anything.
+    // The host was reinstalled, so its old node cannot return to contest the eviction. Use the minimum delay.
     if (this.#isReplaced(node)) return answerMs
     const missedAt = isNodeDown(liveness.of(node)) ? liveness.missed.get(node)?.since : undefined
     // Find out when contact with the node was lost. In a full mesh, that is when its connection closed. Larger clusters
@@ -303,7 +305,7 @@ export class EvictionTracker {
   #seemsDown(node: NodeId): boolean {
     const { records, liveness } = this.#deps
     if (!this.#context.isInSync || !records.record(node)) return true
-    // We can neither dial nor monitor this node, so trust the eviction and assume that the node is down.
+    // This node can neither dial nor monitor `node`, so trust the eviction and assume that `node` is down.
     if (!liveness.sites.canDial(node) && !liveness.watched.has(node)) return true
     return isNodeDown(liveness.of(node)) || liveness.misses(node)
   }

@@ -70,7 +70,7 @@ export class FailureReports {
     return touched
   }
 
-  /** The nodes about which there are reports. */
+  /** The nodes that some node has reported as down. */
   get subjects(): NodeId[] {
     return [...this.#about.keys()]
   }

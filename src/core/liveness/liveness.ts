@@ -67,7 +67,9 @@ export interface LivenessTrackerDeps {
   unreachable(node: NodeId): void
   /** Schedules a recomputation of the peers to connect to. */
   redrawIn(delayMs: Millis): void
-  /** Schedules a new record without the withdrawn failure reports. */
+  /**
+   * Schedules the publication of this node's record, so that other nodes learn that it has withdrawn failure reports.
+   */
   retractIn(delayMs: Millis): void
   reclaimSoon(): void
 }
@@ -248,7 +250,7 @@ export class LivenessTracker {
     if (this.#context.now - dueAt >= pauseMs) this.#watch.paused(this.#context.now)
   }
 
-  /** Called on CPU starvation. A handshake timeout may then be this process's own fault. */
+  /** Called when this process is starved of CPU. A handshake may then time out even though the peer is healthy. */
   starved(): void {
     this.#watch.starved(this.#context.now)
   }

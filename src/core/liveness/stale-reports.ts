@@ -53,8 +53,8 @@ export class StaleFailureReportTracker {
     const old = recordOfEntry(before)
     const record = recordOfEntry(after)
     const next = old && { ...old.version, seqno: old.version.seqno + 1 }
-    // Skip a record that came by gossip and directly follows the version that we had. Its failure reports are certainly
-    // recent.
+    // Skip a record that came by gossip and is the very next version after our copy. It was only just published, so its
+    // failure reports cannot be outdated.
     if (!record || (this.#context.isByGossip && isEqual(record.version, next))) return
     for (const { node, incarnation, state } of record.observed) {
       const isNewest = incarnation >= (this.#reported.get(node) ?? 0)

@@ -45,7 +45,7 @@ export interface RingFailureDetectorDeps {
   hasNextHop(node: NodeId): boolean
   /** True if the node is connected, but missed a heartbeat. */
   isOverdue(node: NodeId): boolean
-  /** Undefined if the node has no live record. */
+  /** Returns the node's current incarnation number, or undefined if it has no live record. */
   incarnationOf(node: NodeId): number | undefined
   /** Returns further nodes to probe, because other nodes report them as gone. */
   ending(): Iterable<NodeId>
@@ -91,7 +91,8 @@ const earlyProbeRate = { burst: 8, perMinute: 12 }
  */
 const restartMs = 1_000
 /**
- * The grace period for a node behind NAT, which cannot be dialled. It is long enough for that node to redial us once.
+ * How long a node behind NAT gets to connect before it is suspected. We cannot dial it, so this is long enough for it
+ * to redial us once.
  */
 const natGraceMs = dialBackoff.maxMs + 2_000
 const silentAgainMs = 100
@@ -181,7 +182,10 @@ export class RingFailureDetector {
     this.#hasReceivedNothing = false
   }
 
-  /** Called when any node has refuted reports about itself. */
+  /**
+   * Called when any node has refuted reports that it is down. Such false reports are a sign that the cluster is
+   * overloaded.
+   */
   refuted(now: Millis): void {
     const until = Math.max(now, this.#overloadedUntil) + reportDamping.eachMs
     this.#overloadedUntil = Math.min(until, now + reportDamping.hungTimeoutMs)
@@ -271,8 +275,8 @@ export class RingFailureDetector {
   }
 
   /**
-   * Returns the nodes to watch. A public node also watches the nodes behind NAT that lie between it and its public ring
-   * neighbours.
+   * Returns the nodes to monitor for failure. A public node (one not behind NAT) also monitors the nodes behind NAT
+   * that lie between it and its public neighbours on the ring of node ids.
    */
   #spanOf(stands: (node: NodeId) => boolean, reach?: number): Set<NodeId> {
     const { self, sites } = this.#deps
@@ -404,8 +408,9 @@ export class RingFailureDetector {
   }
 
   /**
-   * Delays the withdrawal of our failure report about `node`: returns true for `delayMs` after the first call. While a
-   * recovered node is still reported as down, the cluster ignores the failure reports that it wrote while cut off.
+   * Delays the withdrawal of our failure report about `node`, by returning true for `delayMs` after the first call. A
+   * node that was cut off may have wrongly reported others as down. The cluster ignores those reports for as long as
+   * that node is itself reported as down.
    */
   #isTooSoon(node: NodeId, now: Millis, delayMs: Millis): boolean {
     const at = this.#retractAt.get(node) ?? now + delayMs
@@ -420,8 +425,8 @@ export class RingFailureDetector {
   #backOffReporting(node: NodeId, now: Millis): void {
     const count = (this.#reportBackoffs.get(node)?.count ?? 0) + 1
     this.#reportBackoffs.set(node, { until: now + backoffMs(reportBackoff, count), count })
-    // Declare the node unreachable only after its second refutation. One refutation is normal for a node that has just
-    // recovered.
+    // Conclude that we alone cannot reach the node only after it has refuted our failure report twice. One refutation
+    // is normal for a node that has just recovered.
     if (count === 2) this.#deps.unreachable(node)
     const target = this.#targets.get(node)
     if (!target) return

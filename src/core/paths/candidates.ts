@@ -184,8 +184,8 @@ export function commonRelays(...hosts: readonly [UnderlayInfo, UnderlayInfo]): r
   )
   const [a = [], b = a] = lists
   const rank = (relay: NodeId) => a.indexOf(relay) + b.indexOf(relay)
-  // Break ties in favour of the higher id. Both hosts start out preferring the lower id, so a tie means that one host
-  // has found that relay faulty.
+  // Break ties in favour of the relay with the higher node id. Both hosts initially prefer the lower id, so a tie means
+  // that one host has found the lower-id relay faulty.
   return a
     .filter((relay) => b.includes(relay))
     .sort((x, y) => rank(x) - rank(y) || (x < y ? 1 : -1))

@@ -25,7 +25,7 @@ export interface OffLinkNextHop extends Partial<DetectedNat> {
   readonly lack?: NoTunnelReason
   readonly port?: number
   readonly silence?: ProbeFailureReason
-  /** The MTU of the underlay, if that is too small. */
+  /** The MTU of the network between the hosts, if it is too small for a tunnel. */
   readonly mtu?: number
 }
 
@@ -39,7 +39,7 @@ export type NoTunnelReason =
   | 'no-address'
   /** A tunnel would leave less than the address family's minimum MTU. */
   | 'mtu'
-  /** Nobody answers through the tunnel. */
+  /** Probes sent through the tunnel get no answer. */
   | 'silent'
   /** The tunnel cannot work, because one of the hosts is behind NAT. */
   | 'behind-nat'

@@ -16,8 +16,8 @@ export class MtuSearch {
   largest: number
   readonly #ceiling: number
   /**
-   * The confirmations still needed. A confirmation is a round in which `largest` is answered but a probe one byte
-   * larger is not.
+   * How many more rounds of probes must confirm the MTU. A round confirms it if a probe of size `largest` is answered,
+   * but a probe one byte larger is not.
    */
   #confirmations = 1
   #isFirst = true

@@ -43,8 +43,8 @@ export class PathTestSender {
   }
 
   /**
-   * Lifts the rate limit for the next dial. Called when one path has changed, because the same cause may have affected
-   * others.
+   * Lets the next path test dial the other agent regardless of the rate limit. Called when one path has changed,
+   * because the same cause may have affected others.
    */
   allowDial(): void {
     this.#mayDialAt = 0

@@ -26,7 +26,7 @@ export interface PathTestPlan {
 export interface PathTestDeps {
   readiness(test: PathTest): ProbeReadiness
   probe(test: PathTest, sizes: readonly number[]): void
-  /** Asks the other agent to join the next round. */
+  /** Asks the agent at the other end of the path to take part in the next round of probes. */
   ask(test: PathTest): PathTestRequestOutcome
 }
 
@@ -39,11 +39,13 @@ export type PathTestRequestOutcome = 'requested' | 'unconnected' | 'declined'
 const roundMs = 100
 const askAgainMs = 2 * roundMs
 /**
- * The pause between requests doubles up to this limit while the other agent is slow, because each request adds to its
- * load.
+ * The longest pause between requests for the other agent to join a test. The pause doubles while that agent is slow,
+ * because each request adds to its load.
  */
 const pauseMsMax = 1_600
-/** A healthy agent opens its tunnel firewall for a new candidate path within this time. */
+/**
+ * The time that a healthy agent needs, at most, to make its tunnel firewall accept packets over a new candidate path.
+ */
 const guardMs = 1_500
 /** How long a test waits for the other agent, or for this host's own kernel. */
 const progressTimeoutMs = 6_000

@@ -23,7 +23,7 @@ export class Path {
   subnet: Prefix | undefined
   /** The possible ways to reach the host, best first. */
   candidates: readonly PathCandidate[] = []
-  /** True if a better candidate has appeared, and no test of it is scheduled yet. */
+  /** True if a better way to reach the host has appeared, and no test of it is scheduled yet. */
   hasNewCandidate = false
   /** Why no tunnel to the host is possible, if that is so. */
   lack: NoTunnelReason | undefined
@@ -39,16 +39,19 @@ export class Path {
   lacksHandshake = false
   /** The address at which we last reached the peer, if it differs from the address in the peer's record. */
   dialledAt: Address | undefined
-  /** The reason to report if this path uses a tunnel. */
+  /** Why this path needs a tunnel, for display to the operator. Relevant only if it uses one. */
   wrapReason: EncapsulationReason = 'direct-silent'
   /**
    * True while no candidate path can be chosen, because the remote host's next hop or this host's uplink is still being
    * looked up.
    */
   isUndecided = true
-  /** The candidate that carries the traffic. */
+  /** The way of reaching the host that currently carries the traffic. */
   current: PathCandidate | undefined
-  /** The candidate under test. It carries only probes, between addresses that no container uses. */
+  /**
+   * The alternative way of reaching the host that is being tested. It carries only probes, between addresses that no
+   * container uses.
+   */
   trial: PathCandidate | undefined
   /**
    * The candidate path that was in use before `current`. The tunnel firewall keeps accepting its packets until the
@@ -61,8 +64,8 @@ export class Path {
    */
   isWidened = false
   /**
-   * True if both hosts have the same gateway address, because one of them lost its subnet to the other. Probes then use
-   * the subnets' network addresses instead of the gateways.
+   * True if both hosts have the same address on their container bridges, because one of them lost its subnet to the
+   * other. Probes normally travel between the bridge addresses, but then use the subnets' network addresses instead.
    */
   sharesGateway = false
   /** The MTU measured by probes, if it is lower than the candidate's MTU. */

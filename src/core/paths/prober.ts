@@ -25,8 +25,8 @@ import { PathTester, type PathTesterDeps } from './tester.ts'
 
 const testsMax = 32
 /**
- * Some tests start after a random delay of up to this much times the number of nodes, so that not all nodes dial a new
- * node at once.
+ * The maximum random delay of a staggered path test, per node in the cluster. The delay keeps all nodes from dialling a
+ * new node at once.
  */
 const spreadMs = 100
 

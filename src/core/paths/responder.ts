@@ -82,7 +82,8 @@ export class PathTestResponder {
    * itself once it has recovered.
    */
   #putOff(path: Path): 'unable' | undefined {
-    // Send no reply for a failed path. Replying `unable` would make the other agent reset the path to untested.
+    // If the path is known to have failed, do not reply. Replying `unable` would make the other agent forget the
+    // failure and mark the path as untested.
     if (path.isSilent) return undefined
     this.#tester.owed.add(path)
     this.#schedule.add(path, 'retry')
@@ -163,7 +164,8 @@ export class PathTestResponder {
         return test ? undefined : this.#tester.change(path, { trial: undefined })
       default:
         if (test?.id !== message.test) return
-        // An older agent cannot probe when both hosts have the same gateway address, so treat its reply as `unable`.
+        // If both hosts have the same bridge address, probes must use other addresses. An older agent does not support
+        // that, so treat its reply as `unable`.
         test.replied(
           path.sharesGateway && !message.sharesGateway ? 'unable' : step,
           this.#context.now,

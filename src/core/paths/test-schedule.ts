@@ -19,12 +19,12 @@ export type TrafficDirectionality = 'one-way' | 'both-ways'
 
 /** The test interval for a path with traffic. Even a path with replies is tested, because it may lose large packets. */
 const trafficMs = { 'one-way': 7_000, 'both-ways': 19_000 }
-/** How long an unanswered test counts as evidence that current traffic is being lost. */
+/** For this long after a path test got no answer, traffic on that path is suspected of being lost too. */
 const missedMs = 12_000
 const sampleMs = 4_000
 /**
- * During one incident, the path to a connected peer may be tested repeatedly. This is the minimum interval between
- * those tests.
+ * The minimum interval between repeated tests of the path to a connected peer, while a burst of path changes (an
+ * incident) keeps triggering them.
  */
 const restMs = 1_500
 const retryBackoff: Backoff = { minMs: 2_000, maxMs: 60_000 }

@@ -63,7 +63,7 @@ export class PathTester {
   readonly #unreached = new WeakSet<Path>()
   /** The paths whose next successful test must be reported to the other agent with a `works` message. */
   readonly owed = new WeakSet<Path>()
-  /** How many checks in a row have ended without a verdict. */
+  /** For each path, how many tests in a row have failed to show whether it works. */
   readonly #inconclusive = new WeakMap<Path, number>()
   #ids = 0
   /** For each path, how many probes failed to be sent from this host since its last test began, and the error. */
@@ -269,7 +269,8 @@ export class PathTester {
     this.fellSilent(path, result === 'differs' ? 'unrouted' : result)
     if (candidate.kind === 'wireguard') {
       this.change(path, { failures: path.failures + 1 })
-      // Do not try a relay after the first failure. A new handshake may be enough, and a relay sees the plaintext.
+      // Do not try a relay after the first failure. A new WireGuard handshake may repair the path, and is preferable
+      // because a relay can read the traffic.
       if (!wasSilent && result !== 'differs') return
     }
     if (result === 'differs') this.#improve(path, path.candidates)

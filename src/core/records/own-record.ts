@@ -55,7 +55,7 @@ export class OwnRecord {
   readonly #bootedAtMs: number
   readonly #announced = new Map<string, Prefix>()
   #incarnation = 0
-  /** The highest reserved incarnation. After a restart, the node continues above it. */
+  /** The highest incarnation number that is reserved on disk. After a restart, the node continues above it. */
   #incarnationsUntil = 0
   #seqno = 0
   #entry: Entry | undefined
@@ -71,8 +71,8 @@ export class OwnRecord {
   staged: readonly StagedSetting[] = []
   #uplink: Uplink = { ifindex: 0, name: '', nextHops: [] }
   /**
-   * The incarnation of this node's last refutation. A record with our id and an even higher incarnation proves that a
-   * clone is running.
+   * The incarnation that this node last published to override a record or eviction that it did not write. A record with
+   * our id and an even higher incarnation proves that another agent is using our identity.
    */
   #refutedWith = Number.POSITIVE_INFINITY
   #refuteAgainAt: Millis = 0

@@ -41,7 +41,7 @@ export interface RecordChange {
 }
 
 export interface MergeResult {
-  /** The entry is new or replaced an older one. */
+  /** True if the merged record or tombstone is its node's first, or replaced an older one. */
   readonly isNews: boolean
   readonly isFencing: boolean
   /** A different entry with the same version exists, so two agents use one identity. */
@@ -74,8 +74,8 @@ export class RecordMap {
   readonly #expiries = new Map<NodeId, Millis>()
   readonly #fences = new Map<string, FenceProof>()
   /**
-   * The records that exclude parts of a pool. They have their own index, because every search for a free subnet needs
-   * them.
+   * The records of nodes that ask others not to claim parts of a pool. They have their own index, because every search
+   * for a free subnet needs them.
    */
   readonly #excluding = new Map<NodeId, NodeRecord>()
   readonly #digest = new Digest()

@@ -118,7 +118,7 @@ export interface PublicKeyWithProof {
 
 export interface AdvertisedWireguard extends PublicKeyWithProof {
   readonly port: number
-  /** The host exchanges no plaintext. */
+  /** True if the host requires encryption, and so exchanges no plaintext container traffic with other hosts. */
   readonly isRequired: boolean
   /** True if the host forwards packets between hosts behind NAT. */
   readonly isRelay: boolean
@@ -199,13 +199,16 @@ export interface NodeRecord {
   readonly copies?: readonly Address[]
   /** The tunnel endpoint through which hosts behind routers reach this host. Absent if there is none. */
   readonly tunnel?: AdvertisedTunnel
-  /** Absent in records of agents that do not test paths. */
+  /** What other nodes need to probe their paths to this host. Absent in records of agents that do not test paths. */
   readonly paths?: AdvertisedPathInfo
-  /** Present only if the host is behind NAT. */
+  /** The host's external address and its group of directly reachable hosts. Present only if the host is behind NAT. */
   readonly nat?: NatLocation
-  /** Absent if the host does not encrypt. */
+  /** The host's WireGuard key and settings. Absent if the host does not encrypt. */
   readonly wireguard?: AdvertisedWireguard
-  /** Absent without a cluster key, and in records of agents that cannot rotate it. */
+  /**
+   * Proofs of which cluster keys the node has. Absent without a cluster key, and in records of agents that cannot
+   * rotate it.
+   */
   readonly keys?: ClusterKeyPossessionProofs
   /** The settings that are waiting for other nodes before they take full effect, if any. */
   readonly staged?: readonly StagedSetting[]
@@ -250,7 +253,7 @@ export interface Entry<B extends EntryBody = EntryBody> {
   readonly hash: string
 }
 
-/** The fields of a record that describe its host's place in the underlay. */
+/** The fields of a record that describe how to reach its host: addresses, NAT state and tunnel settings. */
 export type UnderlayInfo = Pick<
   NodeRecord,
   'origin' | 'nextHops' | 'tunnel' | 'paths' | 'nat' | 'wireguard'
@@ -362,7 +365,8 @@ export type EntrySigner = <B extends EntryBody>(body: B) => Entry<B>
 export const recordLimits = {
   envelopeBytes: 40_960,
   /**
-   * The size limit of a signed record. It is below `envelopeBytes`, because a tombstone embeds the node's last record.
+   * The size limit of a signed record. A tombstone embeds the node's last record and must fit in `envelopeBytes`, so
+   * this limit is lower.
    */
   recordBytes: 36_864,
   nameLength: 64,

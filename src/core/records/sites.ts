@@ -102,8 +102,8 @@ export class NatSites {
   }
 
   /**
-   * True if a dial is worth trying. This is weaker than `canDial`, because hosts learn that they share a NAT site only
-   * by connecting.
+   * True if `from` might be able to dial `node`. More permissive than `canDial`, because two hosts learn that they are
+   * behind the same NAT only by trying to connect.
    */
   mayDial(node: NodeId, from = this.#self): boolean {
     return !this.isHidden(node) || !this.#areApart(node, from)
@@ -127,8 +127,8 @@ export class NatSites {
   }
 
   /**
-   * Returns the network locations of both nodes. If they are at the same site but `node` still has an outdated site
-   * number, that number is corrected.
+   * Returns the addresses and NAT state of both nodes. Hosts behind one NAT share a site number, which can change. If
+   * `node` still has an earlier number of the same site as `from`, the result has the current number.
    */
   #places(...nodes: readonly [node: NodeId, from: NodeId]): [Place, Place] {
     const [there = unknown, here = unknown] = nodes.map((node) => this.#records.record(node))

@@ -73,7 +73,10 @@ export class Context {
   #effects: Effect[] = []
   #afterwards: Effect[] = []
 
-  /** `problems` is write-only through this class, so that no component can base a decision on a reported problem. */
+  /**
+   * `problems` collects the problems to show to the operator. This class offers no way to read it, so that no component
+   * can base a decision on a reported problem.
+   */
   constructor(config: CoreConfig, rng: Rng, now: Millis, problems: ProblemsByTopic) {
     this.#problems = problems
     this.config = config

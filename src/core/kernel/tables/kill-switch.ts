@@ -134,7 +134,8 @@ const unclaimedRules = (bridge: string): string[] => [
   'ct status dnat ct direction reply return',
   ...families.flatMap((v) => {
     const to = `${nftFamilyKeyword[v]} daddr @pools${v} ${nftFamilyKeyword[v]} daddr != @aliens${v} ${nftFamilyKeyword[v]} daddr != @hosts${v}`
-    // Also match on the bridge, because a new subnet reaches the `sources` set only after a delay.
+    // Also match packets that arrive from the container bridge. This covers containers in a new subnet, which is added
+    // to the nftables set `sources` only after a delay.
     const senders = [
       `${nftFamilyKeyword[v]} saddr @sources${v}`,
       ...(bridge === '' ? [] : [`iifname "${bridge}"`]),

@@ -36,7 +36,10 @@ export interface NftTableContents extends NftTableObjects {
 export interface NftTableObjects {
   readonly sets: readonly {
     readonly name: string
-    /** Such as `type ipv4_addr`. A map's type and elements have the form `key : value`. */
+    /**
+     * The set's nftables type declaration, such as `type ipv4_addr`. A map's type and elements have the form `key :
+     * value`.
+     */
     readonly type: string
     readonly elements: readonly string[]
   }[]

@@ -39,7 +39,7 @@ export const traceStep = (
 export interface TraceHop {
   readonly direction: 'there' | 'back'
   readonly name: string
-  /** Why this host did not answer, or empty. */
+  /** Why this host did not answer the request to trace the packet. Empty if it did. */
   readonly unanswered: string
   readonly steps: readonly Omit<TraceStep, 'code'>[]
 }

@@ -20,7 +20,10 @@ import { type ExternalAddress, type NatDetectorDeps, NatSiteIdChooser } from './
  * cannot reach it time to say so.
  */
 const openAfterMs = 60_000
-/** How long a new node waits for a dial-back result before it infers its NAT status from other nodes' records. */
+/**
+ * How long a new node waits for a peer to test whether it can be dialled. After that, it infers from other nodes'
+ * records whether it is behind NAT.
+ */
 const verdictMs = 3_000
 /** Delay that batches record changes, because inferring the NAT status reads all records. */
 const burstMs = 100
@@ -75,7 +78,8 @@ export class NatDetector {
   handle(peer: NodeId, { dialled, outside }: Extract<SyncMessage, { type: 'nat' }>): void {
     const { peers, own, isOnNetwork } = this.#deps
     const at = peers.ipOf(peer)
-    // Ignore the result if the peer dialled an outdated address, or reports NAT although it is on our LAN.
+    // Ignore the peer's attempt to dial us back if it used an outdated address. Also ignore a peer on our own LAN that
+    // says that we are behind NAT.
     if (!at || dialled !== own.addresses[0] || (outside && isOnNetwork(at))) return
     if (outside && this.#isOwn(outside)) return
     const isNews = !this.#sightings.has(peer) || !isEqual(this.#sightings.get(peer), outside)

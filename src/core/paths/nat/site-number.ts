@@ -23,18 +23,18 @@ import type { DialBackProberDeps } from './dial-backs.ts'
 export interface NatDetectorDeps extends DialBackProberDeps {
   readonly liveness: LivenessTracker
   isOwnAddress(address: Address): boolean
-  /** Called when `own.nat` has changed. */
+  /** Called when this host's NAT state (`own.nat`) has changed. */
   moved(): void
 }
 
 export type ExternalAddress = Omit<NatLocation, 'site' | 'former'>
 
-/** How long the live hosts of a site get to adopt a new site number. */
+/** How long the live hosts behind one NAT (a site) get to adopt the new number that identifies their site. */
 const followMs = 10_000
 const abandonedNumbersMax = 16
 /**
- * The range of the numbers that identify NAT sites. New numbers start high to leave room below, because hosts that
- * split off from a site take a lower number.
+ * The range of site numbers, which identify groups of hosts behind NAT that reach each other directly. Hosts that split
+ * off from a group take a lower number, so new numbers start high to leave room.
  */
 const numbers = { min: 2 ** 30, max: 2 ** 52, count: 2 ** 31, step: 2 ** 16 }
 
@@ -45,8 +45,8 @@ export class NatSiteIdChooser {
   /** The NAT site numbers that this host has stopped using since `#keepFormer` last ran. */
   #abandonedNumbers: number[] = []
   /**
-   * Limits how often this host splits off from its NAT site. Two hosts that cannot reach each other, but both reach a
-   * third, would otherwise split and merge forever.
+   * Limits how often this host splits off from its site (its group of hosts behind one NAT). Two hosts that cannot
+   * reach each other, but both reach a third, would otherwise split and merge forever.
    */
   readonly #splits = new TokenBucket({ burst: 3, perMinute: 1 })
 
@@ -76,8 +76,9 @@ export class NatSiteIdChooser {
   }
 
   /**
-   * Takes a new site number if the other node has ours but is behind a different NAT. This is detected from its record
-   * rather than from a failed dial, because hosts with the same private address never dial each other.
+   * Takes a new site number if the other node has the same number but is behind a different NAT. Only hosts that reach
+   * each other directly may share a number. The check uses the node's record rather than a failed dial, because hosts
+   * with the same private address never dial each other.
    */
   met(there: NodeRecord): void {
     const { own } = this.#deps
@@ -89,8 +90,9 @@ export class NatSiteIdChooser {
   }
 
   /**
-   * Splits the site, because `node` has our site number but cannot be reached. This host picks a lower number, and the
-   * hosts that reach it directly will adopt that number.
+   * Called when `node` is unreachable although it has our site number, which identifies hosts behind NAT that reach
+   * each other directly. Splits the group: this host picks a lower number, and the hosts that do reach it will adopt
+   * that number.
    */
   split(node: NodeId): void {
     const { own, records } = this.#deps
@@ -111,8 +113,9 @@ export class NatSiteIdChooser {
   }
 
   /**
-   * Remembers the numbers that this NAT site used before. A dead neighbour's record still has an old number, and must
-   * still be recognized as part of this site. Numbers that a live node uses are skipped.
+   * Remembers the numbers that previously identified this host's site (its group of hosts behind one NAT). A dead
+   * neighbour's record still has an old number, and must still be recognized as part of this site. Numbers that a live
+   * node uses are skipped.
    */
   #keepFormer(): void {
     const { own, records, liveness } = this.#deps

@@ -115,8 +115,8 @@ interface GatewayEvaluation {
   readonly gateways: readonly NodeGateway[]
   readonly admitted: HashedNftSet
   /**
-   * True if the IP blocks give a different verdict for some host's gateway (its bridge address) than for the host's own
-   * address. The host's address is what counts, so gateways then need a separate rule.
+   * True if the policy's IP blocks treat some host's bridge (gateway) address differently from its main address. The
+   * verdict for the main address must apply to both, so bridge addresses then need a separate rule.
    */
   readonly isAnyWrong: boolean
 }

@@ -285,8 +285,8 @@ interface Route {
   readonly port: string
   readonly prefix: Prefix
   /**
-   * The cluster pools that lie inside the routed prefix. The container may not send from them, or it could impersonate
-   * other containers.
+   * The cluster's address pools that lie inside the routed prefix. The container may not use source addresses in these
+   * pools, or it could impersonate other containers.
    */
   readonly pools: readonly Prefix[]
 }

@@ -31,7 +31,7 @@ export interface ContainerIsolation {
   readonly routes?: readonly Prefix[]
   /** The first error in the container's labels. */
   readonly mistake?: string
-  /** The keys of labels inherited from the image, which grant no access. */
+  /** The keys of labels that are ignored because they come from the container's image, which may not grant access. */
   readonly ignored?: readonly string[]
 }
 

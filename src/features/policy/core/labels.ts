@@ -31,7 +31,10 @@ export interface LabelError {
   readonly mistake: string
 }
 
-/** The most entries per label. Each entry becomes a rule, and rules are evaluated sequentially. */
+/**
+ * The maximum number of entries in one label. It is limited because each entry becomes a firewall rule, and rules are
+ * evaluated sequentially.
+ */
 const entriesMax = 256
 
 export function parseLabels(labels: readonly Label[]): PolicyLabels | LabelError {

@@ -19,8 +19,8 @@ import { legacyProjectMembersField } from './fields.ts'
 import { legacyMemberLineMarker } from './member-list.ts'
 
 /**
- * The maximum number of base addresses on the first line: one per family, plus four for subnets that the node used to
- * own.
+ * The legacy format encodes addresses as offsets from a base address per subnet. This limits the number of base
+ * addresses: one per family, plus four for subnets that the node used to own.
  */
 const basesMax = 6
 /** Limits the work that a malicious list can cause. No legitimate word is longer. */

@@ -38,7 +38,7 @@ export interface SelectorRequirement {
 
 export interface NetworkPolicy {
   readonly pods: Selector
-  /** Undefined if the policy does not cover the direction. */
+  /** The policy's ingress rules. This field and `egress` are undefined if the policy does not cover that direction. */
   readonly ingress: readonly PolicyRule[] | undefined
   readonly egress: readonly PolicyRule[] | undefined
 }
@@ -50,7 +50,7 @@ export interface PolicyRule {
 
 export interface PodSelection {
   readonly kind: 'pods'
-  /** One namespace, or a selector. */
+  /** The name of a single namespace, or a label selector for namespaces. */
   readonly namespaces: string | Selector
   readonly pods: Selector
 }

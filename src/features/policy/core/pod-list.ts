@@ -34,7 +34,7 @@ const propagationMs = 100
 
 interface Line {
   readonly text: string
-  /** When the API server started to agree with this line. */
+  /** When the Kubernetes API server caught up, and began to show the same Pod for this address as we publish. */
   readonly agreedAt?: Millis
   /** When the line was first published. */
   sentAt?: Millis | undefined
@@ -48,7 +48,7 @@ export class PodAddressPublisher {
   readonly #index: PodIndex
   readonly #list: PublishedList
   readonly #expiry: Timer
-  /** This node's lines, by address. */
+  /** The lines of the Pod list that this node publishes, by address. */
   #own = new Map<string, Line>()
   readonly #lists = new Map<NodeId, PagedList>()
   /** For each other node, the valid pairs of address and Pod in its published list. */
@@ -157,7 +157,8 @@ export class PodAddressPublisher {
         endsAt = Math.max(endsAt ?? 0, agreedAt + lingerMs)
       }
     }
-    // Set the timer for the lingering line that expires last, so that a single update removes them all.
+    // Entries stay published for a while after the API server has caught up. Set the timer for the last of them to
+    // expire, so that a single update removes them all.
     this.#expiry.dueAt(endsAt ?? Number.POSITIVE_INFINITY)
     this.#list.set([...needed, ...lingering])
     this.#list.publish(urgency)

@@ -150,8 +150,8 @@ export class PodPolicySource implements PolicySource {
   }
 
   /**
-   * Returns the "unknown" identity for a Pod's lease. A Pod's identity depends on its labels, which the lease does not
-   * store.
+   * For a Pod's lease, returns a placeholder policy identity that equals no container's. The real identity depends on
+   * the Pod's labels, which the lease does not store.
    */
   identityOf(lease: Lease): string | undefined {
     return podKeyOf(lease) && unknownContainerIdentity

@@ -80,7 +80,10 @@ export interface PolicySource extends Pick<FeaturePart, 'touched'> {
   changed(change: RecordChange): boolean
   /** Takes the full list of local containers, and returns the isolation of each. */
   classify(containers: readonly LeasesOfContainer[]): ContainerIsolation[]
-  /** Derives a container's identity from its lease alone, which may come from an earlier run. */
+  /**
+   * Derives a container's policy identity, a key shared by containers that all policies treat alike. Uses only the
+   * lease, which may come from an earlier run.
+   */
   identityOf(lease: Lease): ContainerIsolation['identity']
   /** Brings the addresses in `groups` up to date. */
   fill(): void
@@ -203,7 +206,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
     return this.#links !== undefined && this.#mayEnforce && !this.written && !this.obstacle
   }
 
-  /** The other hosts' gateways. The array keeps its identity until its contents change. */
+  /** The other hosts' addresses on their container bridges. The same array is returned until its contents change. */
   get gateways(): readonly NodeGateway[] {
     const { all, isStale } = this.#gateways
     const fresh = isStale ? gatewaysOfOtherNodes(this.#base, this.#context.config.self) : all

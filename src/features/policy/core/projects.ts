@@ -55,7 +55,9 @@ class Projects implements PolicySource {
   readonly #collisions: NameCollisionDetector
   readonly #earlier = new LegacyAgentHosts()
   readonly #list: PublishedList
-  /** The results of the last classification. A container is classified again only if its leases have changed. */
+  /**
+   * Each container's isolation policy, as last computed. It is recomputed only if the container's leases have changed.
+   */
   readonly #classified = new Map<LeasesOfContainer, Classified>()
   #containers: readonly LeasesOfContainer[] | undefined
   #areEarlierHostsChanged = false

@@ -26,7 +26,7 @@ interface Holder {
 /** How long other hosts may need to learn that an address was released. */
 const spreadMs = { fullMesh: 2_000, large: 10_000 }
 const recheckMs = 250
-/** An identity that never equals any container's. */
+/** A placeholder for a container whose policy identity is unknown. It differs from every real identity. */
 export const unknownContainerIdentity = '?'
 
 export class AddressReuseGuard {

@@ -33,8 +33,8 @@ type ServiceEffect =
 
 export interface ConntrackCleanupRequest {
   /**
-   * A counter that increases when the rules start to cover new addresses. Existing flows to those addresses bypass NAT,
-   * and must be removed.
+   * A counter that increases when the service NAT rules start to cover new addresses. Flows that began earlier bypass
+   * those rules, so their conntrack entries must be removed.
    */
   readonly coverage: number
   /**
@@ -58,8 +58,8 @@ export class ServiceEffectEmitter {
 
   followContainers(containers: readonly LocalServiceContainer[]): void {
     const { isPending, written } = this.#ruleset
-    // Postpone TCP readiness checks until the nftables rules are written. One rule drops the final ACK of each check,
-    // and without it applications would see the connections.
+    // Postpone TCP readiness checks until the nftables rules are written. One rule hides the checks from applications,
+    // by dropping the final ACK of each TCP handshake.
     const checks = (isPending ? [] : containers)
       .filter(({ labels }) => labels.check > 0)
       .flatMap(({ leases, labels }) =>

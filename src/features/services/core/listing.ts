@@ -21,8 +21,8 @@ export interface ServiceListing {
   /** When this listing expires, or 0 while the service has containers on the node. */
   readonly until: number
   /**
-   * A cutoff time set by `starling services --forget`. All nodes ignore this service's container-less listings that
-   * expire by this time.
+   * A cutoff time set by `starling services --forget`. A node that no longer has containers of this service keeps
+   * publishing it until an expiry time (`until`). All nodes ignore such listings if they expire by the cutoff.
    */
   readonly forgets: number
 }

@@ -49,9 +49,12 @@ export class LocalServicePublisher {
   readonly #context: Context
   readonly #deps: LocalServicePublisherDeps
   readonly #listings: Map<string, ServiceListing>
-  /** The services that the next update must review. */
+  /** The services whose published state the next update must recompute. */
   readonly #stale = new Set<string>()
-  /** The services with LAN addresses. Every update reviews them, because they depend on the state of the LAN. */
+  /**
+   * The services with LAN addresses. Every update recomputes what is published for them, because that depends on the
+   * state of the LAN.
+   */
   readonly #onLan = new Set<string>()
   readonly #problems = new Map<string, readonly Problem[]>()
   #containers: readonly LocalServiceContainer[] = []
@@ -211,8 +214,8 @@ export class LocalServicePublisher {
     const isServed = directory.get(service)?.listings.some(([, each]) => each.containers.length > 0)
     const isOver = until <= now || until <= directory.forgetsOf(service)
     const isInGrace = this.#isInGrace(until)
-    // Drop the listing once it has expired. If the service still runs on other nodes, drop it as soon as the grace
-    // period ends, since those nodes keep its address.
+    // Stop publishing this service, which has no local containers, once its listing has expired. If it still runs on
+    // other nodes, stop as soon as the grace period for restarts ends, since those nodes keep its address.
     if (isOver || (isServed && !isInGrace)) return undefined
     return { ...old, containers: [], lan: [], requests: isInGrace ? old.requests : [], until }
   }

@@ -21,7 +21,7 @@ export interface ConntrackFlow {
 
 type FamilyFlow = ConntrackFlow & { readonly family: Family }
 
-/** TCP and SCTP. */
+/** The IP protocol numbers of TCP and SCTP. */
 const connectionProtocols = [6, 132]
 
 /**

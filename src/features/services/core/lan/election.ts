@@ -24,7 +24,7 @@ export interface LanAddressCandidacy {
   /** This host's own IP address on that LAN. `mac` is its MAC address there. */
   readonly host: Address
   readonly mac: string
-  /** How many other hosts would take the address before this one. */
+  /** How many other hosts are ahead of this host in line to take the address. */
   readonly rank: number
   readonly rivals: readonly RivalLanAddressCandidate[]
   /** True if another node could serve more of the services that share the address, and should take it over. */
@@ -122,7 +122,7 @@ export class LanAddressElection {
   #burstProbes = 0
   #conflictSince: Millis | undefined
   #isCalled = false
-  /** When the address was last known to have a holder. */
+  /** When some host was last known to hold the address. */
   #heldAt: Millis = never
   #cutOffAt: Millis
   #renewedAt: Millis
@@ -205,7 +205,8 @@ export class LanAddressElection {
     const stranger = this.#foreignMachines.among(claims, candidacy, now)
     if (stranger) this.#foreignMachines.heard(stranger, now)
     const isBarred = !candidacy.mayTake || this.#foreignMachines.hasOne(now)
-    // Restart the silence timer for as long as this host is barred from taking the address.
+    // An address is taken only after probes have gone unanswered for a while. Keep restarting that wait while this host
+    // is barred from taking it.
     if (isBarred) this.#silentSince = now
     if (claims.length > 0) this.#silentSince = undefined
     if (claims.length > 0 || isBarred) this.#burstProbes = 0

@@ -23,7 +23,10 @@ interface Nodes {
  * NAS or a router to reboot.
  */
 const rememberedMs = 300_000
-/** A machine counts as silent after this time, which is longer than the interval between probes. */
+/**
+ * A machine outside the cluster counts as silent once it has not answered for this long. This is longer than the
+ * interval between probes.
+ */
 const silentMs = 6_000
 /** Delay before an unknown machine is reported, because it may be a node whose record has not arrived yet. */
 const unreportedMs = 2_000

@@ -78,7 +78,10 @@ export class LanAddressRequestIndex {
     return isHostGone(this.#base.liveness.of(node)) || this.#isDownFor(node, lanAddressLifetimeMs)
   }
 
-  /** False once the node has been down for so long that its services' requests lose their priority. */
+  /**
+   * True while the node's requests for LAN addresses keep their priority over newer requests. They lose it once the
+   * node has been down for too long.
+   */
   keepsPlace(node: NodeId): boolean {
     return !this.#isDownFor(node, 1_000 * emptyServiceGraceSeconds)
   }
