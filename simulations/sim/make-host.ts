@@ -49,7 +49,7 @@ const port = 7946
 const settings = { dns: true, isolate: 'off' } as never
 const on = features.filter((feature) => feature.isOn?.(settings))
 const parts = (await Promise.all(on.flatMap((feature) => feature.part?.(settings) ?? []))).map(
-  ({ createPart }) => createPart,
+  ({ createFeatureCore }) => createFeatureCore,
 )
 
 /**

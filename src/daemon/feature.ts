@@ -24,7 +24,7 @@ export interface DaemonFeature<FeatureFields extends SettingFields = Record<neve
   /** Loads the feature's decision logic, which runs in the core. */
   part?(
     config: SettingValuesOf<FeatureFields>,
-  ): Promise<{ readonly createPart: FeaturePartFactory }>
+  ): Promise<{ readonly createFeatureCore: FeaturePartFactory }>
   /** Loads the feature's I/O code. */
   agent?(): Promise<AgentHooks<FeatureFields>>
   /**
@@ -51,7 +51,7 @@ export async function loadFeatures(
   const off = features.filter((feature) => !on.includes(feature))
   const parts = await Promise.all(on.flatMap((feature) => feature.part?.(config) ?? []))
   return {
-    parts: parts.map(({ createPart }) => createPart),
+    parts: parts.map(({ createFeatureCore }) => createFeatureCore),
     offChecks: off.flatMap(({ checkWhileOff }) => checkWhileOff ?? []),
     hooks: await Promise.all(on.flatMap((feature) => feature.agent?.() ?? [])),
     apis: await Promise.all(features.flatMap((feature) => feature.api?.() ?? [])),

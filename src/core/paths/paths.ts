@@ -13,7 +13,7 @@ import { containsAddress, hostPrefix, outermostPrefixes, type Prefix } from '../
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { HostInterfaces } from '../kernel/networks.ts'
 import type { Link, RouteTarget } from '../kernel/route.ts'
-import type { TunnelGuardState } from '../kernel/tables/guard.ts'
+import type { TunnelGuardRuleInputs } from '../kernel/tables/guard.ts'
 import type { ConnectedPeers } from '../records/peers.ts'
 import {
   hasSameUnderlay,
@@ -174,7 +174,7 @@ export class PathTable {
   }
 
   /** The endpoints that may send into the tunnel, each with its host's prefixes. */
-  get senders(): TunnelGuardState['senders'] {
+  get senders(): TunnelGuardRuleInputs['senders'] {
     const admitted = [...this.#tunnelled].flatMap((path) =>
       admittedBy(path).map((far) => ({ far, prefixes: [...path.prefixes.values()] })),
     )

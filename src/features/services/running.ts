@@ -80,7 +80,7 @@ export async function startServiceAdapters(context: DaemonContext): Promise<Runn
   })
   deliver({
     type: 'services-loaded',
-    createPart: servicesPartFactory({ ...facts, isolates: view.isolate !== undefined }),
+    createFeatureCore: servicesPartFactory({ ...facts, isolates: view.isolate !== undefined }),
   })
   const routine = runRepeatedly(clock, async () => {
     void sweep()

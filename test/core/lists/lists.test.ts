@@ -23,7 +23,7 @@ interface Feature {
 
 const features = new Map<NodeId, Feature>()
 
-const createPart: FeaturePartFactory = ({ config }, { lists }) => {
+const createFeatureCore: FeaturePartFactory = ({ config }, { lists }) => {
   const feature: Feature = { lists, known: new Map(), sizes: [] }
   features.set(config.self, feature)
   lists.own(kind)
@@ -44,7 +44,11 @@ function chain(
   const cluster = new TestCluster()
   const hosts: TestHost[] = []
   for (const [at, node] of nodesInIdOrder(options.length).entries()) {
-    const host = cluster.running(node, { parts: [createPart], seeded: at > 0, ...options[at] })
+    const host = cluster.running(node, {
+      parts: [createFeatureCore],
+      seeded: at > 0,
+      ...options[at],
+    })
     const before = hosts.at(-1)
     if (before) cluster.connect(before, host)
     hosts.push(host)
@@ -274,7 +278,7 @@ describe('a joining node', () => {
   it('has its routes before it asks for pages, and is in sync only once it has them', () => {
     const [cluster, a] = chain({})
     set(cluster, a, linesFrom(0, 1_000))
-    const b = cluster.running(testNode(50), { parts: [createPart], seeded: true })
+    const b = cluster.running(testNode(50), { parts: [createFeatureCore], seeded: true })
     b.loses = isPages
     cluster.connect(a, b)
     cluster.pass(500)
@@ -292,7 +296,7 @@ describe('a joining node', () => {
     const dead = testNode(51)
     const lists = [{ name: 'test', root: 'unknown', added: '', removed: '' }]
     a.receive(dead.seal(makeRecord(dead, { lists })))
-    const b = cluster.running(testNode(50), { parts: [createPart], seeded: true })
+    const b = cluster.running(testNode(50), { parts: [createFeatureCore], seeded: true })
     cluster.connect(a, b)
     cluster.pass(4_000)
     assert.ok(!featureOf(b).lists.isInSync)
@@ -321,7 +325,7 @@ describe('beside an agent that knows no pages', () => {
   it('a text that is the whole list needs no request', () => {
     const [cluster, , b] = chain({ isEarlier: true }, {})
     for (const count of [3, 4]) set(cluster, b, linesFrom(0, count), 5_000)
-    const c = cluster.running(testNode(50), { parts: [createPart], seeded: true })
+    const c = cluster.running(testNode(50), { parts: [createFeatureCore], seeded: true })
     cluster.connect(b, c)
     cluster.pass(10_000)
     assert.deepEqual([known(c, b), requestsOf(c)], [linesFrom(0, 4), 0])

@@ -3,13 +3,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Label } from '../../../src/core/addresses/workload.ts'
-import { createPart as createNames } from '../../../src/features/names/core/names.ts'
+import { createFeatureCore as createNames } from '../../../src/features/names/core/names.ts'
 import { dnsRedirectTable } from '../../../src/features/names/core/table.ts'
 import {
   c,
-  describeContainer,
-  describeNomadJob,
   isConnectionAllowed,
+  makeNomadWorkload,
   policyHostOptions,
   runContainer,
   signedRecordWithMembers,
@@ -17,10 +16,11 @@ import {
   startHostPair,
   stopContainer,
   type WorkloadWithDnsNames,
+  withContainerDnsNames,
 } from '../policy/core/hosts.ts'
 
 const compose = (project: string, service = 'web', more = {}): WorkloadWithDnsNames =>
-  describeContainer({
+  withContainerDnsNames({
     name: `${project}-${service}-1`,
     aliases: [service],
     project,
@@ -29,7 +29,7 @@ const compose = (project: string, service = 'web', more = {}): WorkloadWithDnsNa
   })
 
 const allowing = (value: string): WorkloadWithDnsNames =>
-  describeContainer({ name: 'db', labels: [['starling.allow', value]] })
+  withContainerDnsNames({ name: 'db', labels: [['starling.allow', value]] })
 
 const withDns = {
   parts: [...policyHostOptions.parts, createNames],
@@ -41,19 +41,19 @@ const strangers: readonly (readonly [
   WorkloadWithDnsNames,
   dnsName?: string,
 ])[] = [
-  [describeNomadJob('касса'), describeNomadJob('склад'), 'web'],
-  [describeNomadJob('касса', { group: 'веб' }), describeNomadJob('склад', { group: 'веб' })],
-  [describeNomadJob('Billing'), describeNomadJob('billing'), 'billing'],
-  [describeNomadJob('shop', { namespace: 'prod' }), describeNomadJob('shop.prod'), 'shop.prod'],
-  [describeNomadJob('shop', { namespace: 'prod' }), describeNomadJob('shop/prod')],
-  [describeNomadJob('my job'), describeNomadJob('my%20;job')],
+  [makeNomadWorkload('касса'), makeNomadWorkload('склад'), 'web'],
+  [makeNomadWorkload('касса', { group: 'веб' }), makeNomadWorkload('склад', { group: 'веб' })],
+  [makeNomadWorkload('Billing'), makeNomadWorkload('billing'), 'billing'],
+  [makeNomadWorkload('shop', { namespace: 'prod' }), makeNomadWorkload('shop.prod'), 'shop.prod'],
+  [makeNomadWorkload('shop', { namespace: 'prod' }), makeNomadWorkload('shop/prod')],
+  [makeNomadWorkload('my job'), makeNomadWorkload('my%20;job')],
   [compose('shop'), compose('shop-'), 'shop'],
   [
-    describeNomadJob(`${'x'.repeat(30_000)}a`),
-    describeNomadJob(`${'x'.repeat(30_000)}b`),
+    makeNomadWorkload(`${'x'.repeat(30_000)}a`),
+    makeNomadWorkload(`${'x'.repeat(30_000)}b`),
     'x'.repeat(63),
   ],
-  [describeNomadJob('backup/periodic-1'), describeNomadJob('backup/weekly')],
+  [makeNomadWorkload('backup/periodic-1'), makeNomadWorkload('backup/weekly')],
 ]
 
 for (const [one, other, dnsName] of strangers) {
@@ -94,7 +94,7 @@ for (const [one, other, dnsName] of strangers) {
 
 test('all launches of a job are its project, and labels call them by the job', () => {
   const [cluster, near, far] = startHostPair()
-  const server = runContainer([cluster, near], 'x', describeNomadJob('backup/periodic-1798500000'))
+  const server = runContainer([cluster, near], 'x', makeNomadWorkload('backup/periodic-1798500000'))
   const db = runContainer([cluster, near], 'db', allowing('web.backup'))
   const launches = [
     'periodic-1798500060',
@@ -102,7 +102,7 @@ test('all launches of a job are its project, and labels call them by the job', (
     'dispatch-late-1798500000-0badcafe',
   ]
   const clients = launches.map((launch) =>
-    runContainer([cluster, far], launch, describeNomadJob(`backup/${launch}`)),
+    runContainer([cluster, far], launch, makeNomadWorkload(`backup/${launch}`)),
   )
   cluster.pass(2_000)
   for (const client of clients)
@@ -114,17 +114,17 @@ const callers: readonly (readonly [
   admitted: WorkloadWithDnsNames,
   refused: WorkloadWithDnsNames,
 ])[] = [
-  ['касса', describeNomadJob('касса'), describeNomadJob('склад')],
-  ['web.касса', describeNomadJob('касса'), describeNomadJob('касса', { group: 'db' })],
-  ['web', describeContainer({ name: 'web' }), describeNomadJob('касса')],
-  ['Billing', describeNomadJob('Billing'), describeNomadJob('billing')],
-  ['web.billing', describeNomadJob('billing'), describeNomadJob('Billing')],
-  ['BILLING', describeNomadJob('Billing'), describeNomadJob('shop')],
+  ['касса', makeNomadWorkload('касса'), makeNomadWorkload('склад')],
+  ['web.касса', makeNomadWorkload('касса'), makeNomadWorkload('касса', { group: 'db' })],
+  ['web', withContainerDnsNames({ name: 'web' }), makeNomadWorkload('касса')],
+  ['Billing', makeNomadWorkload('Billing'), makeNomadWorkload('billing')],
+  ['web.billing', makeNomadWorkload('billing'), makeNomadWorkload('Billing')],
+  ['BILLING', makeNomadWorkload('Billing'), makeNomadWorkload('shop')],
   ['web.shop', compose('shop'), compose('shop-')],
-  ['shop', describeNomadJob('shop'), describeNomadJob('(shop)')],
-  ['web.my-job', describeNomadJob('my-job'), describeNomadJob('my job')],
+  ['shop', makeNomadWorkload('shop'), makeNomadWorkload('(shop)')],
+  ['web.my-job', makeNomadWorkload('my-job'), makeNomadWorkload('my job')],
   ['shop-', compose('shop-'), compose('shop')],
-  ['my-job.prod', describeNomadJob('my job', { namespace: 'prod' }), describeNomadJob('my job')],
+  ['my-job.prod', makeNomadWorkload('my job', { namespace: 'prod' }), makeNomadWorkload('my job')],
   ['backup.ops', compose('ops', 'backup', { aliases: [] }), compose('ops')],
   ['sql.ops', compose('ops', 'db', { aliases: ['sql'] }), compose('ops', 'db')],
 ]
@@ -179,7 +179,7 @@ test('the list of 2a62183 counts for every project that it may mean', () => {
 
 test('a project that 2a62183 cannot name admits its containers without a project, until their host is upgraded', () => {
   const [cluster, host] = startHost()
-  const db = runContainer([cluster, host], 'db', describeNomadJob('касса'))
+  const db = runContainer([cluster, host], 'db', makeNomadWorkload('касса'))
   const verdicts = ['projects', 'workloads'].map((format, at) => {
     host.receive(
       signedRecordWithMembers(c, '172.20.0.0/22', `${format} 172.20.0.2\n@blog 1\nweb 0`, at + 1),
@@ -204,7 +204,7 @@ test("an image's labels grant nothing, and open nothing that they would close", 
   const alone = runContainer(
     [cluster, host],
     'alone',
-    describeContainer({ name: 'alone', imageLabels }),
+    withContainerDnsNames({ name: 'alone', imageLabels }),
   )
   const ops = runContainer([cluster, host], 'web.ops')
   const blog = runContainer([cluster, host], 'web.blog')

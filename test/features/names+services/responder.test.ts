@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { addressOf } from '../../core/fixtures.ts'
 import { createResponderFixture, emptyDockerContainers } from '../names/serve.ts'
 import {
-  createPart,
+  createFeatureCore,
   problemsOf,
   runContainer,
   runWorkload,
@@ -23,7 +23,7 @@ test("a service's name gives its address, in its project even before the asker's
   const { ask, containerOf, table, host } = createResponderFixture(
     '172.20.0.2 api api.shop',
     docker,
-    [createPart],
+    [createFeatureCore],
   )
   const own = runContainer(table, host, 'api.shop')
   const address = serviceAddressOn(host, 'api.shop') ?? ''
@@ -46,7 +46,7 @@ test('running containers win over an empty service', async () => {
   const { ask, hear, containerOf, table, host } = createResponderFixture(
     '',
     emptyDockerContainers,
-    [createPart],
+    [createFeatureCore],
   )
   const shop = { from: containerOf('shop') }
   runContainer(table, host, 'api.shop').stop()
@@ -60,7 +60,7 @@ test("a container that is called like a project's service does not get that name
   const { ask, hear, containerOf, table, host } = createResponderFixture(
     '',
     emptyDockerContainers,
-    [createPart],
+    [createFeatureCore],
   )
   const shop = { from: containerOf('shop') }
   runWorkload(table, host, { name: 'db.shop', labels: [['starling.address', 'auto']] })
@@ -81,7 +81,7 @@ test('tasks.NAME gives all containers of a service, unless a container has that 
   const { ask, hear, containerOf, table, host } = createResponderFixture(
     '172.20.0.2 shop-api-1 api.shop',
     emptyDockerContainers,
-    [createPart],
+    [createFeatureCore],
   )
   const shop = { from: containerOf('shop') }
   const [unready] = runContainer(table, host, 'api.shop', { check: '80' }).address.split(' ')

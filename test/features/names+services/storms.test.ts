@@ -11,9 +11,13 @@ import { faultStormScenario } from '../../../simulations/sim/storm.ts'
 import { SimulatedWorld } from '../../../simulations/sim/world.ts'
 import type { Address } from '../../../src/core/ip/address.ts'
 import { containsAddress } from '../../../src/core/ip/prefix.ts'
-import { createPart as createNames } from '../../../src/features/names/core/names.ts'
+import { createFeatureCore as createNames } from '../../../src/features/names/core/names.ts'
 import { seed as first } from '../../seed.ts'
-import { collidingServiceNames, createPart, makeServiceWorkload } from '../services/core/hosts.ts'
+import {
+  collidingServiceNames,
+  createFeatureCore,
+  makeServiceWorkload,
+} from '../services/core/hosts.ts'
 
 /** The two services of each pair want the same address. */
 const pairs = Array.from({ length: 20 }, (_, at) => collidingServiceNames(2, `p${at}`))
@@ -134,7 +138,7 @@ test('under storms, no two services keep one address, and only a conflict change
         timing: scenario.timing ?? {},
         isSigned: scenario.isSigned ?? false,
         faults: { latencyMs: [1, 10], lossRate: seed % 2 === 0 ? 0.03 : 0, duplicateRate: 0 },
-        parts: [createPart, createNames],
+        parts: [createFeatureCore, createNames],
       }
       const swarm = new ServedSwarm(options, seed)
       scenario.play(swarm, 1)

@@ -5,7 +5,7 @@ import packet, { type Packet, type RecordType } from 'dns-packet'
 import type { LeaseSource } from '../../../src/core/addresses/lease.ts'
 import type { FeaturePartFactory } from '../../../src/core/feature-part.ts'
 import { features } from '../../../src/features/features.ts'
-import { createPart } from '../../../src/features/names/core/names.ts'
+import { createFeatureCore } from '../../../src/features/names/core/names.ts'
 import { type DnsTransport, rcode, rcodeOf } from '../../../src/features/names/message.ts'
 import { NameResponder } from '../../../src/features/names/responder.ts'
 import type { DockerContainers } from '../../../src/features/offers.ts'
@@ -35,7 +35,7 @@ export function createResponderFixture(
 ) {
   const cluster = new TestCluster()
   const pools = [defaultPool, poolOf('fd00:10::/40', 64)]
-  const host = cluster.running(testNode(1), { parts: [createPart, ...more], tables, pools })
+  const host = cluster.running(testNode(1), { parts: [createFeatureCore, ...more], tables, pools })
   cluster.pass(5_000)
   let seqno = 0
   const receive = (text: string) => {

@@ -6,7 +6,7 @@
 import { measurePropagation } from '../../../simulations/sim/propagation.ts'
 import { median } from '../../../simulations/statistics.ts'
 import type { FeaturePartFactory } from '../../../src/core/feature-part.ts'
-import { createPart } from '../../../src/features/policy/core/projects.ts'
+import { createFeatureCore } from '../../../src/features/policy/core/projects.ts'
 import { bridgeLinkSnapshotEvent } from './links.ts'
 
 const nodes = Number(process.argv[2] ?? 64)
@@ -16,7 +16,7 @@ const nodes = Number(process.argv[2] ?? 64)
  * read.
  */
 const withLinks: FeaturePartFactory = (context, base) => {
-  const part = createPart(context, base)
+  const part = createFeatureCore(context, base)
   part.handle(bridgeLinkSnapshotEvent())
   return part
 }

@@ -19,21 +19,21 @@ import { type TunnelSnatConfig, tunnelSnatChains, tunnelSnatSets } from './tunne
  * The tunnel's filter. A packet is decapsulated only if it comes from one of `senders` and its inner source is in that
  * sender's prefix.
  */
-export interface TunnelGuardState extends TunnelSnatConfig {
+export interface TunnelGuardRuleInputs extends TunnelSnatConfig {
   readonly port: number
   readonly senders: readonly { readonly address: Address; readonly prefix: Prefix }[]
   /** False if the tunnel's outer UDP packets bypass connection tracking. */
   readonly isTracked: boolean
 }
 
-export const tunnelGuardTable: NftTableDefinition<TunnelGuardState> = {
+export const tunnelGuardTable: NftTableDefinition<TunnelGuardRuleInputs> = {
   name: 'guard',
   suffix: '-tunnel',
   part: 'tunnel',
   contents: contentsOf,
 }
 
-function contentsOf(wanted: TunnelGuardState): NftTableContents {
+function contentsOf(wanted: TunnelGuardRuleInputs): NftTableContents {
   // If nft cannot express the bridge's name, omit the SNAT rules, which are the only rules that need the name. The
   // tunnel works without them.
   const guard = isInterfaceNameUsableInRules(wanted.bridge) ? wanted : { ...wanted, gateways: [] }
@@ -71,7 +71,7 @@ function contentsOf(wanted: TunnelGuardState): NftTableContents {
 
 const chainOf = ({ text }: Address): string => `from_${text.replaceAll(/[.:]/g, '_')}`
 
-function filterChains({ port, isTracked }: TunnelGuardState): NftTableChain[] {
+function filterChains({ port, isTracked }: TunnelGuardRuleInputs): NftTableChain[] {
   const atPort = (rules: readonly string[]) => [
     // Skip unrelated packets first, because every packet of the host traverses these chains. This comparison is the
     // cheapest test available.

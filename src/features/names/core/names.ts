@@ -35,7 +35,8 @@ const containersMax = 128
  */
 const goldenRatio = (1 + Math.sqrt(5)) / 2
 
-export const createPart = (context: Context, base: Base): FeaturePart => new Names(context, base)
+export const createFeatureCore = (context: Context, base: Base): FeaturePart =>
+  new Names(context, base)
 
 class Names implements FeaturePart, ContainerNamesView {
   readonly view = { names: this }

@@ -50,7 +50,7 @@ export type KubernetesObjectChange = { readonly key: string } & (
 
 const recountChanges = 100
 
-export const createPart: FeaturePartFactory = (context, base) =>
+export const createFeatureCore: FeaturePartFactory = (context, base) =>
   new PolicyEnforcer(
     context,
     base,

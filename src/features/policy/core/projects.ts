@@ -33,7 +33,7 @@ import { type AddressGroupReference, ProjectAddressGroups } from './members.ts'
 import { NameCollisionDetector } from './name-collisions.ts'
 import { PolicyEnforcer, type PolicySource } from './policy.ts'
 
-export const createPart: FeaturePartFactory = (context, base) =>
+export const createFeatureCore: FeaturePartFactory = (context, base) =>
   new PolicyEnforcer(context, base, new Projects(context, base))
 
 interface Classified {

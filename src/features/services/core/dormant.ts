@@ -18,7 +18,7 @@ import { lanAddressTable, servicesTable } from './table.ts'
 
 declare module '../../../core/event.ts' {
   interface FeatureEvents {
-    dormant: { readonly type: 'services-loaded'; readonly createPart: FeaturePartFactory }
+    dormant: { readonly type: 'services-loaded'; readonly createFeatureCore: FeaturePartFactory }
   }
 }
 
@@ -36,7 +36,7 @@ declare module '../../../core/view.ts' {
   }
 }
 
-export const createPart: FeaturePartFactory = (context, base) => new Dormant(context, base)
+export const createFeatureCore: FeaturePartFactory = (context, base) => new Dormant(context, base)
 
 class Dormant implements FeaturePart {
   readonly view: FeaturePart['view']
@@ -82,7 +82,8 @@ class Dormant implements FeaturePart {
   }
 
   handle(event: FeatureEvent): void {
-    if (event.type === 'services-loaded') this.#part ??= event.createPart(this.#context, this.#base)
+    if (event.type === 'services-loaded')
+      this.#part ??= event.createFeatureCore(this.#context, this.#base)
     else this.#part?.handle(event)
   }
 

@@ -14,7 +14,7 @@ import {
   dnsNameListDefinition,
   nameIndexKeysIn,
 } from '../../../../src/features/names/core/name-list.ts'
-import { createPart } from '../../../../src/features/names/core/names.ts'
+import { createFeatureCore } from '../../../../src/features/names/core/names.ts'
 import { dnsRedirectTable } from '../../../../src/features/names/core/table.ts'
 import {
   formatAllocationResult,
@@ -32,7 +32,7 @@ import {
 } from '../../../core/fixtures.ts'
 
 const [a, b, c, d] = nodesInIdOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
-const dns = { parts: [createPart], tables: [dnsRedirectTable] }
+const dns = { parts: [createFeatureCore], tables: [dnsRedirectTable] }
 
 function started(options: TestHostOptions = dns): [TestCluster, TestHost] {
   const cluster = new TestCluster()

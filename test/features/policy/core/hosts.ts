@@ -6,7 +6,7 @@ import { containerDnsNames, nomadJobDnsNames } from '../../../../src/core/addres
 import { nomadWorkload, type Workload } from '../../../../src/core/addresses/workload.ts'
 import { rulesAllowing } from '../../../../src/features/policy/core/isolation.ts'
 import type { LocalContainer } from '../../../../src/features/policy/core/layout.ts'
-import { createPart } from '../../../../src/features/policy/core/projects.ts'
+import { createFeatureCore } from '../../../../src/features/policy/core/projects.ts'
 import { policyTable } from '../../../../src/features/policy/core/table.ts'
 import {
   formatAllocationResult,
@@ -23,7 +23,7 @@ import {
 import { bridgeLinkSnapshotEvent } from '../links.ts'
 
 export const [a, b, c] = nodesInIdOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
-export const policyHostOptions = { parts: [createPart], tables: [policyTable] }
+export const policyHostOptions = { parts: [createFeatureCore], tables: [policyTable] }
 
 export function startHost(more: TestHostOptions = {}): [TestCluster, TestHost] {
   const cluster = new TestCluster()
@@ -44,12 +44,12 @@ export function startHostPair(more: TestHostOptions = {}): [TestCluster, TestHos
 
 export type WorkloadWithDnsNames = Pick<LeaseRequest, 'naming'> & { readonly workload: Workload }
 
-export const describeContainer = (workload: Workload): WorkloadWithDnsNames => ({
+export const withContainerDnsNames = (workload: Workload): WorkloadWithDnsNames => ({
   workload,
   naming: containerDnsNames(workload),
 })
 
-export function describeNomadJob(
+export function makeNomadWorkload(
   id: string,
   { namespace = 'default', group = 'web' } = {},
 ): WorkloadWithDnsNames {
@@ -67,7 +67,7 @@ export function runContainer(
   more: Partial<LeaseRequest> = {},
 ): string {
   const [group = '', id] = name.split('.')
-  const described = id ? describeNomadJob(id, { group }) : describeContainer({ name })
+  const described = id ? makeNomadWorkload(id, { group }) : withContainerDnsNames({ name })
   const commandId = host.command({
     type: 'allocate',
     request: { ...makeLeaseRequest(name, {}), ...described, ...more },

@@ -25,7 +25,6 @@ import {
   a,
   b,
   c,
-  describeContainer,
   installedPolicyOf,
   isConnectionAllowed,
   policyHostOptions,
@@ -34,6 +33,7 @@ import {
   startHost,
   startHostPair,
   stopContainer,
+  withContainerDnsNames,
 } from './hosts.ts'
 
 test('another host admits a container from its lease to its release, also after a crash', () => {
@@ -78,7 +78,7 @@ test('a full subnet fits into the record by project, and a flood is published wi
   const [cluster, host] = startHost()
   host.receive(signedRecordWithMembers(b, '172.20.0.0/22', 'workloads'))
   for (let at = 0; at < 1_000; at += 1) {
-    const described = describeContainer({
+    const described = withContainerDnsNames({
       name: `a-long-name-for-container-${at}`,
       aliases: [`service${at % 20}`],
       project: 'project',
@@ -138,7 +138,7 @@ test('the rules of the last run stay until the agent has joined, even if a runti
     type: 'describe',
     attachment,
     address,
-    details: describeContainer({ name: 'other' }),
+    details: withContainerDnsNames({ name: 'other' }),
   })
   cluster.pass(100)
   assert.equal(host.desired(policyTable).length, before)

@@ -11,16 +11,16 @@ import { type FaultStormHooks, faultStormScenario } from '../../../../simulation
 import type { FeaturePartFactory } from '../../../../src/core/feature-part.ts'
 import type { Address } from '../../../../src/core/ip/address.ts'
 import { rulesAllowing } from '../../../../src/features/policy/core/isolation.ts'
-import { createPart } from '../../../../src/features/policy/core/projects.ts'
+import { createFeatureCore } from '../../../../src/features/policy/core/projects.ts'
 import { seed as first } from '../../../seed.ts'
 import { bridgeLinkSnapshotEvent } from '../links.ts'
-import { describeNomadJob } from './hosts.ts'
+import { makeNomadWorkload } from './hosts.ts'
 
 const rolloutMs = 60_000
 
 /** The simulator has no adapter that reads the bridge's ports. */
 const withLinks: FeaturePartFactory = (context, base) => {
-  const part = createPart(context, base)
+  const part = createFeatureCore(context, base)
   context.timer('links', () => part.handle(bridgeLinkSnapshotEvent())).dueIn(1)
   return part
 }
@@ -42,7 +42,7 @@ class IsolationRollout implements FaultStormHooks {
     for (const host of swarm.hosts) {
       swarm.allocate(host, 1)
       for (const { attachment, address } of host.agent?.view().ipam.leases() ?? [])
-        host.command({ type: 'describe', attachment, address, details: describeNomadJob('shop') })
+        host.command({ type: 'describe', attachment, address, details: makeNomadWorkload('shop') })
     }
     swarm.world.runFor(100)
     if (this.#isEarly) this.#rollOut({ keepsProject: true })

@@ -15,12 +15,15 @@ import {
 import { TestCluster, type TestHost, type TestHostOptions } from '../../../core/agent/harness.ts'
 import { addressOf, nodesInIdOrder } from '../../../core/fixtures.ts'
 
-export const createPart = servicesPartFactory({
+export const createFeatureCore = servicesPartFactory({
   mac: '02:00:00:00:00:01',
   absent: [],
   isolates: false,
 })
-export const serviceHostOptions = { parts: [createPart], tables: [servicesTable, lanAddressTable] }
+export const serviceHostOptions = {
+  parts: [createFeatureCore],
+  tables: [servicesTable, lanAddressTable],
+}
 
 export function startCluster(
   count: number,

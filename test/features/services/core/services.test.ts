@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { type NodeRecord, recordOfEntry } from '../../../../src/core/records/record.ts'
-import { createPart as createDormant } from '../../../../src/features/services/core/dormant.ts'
+import { createFeatureCore as createDormant } from '../../../../src/features/services/core/dormant.ts'
 import { servicesTable } from '../../../../src/features/services/core/table.ts'
 import type { TestCluster, TestHost } from '../../../core/agent/harness.ts'
 import {
@@ -17,7 +17,7 @@ import {
 import { storedListLines } from '../../../core/lists/stored-lines.ts'
 import {
   collidingServiceNames,
-  createPart,
+  createFeatureCore,
   dnatTargetsOn,
   problemsOf,
   runContainer,
@@ -437,7 +437,7 @@ describe('an agent', () => {
     const own = runContainer(cluster, a, 'api.shop')
     assert.equal(a.notes('services-found').length, 1)
     assert.equal(a.featureEffects('load-services').length, 1)
-    a.push({ type: 'services-loaded', createPart })
+    a.push({ type: 'services-loaded', createFeatureCore })
     cluster.pass(1_000)
     assert.deepEqual(dnatTargetsOn(a, serviceAddressOn(a, 'api.shop')), [own.address])
     const written = a.desired(servicesTable).length
