@@ -42,8 +42,8 @@ interface Viewpoint {
 }
 
 /**
- * Returns the route target that an agent should choose for `other`, or undefined if `other` has no next hop in this
- * family.
+ * Returns the route target that an agent should choose for the host `other`, or undefined if that host advertises no
+ * address in this family.
  */
 export function bestRouteTarget(
   { own, uplink, tunnel, conditionsAt }: Viewpoint,

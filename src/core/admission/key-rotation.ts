@@ -135,8 +135,8 @@ export class KeyRotation {
   refuses(body: EntryBody, remainMs: Millis): boolean {
     if (!this.hasRotated) return false
     if (body.kind === 'record') return !this.#admitsRecord(body)
-    // Check a tombstone's author only if the tombstone evicts a current member. Accept other tombstones from anybody:
-    // they are harmless, and without them nodes would disagree on which prefixes were freed.
+    // Only the eviction of a current member needs a trusted author. Any other tombstone cannot remove a member, so
+    // accept it from anybody. Tombstones also record which prefixes were freed, and all nodes must agree on that.
     if (body.reason === 'left' || remainMs <= 0 || !this.#admitsRecord(body.ended.body))
       return false
     const { author } = body

@@ -10,11 +10,11 @@ export type RouteRefusalReason =
   | 'other-pool'
   /** The route would capture this host's own addresses or next hops. */
   | 'own-address'
-  /** The announcer's next hop is an address of this host, which has probably replaced the announcer's host. */
+  /** The route's next hop would be an address of this host. This host has probably replaced the announcing host. */
   | 'same-address'
   /** The prefix overlaps a local network inside the pool. */
   | 'local-network'
-  /** The announcer has no next hop of this address family. */
+  /** The announcing host advertises no address of this family to route through. */
   | 'no-next-hop'
   /** The route would capture part of another node's subnet. */
   | 'inside-subnet'

@@ -72,8 +72,8 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
       this.#surveyOf(forwardingInterfaces, inbound),
     )
     this.#wasDesired ||= survey !== undefined
-    // If the firewall has never needed checking, return `undecided`, which makes the reconciler do nothing. No cleanup
-    // request is needed either, because the check only reads the firewall.
+    // The check only reads the firewall, so an earlier run cannot have left anything to clean up. Until the first check
+    // is needed, return `undecided`, which makes the reconciler do nothing.
     return this.#wasDesired ? survey : 'undecided'
   }
 

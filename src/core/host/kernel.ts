@@ -145,7 +145,7 @@ export class HostKernel {
     this.#context.wake('kernel')
   }
 
-  /** Handles a changed record, whose next hops or announced prefixes may have changed. */
+  /** Handles a changed record. The node's host addresses or announced prefixes may have changed. */
   changed({ node, before, after }: RecordChange): void {
     if (node === this.#context.config.self) {
       const [was = [], is = []] = [before, after].map((entry) => recordOfEntry(entry)?.extras)

@@ -180,8 +180,8 @@ export class Router {
   }
 
   /**
-   * Called when a node's next hops have changed. A route must never cover another node's next hop, so the routes that
-   * cover the old or new addresses are re-evaluated.
+   * Called when the addresses through which a node is reached (its next hops) have changed. None of our routes may
+   * cover such an address, so the routes that cover the old or new addresses are re-evaluated.
    */
   nextHopsChanged(change: { before: readonly Address[]; after: readonly Address[] }): void {
     this.#nextHopsRevision += 1

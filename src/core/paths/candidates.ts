@@ -71,8 +71,8 @@ export function tunnelPathCandidates(
   if (!here.tunnel) return 'off'
   if (!there.tunnel) return 'not-offered'
   if (there.tunnel.port !== here.tunnel.port) return 'other-port'
-  // If the other host runs an older agent (its record lacks `paths`), use only our next hops as endpoints. That agent
-  // does not know our other addresses.
+  // An older agent, whose record lacks `paths`, knows only this host's primary addresses. Do not use any other local
+  // address as the tunnel's endpoint.
   const ours = tunnelEndpointsOf(there.paths ? here : { nextHops: here.nextHops })
   const theirs = tunnelEndpointsOf(there)
   const pairs = ours
@@ -100,7 +100,7 @@ export function tunnelPathCandidates(
 
 export interface WireguardPathContext {
   readonly ifindex: number
-  /** True if the other host's next hop is in a directly connected network. */
+  /** True if the other host's advertised address is in a directly connected network. */
   readonly isOnLink: boolean
   /** The address at which we reached the peer, if it differs from the address in the peer's record. */
   readonly dialledAt?: Address | undefined

@@ -18,7 +18,7 @@ export interface DetectedNat {
   readonly seenAt: string
 }
 
-/** Describes another node's next hop that is not directly connected to this host, and so needs a tunnel. */
+/** Describes a remote host whose address is not on a directly connected network, so that reaching it needs a tunnel. */
 export interface OffLinkNextHop extends Partial<DetectedNat> {
   readonly nextHop: string
   /** Why no tunnel is available. Absent if the kernel itself rejected the next hop. */

@@ -42,8 +42,8 @@ export class Path {
   /** Why this path needs a tunnel, for display to the operator. Relevant only if it uses one. */
   wrapReason: EncapsulationReason = 'direct-silent'
   /**
-   * True while no candidate path can be chosen, because the remote host's next hop or this host's uplink is still being
-   * looked up.
+   * True while no candidate path can be chosen, because the kernel has not yet reported this host's uplink or the route
+   * to the remote host.
    */
   isUndecided = true
   /** The way of reaching the host that currently carries the traffic. */

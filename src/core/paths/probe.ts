@@ -27,8 +27,10 @@ export interface ProbeReply {
 export type ProbeReadiness = 'ready' | 'unready' | 'unable'
 
 /**
- * Why probes get no answer. `unrouted`: the other host has no route back. `unreached`: its agent's TCP port does not
- * answer either.
+ * Why probes get no answer:
+ * - `dropped`: something on the path drops them.
+ * - `unrouted`: the other host has no route back.
+ * - `unreached`: even a TCP connection to the other agent fails.
  */
 export type ProbeFailureReason = 'dropped' | 'unrouted' | 'unreached'
 

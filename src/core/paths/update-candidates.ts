@@ -130,7 +130,7 @@ function reviewPlain(path: Path, facts: PathCandidateContext): void {
 }
 
 /**
- * True if NAT separates the remote host from this host, so that its next hop is a private address on another network.
+ * True if NAT separates the remote host from this host, so that its advertised address is private to another network.
  */
 function isAtOtherSite(
   { record, lack, state, current }: Path,

@@ -65,7 +65,10 @@ export interface PrefixFencingToken {
   readonly fence: number
 }
 
-/** Advertises a VXLAN endpoint at the node's routable next hops. Another kind of tunnel would get its own field. */
+/**
+ * Advertises that the host accepts VXLAN packets at its routable addresses. Another kind of tunnel would get its own
+ * field.
+ */
 export interface AdvertisedTunnel {
   readonly port: number
   /** Hosts on the same LAN use the tunnel too. */
@@ -85,7 +88,7 @@ export interface AdvertisedPathInfo {
   readonly mtu: number
   /** The host's public addresses under 1:1 NAT. */
   readonly publicAddresses: readonly Address[]
-  /** The host's addresses other than its next hops. */
+  /** Further addresses of the host, besides the primary addresses in `nextHops`. */
   readonly alternates: readonly Address[]
 }
 

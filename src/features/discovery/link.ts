@@ -29,7 +29,7 @@ export function multicastLinkOn(
   const v6 = ofFamily('IPv6')
   const isNextHop = ({ address }: NetworkInterfaceInfo) =>
     nextHops.some(({ text }) => text === address)
-  // Prefer to send from the address that this host advertises as its next hop, because other hosts accept only senders
+  // Prefer to send from the address that this host advertises to the cluster, because other hosts accept only senders
   // on their own networks.
   const own = v4.find(isNextHop) ?? v4[0]
   if (own) return { link, family: 4, interface: own.address, networks: networksOf(v4) }

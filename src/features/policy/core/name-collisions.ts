@@ -76,8 +76,9 @@ export class NameCollisionDetector {
 }
 
 /**
- * Returns the DNS names occupied by the project on a member list line. A project whose name has no Latin letter or
- * digit has no DNS name of its own, so its services' names count instead.
+ * Takes one container's line from a member list, and returns the DNS names that its project occupies. That is normally
+ * just the project's domain. A project without a Latin letter or digit has no domain, and occupies the names of its
+ * services instead.
  */
 function holdingsOn(line: string): Holding[] {
   const { words, plain } = parseProjectMemberLine(line)
