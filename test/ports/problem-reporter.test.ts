@@ -6,7 +6,7 @@ function reportsFor(outcomes: readonly unknown[]): string[] {
   const reports: string[] = []
   const report = problemReporter(
     ({ active, reason }) => reports.push(active ? `failed (${reason})` : 'cleared'),
-    { code: 'kubernetes-failed', subject: 'nodes' },
+    { code: 'seed-unreachable', subject: 'seed.example' },
   )
   for (const outcome of outcomes) report(outcome)
   return reports
