@@ -30,7 +30,7 @@ export interface ChaosHostOptions {
 export class ChaosHost extends AgentHost {
   readonly number: number
   readonly state: string
-  /** The container that exchanges echoes with the containers of all other hosts. */
+  /** The test container that exchanges echo requests and replies with the containers of all other hosts. */
   readonly guest: ChaosContainer
   /** The container that probes unreachable addresses, to check that they produce an ICMP error. */
   readonly prober: ChaosContainer
@@ -78,7 +78,7 @@ export class ChaosHost extends AgentHost {
     return readProcessMetricOrZero(await this.agentPid(), (pid) => childPidsOf(pid)[0] ?? 0)
   }
 
-  /** Returns starling's routes to other hosts, without the route for the whole pool. */
+  /** Returns starling's routes to other hosts. Leaves out the route that covers the whole container address pool. */
   override async routes(): Promise<IpRouteEntry[]> {
     const owned = await super.routes()
     return owned.filter(({ dst }) => dst !== chaosAddressPool)

@@ -34,7 +34,7 @@ export const runDirectoryOf = (directory: string, host: number): string =>
   join(directory, `run${host}`)
 export const stateDirectoryOf = (directory: string, host: number): string =>
   join(directory, `state${host}`)
-/** The file in a host's /run/starling that contains its clock's offset. */
+/** The name of the file from which libfaketime reads an agent's clock offset. It is in the host's /run/starling. */
 export const clockOffsetFile = 'clock'
 /** The host's address on the shared network. */
 export const hostLanAddress = (host: number): string => `192.168.77.${10 + host}`
@@ -56,7 +56,7 @@ export function buildComposeFile(project: ChaosComposeProject): string {
 const holder = ({ holderImage }: ChaosComposeProject, host: number) => ({
   image: holderImage,
   command: ['sleep', 'infinity'],
-  // `sleep` runs as PID 1 in the container, so it would ignore other stop signals.
+  // Stop with SIGKILL, because `sleep` runs as PID 1 in the container and would ignore SIGTERM.
   stop_signal: 'SIGKILL',
   networks: { lan: { ipv4_address: hostLanAddress(host), aliases: ['host'] } },
   sysctls: { 'net.ipv4.ip_forward': 1 },

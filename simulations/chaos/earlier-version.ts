@@ -21,7 +21,9 @@ export const commitBeforePolicy = 'aa74f7de40fa4a7cace8429ca57b606483ef141f'
  */
 export const commitBeforeExactProjectNames = '2a62183060c8482eca4fb5e0bd0fdbf4d8bb6859'
 
-/** The last 0.2.0 release. Its package prevents Docker from setting the FORWARD policy. */
+/**
+ * The last 0.2.0 release. Its Debian package prevents Docker from setting the policy of the iptables FORWARD chain.
+ */
 export const commitBeforeForwardPolicy = '65f614747e29af1565bd0fbd50c1b34eb0025e76'
 
 /** All released versions, the latest first. */
@@ -61,7 +63,8 @@ export async function buildEarlierVersion(
   commit: string,
 ): Promise<string | undefined> {
   if (!(await extractEarlierVersion(place, commit))) return undefined
-  // Reuse this checkout's node_modules. Earlier releases import zod, so it is kept as a development dependency.
+  // Reuse this checkout's node_modules. Earlier releases import zod, so our package.json keeps zod as a development
+  // dependency.
   await symlink(join(repository, 'node_modules'), join(place, 'node_modules'))
   await run([process.execPath, 'build.ts'], { cwd: place })
   return join(place, 'dist/starling.js')

@@ -11,9 +11,12 @@ export interface EchoClientOptions {
   readonly next: number
   /** Namespace of the container. */
   readonly namespace: string
-  /** The size of full-size echoes. */
+  /** The size of the large, MTU-sized echo requests. */
   readonly mtu: number
-  /** True if the container expects ICMP errors instead of replies. See `probePace`. */
+  /**
+   * True if this container is a prober, which checks that unreachable addresses produce an ICMP error. Probers send at
+   * a lower rate (`probePace`).
+   */
   readonly isProbe: boolean
   readonly report: (line: ChaosLogLine) => void
 }

@@ -41,9 +41,9 @@ export function diffSnapshots(before: MachineSnapshot, after: MachineSnapshot): 
 }
 
 async function shown(kind: string, command: readonly [string, ...string[]]): Promise<string[]> {
-  // Without the tool there is nothing to compare.
+  // Skip a command that is not installed.
   if (!isThere(command[0])) return []
-  // iptables complains on standard error if there are no tables, which does not matter here.
+  // Ignore failures, because iptables prints an error if there are no tables.
   const { stdout } = await runAllowingFailure(command)
   return stdout
     .split('\n')
@@ -51,7 +51,7 @@ async function shown(kind: string, command: readonly [string, ...string[]]): Pro
     .map((line) => `${kind} ${steady(line)}`)
 }
 
-/** Removes counters and lifetimes, which always change. */
+/** Removes packet counters and lifetimes from a line, because they would differ between any two snapshots. */
 const steady = (line: string): string =>
   line
     .replace(/\[\d+:\d+\]/g, '')
@@ -70,7 +70,8 @@ async function sysctls(folder: string): Promise<string[]> {
 }
 
 async function value(file: string): Promise<string> {
-  // Some settings are write-only, such as route/flush, and an interface may have just disappeared.
+  // Use '-' for a sysctl that cannot be read. Some are write-only, such as route/flush, and others vanish with their
+  // interface.
   const unreadable = fallbackIfMissing('-', ['EACCES', 'EPERM', 'EIO', 'EINVAL'])
   return (await readFile(file, 'utf8').catch(unreadable)).trim()
 }

@@ -41,8 +41,8 @@ export const imageSourcePaths: readonly string[] = [
 type Builder = 'default' | 'buildkit'
 
 /**
- * Builds the image `tag` on a base made of this machine's programs. `sources` is the checkout to build, by default this
- * repository. npm packages always come from this repository.
+ * Builds starling's image as `tag`. The base image is assembled from this machine's programs. `sources` is the
+ * checkout to build, by default this repository. npm packages always come from this repository.
  */
 export async function buildImage(
   docker: DockerCli,
@@ -95,7 +95,7 @@ async function importBase(docker: DockerCli, tag: string, root: string): Promise
   for await (const loader of glob('/usr/lib/*-linux-gnu/ld-linux*'))
     await copy(loader, join(root, loader))
   await run(['cp', '--archive', await nftRoot('trixie'), join(root, 'newer')])
-  // /tmp may already exist, if a program was copied from there.
+  // `recursive` avoids an error if the image's /tmp exists, which happens when a program was copied from /tmp.
   await mkdir(join(root, 'tmp'), { recursive: true })
   await importRoot(docker, tag, root)
 }
@@ -134,7 +134,7 @@ export async function prepareBuildContext(context: string, checkout: string): Pr
     await cp(join(repository, folder), join(context, folder), { recursive: true })
 }
 
-/** As in Debian, /bin and similar directories are links into /usr. */
+/** Creates /bin, /sbin, /lib and /lib64 under `root` as symlinks into /usr, as Debian does. */
 async function mergeUsr(root: string): Promise<void> {
   for (const name of ['bin', 'sbin', 'lib', 'lib64']) {
     await mkdir(join(root, 'usr', name), { recursive: true })

@@ -1,5 +1,6 @@
 /**
- * Caches built images on disk for later Docker daemons, because loading an image is ten times faster than building it.
+ * Caches built images on disk, so that a new Docker daemon can load them. Loading an image is ten times faster than
+ * building it.
  */
 
 import { createHash } from 'node:crypto'

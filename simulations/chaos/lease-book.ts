@@ -35,9 +35,12 @@ export class LeaseChecker {
     this.#ended.clear()
   }
 
-  /** Reports every difference between the agent's lease list and what it has granted and released. */
+  /**
+   * Checks the agent's lease list against the leases that the agent has granted and released, and reports every
+   * difference.
+   */
   async check(atMs: number): Promise<void> {
-    // Waits until no request is in progress.
+    // Let any lease request in progress finish first.
     await this.#turn
     const held = new Map(this.#held)
     const ended = new Set(this.#ended)
@@ -66,7 +69,8 @@ export class LeaseChecker {
     if (address) this.#held.set(id, address)
     const [oldest] = this.#held.keys()
     if (oldest === undefined || this.#held.size <= heldMax) return
-    // Expect nothing of this lease until the agent confirms the release, because it may or may not still be listed.
+    // Stop checking this lease until the agent confirms the release. In the meantime, the agent may or may not list
+    // it.
     this.#held.delete(oldest)
     await this.#host.ask('ReleaseLease', { id: oldest }, callMs)
     this.#ended.add(oldest)

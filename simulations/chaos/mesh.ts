@@ -1,4 +1,7 @@
-/** The traffic between containers: echoes between all, probes of unused addresses, and a ring of TCP connections. */
+/**
+ * Generates the test traffic of a chaos run: echoes between all containers, probes to unused addresses, and a TCP
+ * connection from each host's container to the next host's.
+ */
 
 import { parsePrefix } from '../../src/core/ip/prefix.ts'
 import type { ChaosHost } from './chaos-host.ts'
@@ -7,8 +10,8 @@ import { type ChaosLogLine, unclaimedSubnetHostNumber } from './evaluation/recor
 import { LeaseChecker } from './lease-book.ts'
 
 /**
- * Candidate targets for the probes of unused addresses, from the end of the default pool. The highest subnet that no
- * host has claimed is used.
+ * Candidate subnets for probing unused addresses, near the end of the default pool. Probes go to the first one in this
+ * list that no host has claimed.
  */
 const freePrefixes = ['172.31.248.0/22', '172.31.244.0/22', '172.31.240.0/22']
 
@@ -63,7 +66,10 @@ export class TrafficMesh {
     await host.attachContainers()
   }
 
-  /** Starts echoes between this host's containers and all others. */
+  /**
+   * Starts echoes between this host's containers and all others. If this host's containers are detached, stops the
+   * echoes to them.
+   */
   sendAll(host: ChaosHost): void {
     const own = this.#ends.get(host)
     for (const [other, { echoes, probes }] of this.#ends) {

@@ -1,5 +1,5 @@
 /**
- * starling's default pool of container addresses. Every host rejects packets to the parts of it that no node has
- * claimed.
+ * starling's default pool of container addresses. Every host rejects packets to a pool address unless a node has
+ * claimed its subnet.
  */
 export const chaosAddressPool = '172.16.0.0/12'

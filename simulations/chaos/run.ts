@@ -1,4 +1,4 @@
-/** Implements `npm run chaos`: plays random faults on real containers and prints the verdict. */
+/** Implements `npm run chaos`, which injects random faults into a cluster of real containers and prints the result. */
 
 import { createWriteStream, readFileSync, writeFileSync } from 'node:fs'
 import { interruptSignal, registerCleanup, runMainWithCleanup } from '../lab/command.ts'
@@ -66,7 +66,7 @@ async function perform(request: ChaosRunRequest): Promise<number> {
   keepTemporaryFilesInMemory()
   const opening = ChaosSession.open(screen)
   registerCleanup(async () => {
-    // If the session failed to open, it has already cleaned up after itself.
+    // Close the session only if it opened. A session that fails to open cleans up after itself.
     const left = await opening.then(
       (session) => session.close(),
       () => [],

@@ -42,8 +42,8 @@ export class ResourceUsageSampler {
         { table: `bridge sampled_${hook}`, hook: `${hook} priority 0` },
         rules,
       )
-    // The input hook sees only packets sent to the switch itself, which is the default gateway. Hosts should never send
-    // pool traffic there.
+    // Count packets for container addresses that leak to the default gateway; there should be none. The switch is that
+    // gateway, and its input hook sees only packets sent to the switch itself.
     const leaked = await count('input', `ip daddr ${chaosAddressPool} counter`)
     const reported = await count(
       'forward',

@@ -47,8 +47,8 @@ export class ScheduleRunner {
   }
 
   /**
-   * Waits for recovery. Problems that are expected to linger do not count towards the recovery time, but must clear
-   * within their own limit.
+   * Waits for the cluster to recover. After some faults, agents deliberately keep reporting a problem for a while.
+   * These problems do not count towards the recovery time, but must clear within their own time limit.
    */
   async #settle(
     faults: readonly ScheduledFault[],

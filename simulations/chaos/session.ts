@@ -127,7 +127,10 @@ export class ChaosSession {
     return buildImage(this.#daemon.docker, tag, { sources })
   }
 
-  /** Removes everything, and resolves with any changes that remain on the machine. */
+  /**
+   * Removes the Docker daemon and the session's namespaces and files. Resolves with any differences from the machine's
+   * state before the session.
+   */
   async close(): Promise<readonly string[]> {
     await this.#daemon.remove()
     await removeAll()

@@ -228,8 +228,8 @@ export class ChaosCluster {
       const wereRoutes = last.areRoutes
       last = await this.#wrong(except)
       if (last.wrong.length > 0) return undefined
-      // If the previous poll failed only on routes, use the time of the last route change, which is more precise than
-      // the time of this poll.
+      // If the previous poll found a wrong number of routes, take the last route change as the time of recovery. It is
+      // more precise than the time of this poll.
       return wereRoutes ? Math.min(askedAtMs, this.changedAtMs) : askedAtMs
     }, withinMs)
     return { rightAtMs, wrong: last.wrong }

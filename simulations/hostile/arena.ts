@@ -27,8 +27,8 @@ export interface AttackResult {
 }
 
 /**
- * The address of a pretend third party outside the hosts' LAN. It is routed to the attacker, which counts how often
- * agents are tricked into connecting to it.
+ * A decoy address that poses as a third party outside the hosts' LAN. It is routed to the attacker, so that the
+ * attacker can count the connections that agents are tricked into making.
  */
 const strangerAddress = '203.0.113.9'
 const program = new URL('attack.ts', import.meta.url).pathname
@@ -36,7 +36,7 @@ const key = '5a'.repeat(32)
 const port = 7_871
 const honestHosts = 3
 const growthMbMax = 80
-/** The time limit for an attack. An attack that is still blocked after this long counts as unsuccessful. */
+/** How long to wait for an attack to finish. After that, the victims are considered to have stalled it. */
 const attackMsMax = 90_000
 /** How long to wait after an attack, so that the agents can read everything that the attacker sent. */
 const settleMs = 1_000
@@ -50,7 +50,7 @@ const joinMsMax = 30_000
  */
 const newcomerMsMax = 90_000
 
-/** Creates the lab, plays one case after the other, and removes the lab. Returns an outcome for each. */
+/** Creates the lab, runs the attack cases one after the other, and removes the lab. Returns a result for each case. */
 export async function attackAgents(
   wanted: readonly [AttackCase, ...AttackCase[]],
 ): Promise<AttackResult[]> {
@@ -100,8 +100,8 @@ class Arena implements PostAttackObservations {
   }
 
   /**
-   * Runs one attack and checks the cluster afterwards. With `isLast`, also checks that a new host can join and an agent
-   * can restart.
+   * Runs one attack and checks the cluster afterwards. With `isLast`, also checks that a new host can join and, if the
+   * case targets the agent's core, that an agent can restart.
    */
   async #play({ subnets }: Pick<Before, 'subnets'>, isLast: boolean): Promise<AttackResult> {
     const before = { subnets, residentMb: this.#resident() }
@@ -120,7 +120,8 @@ class Arena implements PostAttackObservations {
       ...this.#memory(residentMb),
       ...(isLast || this.#case.joined ? await this.#newcomer(before) : []),
       ...(await this.#standing(before)),
-      // Stop the route monitors before the case's own checks, which may make hosts leave.
+      // `#flaps` stops the route monitors. It must run before the case's own checks, which may change routes by making
+      // hosts leave.
       ...(await this.#flaps(monitors, before)),
       ...((await this.#case.check?.(this)) ?? []),
       ...(isLast && this.#case.fixes === 'core' ? await this.#restart(before) : []),
@@ -144,7 +145,8 @@ class Arena implements PostAttackObservations {
     const seed = this.#attackerHost?.address ?? ''
     const key = this.#keyOptions
     await host.startAgent(['--seed', seed, '--join-timeout-ms', '4s', ...key])
-    // The host logs one of these codes when its join timeout expires.
+    // When its join timeout expires, the host either keeps waiting (`join-held`) or claims a subnet
+    // (`claim-confirmed`).
     const decided = ({ code }: LogLine) => code === 'join-held' || code === 'claim-confirmed'
     await host.seen('it waits, or claims', decided, { timeoutMs: joinMsMax })
     await sleep(settleMs)
@@ -212,7 +214,7 @@ class Arena implements PostAttackObservations {
     return formatJoinToken(createJoinToken(grant, this.#operator, randomBytes(32)))
   }
 
-  /** Settings for a cluster with certificates. */
+  /** The agent flags for joining a cluster that requires certificates. Empty if this case uses no certificates. */
   get #admission(): readonly string[] {
     if (!this.#case.signed) return []
     const operator = formatOperatorKey(this.#operator.publicKey)
@@ -346,7 +348,8 @@ class Arena implements PostAttackObservations {
 
   /** Finds routes between honest hosts that were removed or changed, even briefly. */
   async #flaps(monitors: readonly RouteMonitor[], { subnets }: Before): Promise<string[]> {
-    // Ignore the host that was stopped. Any member may evict it, which removes the routes to it until it returns.
+    // Ignore routes to the host that was stopped during the attack. Any member may evict a stopped host, so those
+    // routes may disappear until it returns.
     const present = this.#case.absent ? this.#honest.slice(0, -1) : this.#honest
     const held = new Set(present.map((host) => subnets.get(host)))
     const lines = (await Promise.all(monitors.map((monitor) => monitor.stop()))).flat()

@@ -9,7 +9,7 @@ const attack = { ...forgedRecordAttacks, ...byteLevelAttacks }[facts.attack]
 if (!attack) throw new Error(`there is no attack ${facts.attack}`)
 
 process.stdin.resume().once('end', () => process.exit(0))
-// The victims may close connections, which must not end the attack.
+// Log errors instead of exiting, so that the attack continues when a victim closes a connection.
 process.on('unhandledRejection', (reason) => console.error(`attack: ${String(reason)}`))
 process.on('uncaughtException', (error) => console.error(`attack: ${error.message}`))
 await attack(facts).catch((error: unknown) => console.error(`attack: ${String(error)}`))

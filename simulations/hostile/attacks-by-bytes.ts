@@ -114,7 +114,7 @@ export const byteLevelAttacks: Readonly<Record<string, Attack>> = {
 }
 
 /**
- * Connects one member to every victim and runs `assail` on each connection, until it finishes or the victim
+ * Connects one hostile node to every victim. Runs `assail` on each connection until `assail` finishes or the victim
  * disconnects.
  */
 async function each(
@@ -150,5 +150,5 @@ async function quietly(attempt: () => Promise<unknown>): Promise<void> {
 const drained = (stream: { onDrain(options: { signal: AbortSignal }): Promise<void> }) =>
   stream.onDrain(impatient())
 
-/** Returns options with a short timeout, because stalling the attacker is also a valid defence. */
+/** Returns options with a short timeout, so that the attack does not hang if a victim defends itself by stalling. */
 const impatient = () => ({ signal: AbortSignal.timeout(2_000) })

@@ -13,8 +13,8 @@ import { credentialsFromJoinToken, HostileMember } from './member.ts'
 export type Attack = (facts: AttackerConfig) => Promise<void>
 
 /**
- * How many fake nodes to create. A cluster without certificates (`open`) is sent more than it has room for. A cluster
- * with certificates rejects them all, so a few are enough.
+ * How many fake nodes to create. A cluster without certificates (`open`) gets more than it can hold. A cluster that
+ * requires certificates (`admitted`) rejects every fake node, so a few are enough.
  */
 const many = { open: 1_500, admitted: 50 } as const
 

@@ -25,7 +25,7 @@ export interface PostAttackObservations {
 export interface AttackCase {
   readonly name: string
   /**
-   * The name of a shared test cluster. Cases with the same name here run one after the other against the same agents.
+   * The name of a shared test cluster. Cases with the same `arena` run one after the other against the same agents.
    */
   readonly arena?: string
   /** Describes the guarantee that this case tests. */
@@ -44,8 +44,8 @@ export interface AttackCase {
   /** The last victim's agent is stopped before the attack and restarted afterwards. */
   readonly absent?: true
   /**
-   * Delays the attack until all hosts have held their subnets for `tenureMs`, after which claims are protected against
-   * rivals. The test shortens that period.
+   * Delays the attack until every host's subnet is protected against rival claims. A host gains that protection by
+   * holding its subnet for `tenureMs`, which the test shortens.
    */
   readonly established?: true
   /**
@@ -128,7 +128,7 @@ export const attackCases: readonly AttackCase[] = [
     arena: 'established',
     promise: 'hosts that are connected to each other are evicted by nobody',
     fixes: 'core',
-    // This shortens `tenureMs`, the time after which an eviction takes effect unless the evicted node refutes it.
+    // `established` shortens `tenureMs`, the time that an evicted node has to object before the eviction takes effect.
     established: true,
     ...member,
   },
@@ -172,8 +172,7 @@ export const attackCases: readonly AttackCase[] = [
     name: 'many-tombstones',
     arena: 'many',
     promise: '9,000 tombstones of nobody cost neither memory nor the next start',
-    // The attack sends 9,000 tombstones, of which an agent keeps 8,192. The limit also allows for garbage from decoding
-    // them.
+    // Allow extra memory, because an agent keeps 8,192 of the 9,000 tombstones, and decoding them creates garbage.
     growthMbMax: 150,
     fixes: 'core',
     ...member,
@@ -184,8 +183,8 @@ export const attackCases: readonly AttackCase[] = [
     promise:
       '1,500 identities over one connection cost no host its subnet and no kernel its memory',
     fixes: 'core',
-    // The attack sends 1,500 identities with 12,000 prefixes. An agent accepts about 1,100 of the identities, each with
-    // a record and routes.
+    // Allow extra memory. The attack sends 1,500 identities with 12,000 prefixes, and an agent stores a record and
+    // routes for about 1,100 of the identities.
     growthMbMax: 200,
     check: async (aftermath) => {
       const count = await aftermath.routeCount()

@@ -1,4 +1,4 @@
-/** A node that speaks the agents' protocol and can send anything. */
+/** A hostile cluster member. It speaks the agents' protocol, but can send arbitrary messages. */
 
 import { randomBytes } from 'node:crypto'
 import type { Connection, Stream } from '@libp2p/interface'
@@ -107,7 +107,7 @@ export class HostileMember {
     })
   }
 
-  /** Sends any frame on the sync stream. */
+  /** Sends arbitrary bytes as one frame on the stream that agents use to synchronise their state. */
   async send(connection: Connection, frame: Uint8Array): Promise<void> {
     let out = this.#out.get(connection)
     if (!out) {

@@ -36,7 +36,7 @@ export function openSockets(
       settle()
       opened(socket)
     })
-    // The victim may refuse connections.
+    // Ignore errors, because the victim may refuse the connection.
     socket.on('error', () => undefined)
     socket.once('close', () => {
       settle()
@@ -47,7 +47,7 @@ export function openSockets(
   return promise
 }
 
-/** Sends single bytes from time to time. */
+/** Sends one byte every `everyMs` until the socket closes. */
 export function sendSlowly(socket: Socket, everyMs = 500): void {
   const timer = setInterval(() => socket.write(Buffer.of(0)), everyMs)
   socket.once('close', () => clearInterval(timer))

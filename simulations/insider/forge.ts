@@ -52,7 +52,7 @@ export class EntryForger {
       kind: 'record',
       origin: keys.id,
       cluster,
-      // Each record supersedes all that were forged before it.
+      // `seqno` rises with each call, so that this record supersedes those forged earlier.
       version: { incarnation: 1, seqno: this.#seqno },
       name,
       bootedAtMs: this.ground.wallMs(),
@@ -80,7 +80,10 @@ export class EntryForger {
     )
   }
 
-  /** Creates a tombstone for a fabricated record, which the record's node never signed. */
+  /**
+   * Creates a tombstone for a fabricated record. The record gets a bogus signature, because the node that it names
+   * never signed it.
+   */
   endFalsely(keys: KeyPair, record: NodeRecord): Entry {
     const signature = Buffer.alloc(64, 1)
     const publicKey = base58btc.baseDecode(record.origin).slice(-32)
@@ -105,7 +108,7 @@ export class EntryForger {
   }
 }
 
-/** Returns the n-th subnet from the end of the default pool, where no honest host is. */
+/** Returns the n-th subnet from the end of the default pool. Honest hosts do not use that part of the pool. */
 export function nthSubnetFromPoolEnd(n: number): string {
   const at = 1_023 - n
   return `172.${16 + (at >> 6)}.${(at & 63) << 2}.0/22`

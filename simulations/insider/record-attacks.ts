@@ -29,7 +29,7 @@ export interface AttackContext {
   readonly victims: readonly NodeRecord[]
   /** Returns a node's latest record or tombstone, with its original signature. */
   received(node: NodeId): Entry | undefined
-  /** How often to repeat attacks that get worse with repetition. */
+  /** The size of a flooding attack, such as the number of fake identities to create. */
   readonly many: number
 }
 
@@ -151,14 +151,20 @@ export const recordAttacks: Readonly<Record<string, RecordAttack>> = {
   ],
 }
 
-/** Returns a backdated copy of the victim's claim, which appears to have been confirmed and used first. */
+/**
+ * Returns a backdated copy of the victim's subnet claim. The copy appears to have been confirmed and used before the
+ * original.
+ */
 function earlier({ claims }: NodeRecord): SubnetClaim {
   const [held] = claims
   if (!held) throw new Error('a victim holds nothing')
   return { ...held, confirmedAtMs: earliestValidClockMs + 1, used: true, state: 'confirmed' }
 }
 
-/** Forges tombstones that repeatedly raise the fence (reclaim counter) of the victim's subnet, by `step` each time. */
+/**
+ * Forges 40 tombstones. Each raises the fencing token of the victim's subnet by `step`. That token counts how often
+ * the subnet has been reclaimed.
+ */
 function raised(forge: EntryForger, victim: NodeRecord, step: number): Entry[] {
   return Array.from({ length: 40 }, (_, index) => {
     const keys = forge.newKeys()

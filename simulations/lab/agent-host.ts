@@ -23,11 +23,14 @@ export const compileCacheDirectory = new URL(
 export const labEnvironment: NodeJS.ProcessEnv = {
   NODE_COMPILE_CACHE: compileCacheDirectory,
   ...process.env,
-  // Child processes must use the same Node binary as this process.
+  // Put this Node binary first in PATH, so that child processes use the same one.
   PATH: `${dirname(process.execPath)}:${process.env.PATH}`,
 }
 
-/** The starling executable: the sources, unless LAB_PROGRAM selects a build. */
+/**
+ * The path of the starling executable. It is src/starling.ts, unless the LAB_PROGRAM environment variable points to a
+ * build.
+ */
 export const starlingExecutable =
   process.env.LAB_PROGRAM ?? new URL('../../src/starling.ts', import.meta.url).pathname
 

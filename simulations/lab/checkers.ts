@@ -64,8 +64,8 @@ function claiming(hosts: readonly ObservedHost[]): string[] {
 }
 
 /**
- * Checks that starling's routes in every kernel are exactly those that the hosts' subnet claims imply, and that
- * `starling routes` lists the same routes.
+ * Checks that each kernel has exactly the starling routes needed for the claimed subnets. Also checks that `starling
+ * routes` agrees with the kernel.
  */
 function convergence(hosts: readonly ObservedHost[], absent: AbsentHosts = {}): string[] {
   return hosts.flatMap((host) => {

@@ -1,4 +1,7 @@
-/** Runs a test rig's main function, and cleans up however it exits. After SIGKILL, the next run cleans up. */
+/**
+ * Runs a test rig's main function, and cleans up no matter how it exits. The exception is SIGKILL, which leaves the
+ * cleanup to the next run.
+ */
 
 import { once } from 'node:events'
 import { LabConsole } from './screen.ts'
@@ -7,10 +10,16 @@ const hostsMax = 64
 const interruption = new AbortController()
 const cleanups = new Set<() => Promise<void>>()
 
-/** Aborts on a signal, or when the output is closed as in `npm run demo | head`. The abort reason is the exit code. */
+/**
+ * Aborts when the process receives a termination signal, or when its output is closed, as in `npm run demo | head`.
+ * The abort reason is the exit code to use.
+ */
 export const interruptSignal: AbortSignal = interruption.signal
 
-/** Runs `main` and exits with its result. If that is 'stay', keeps running until interrupted and then exits with 0. */
+/**
+ * Runs `main`, cleans up, and exits with the code that `main` returned. If `main` returns 'stay', the process keeps
+ * running until it is interrupted, and then exits with 0.
+ */
 export async function runMainWithCleanup(main: () => Promise<number | 'stay'>): Promise<never> {
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'])
     process.on(signal, () => interruption.abort(130))
@@ -27,8 +36,8 @@ export async function runMainWithCleanup(main: () => Promise<number | 'stay'>): 
 }
 
 /**
- * Registers a cleanup, and returns a function that runs it at most once. Any that have not run by exit are run then,
- * oldest first.
+ * Registers a cleanup to run at exit, and returns a function that runs it early. Each cleanup runs at most once. At
+ * exit, they run in the order of registration.
  */
 export function registerCleanup(remove: () => Promise<void>): () => Promise<void> {
   let removal: Promise<void> | undefined

@@ -10,9 +10,9 @@ export interface TestConnection {
   readonly port: number
   readonly from?: string
   readonly fromPort?: number
-  /** A name under which the TCP connection stays open, for reuse by later calls with the same name. */
+  /** If set, the TCP connection stays open under this name. Later tests that give the same name reuse it. */
   readonly kept?: string
-  /** The size of a datagram. */
+  /** The size of the UDP payload. The default is 1 byte. */
   readonly bytes?: number
 }
 
@@ -25,7 +25,9 @@ const inside = new URL('./caller-inside.ts', import.meta.url).pathname
 
 export class ConnectivityTester {
   readonly namespace: string
-  /** The source address of each incoming call, whether or not the reply reached the caller. */
+  /**
+   * The source address of each incoming TCP connection or UDP datagram, whether or not the reply reached the sender.
+   */
   readonly received: string[] = []
   readonly #waiting = new Map<number, (answers: boolean[]) => void>()
   #program: LineBasedProcess | undefined

@@ -42,7 +42,7 @@ export class Container {
     return (await this.#send(to, count, intervalMs)).result()
   }
 
-  /** Keeps sending until the returned function is called. */
+  /** Sends echo requests until the returned function is called. That function resolves with the result. */
   async stream(to: Container | string, intervalMs = 20): Promise<() => Promise<PingResult>> {
     const { program, result } = await this.#send(to, 1_000_000, intervalMs)
     return () => {
@@ -55,7 +55,7 @@ export class Container {
     await this.#server?.stop()
   }
 
-  /** Starts a new process for each run, so that its new source port makes firewalls see a new flow. */
+  /** Sends a series of echoes from a new process. The process has a new source port, so firewalls see a new flow. */
   async #send(to: Container | string, count: number, intervalMs: number) {
     const address = typeof to === 'string' ? to : to.address
     const command = [compileEchoProgram(), 'ping', address, `${intervalMs}`, `${count}`]

@@ -36,7 +36,7 @@ export async function startAgentWithDns(
   await host.startAgent(['--dns', ...options], wrapper)
 }
 
-/** Returns the output of a shell command that sees `file` as its resolv.conf, whether or not it succeeds. */
+/** Runs a shell command with `file` as its resolv.conf. Returns the output even if the command fails. */
 export const runWithResolvConf = async (
   place: Place,
   file: string,

@@ -25,8 +25,8 @@ export class Dockerd {
   readonly endpoint: string
   readonly place: DockerdLocation
   /**
-   * If dockerd has its own mount namespace, this process holds it open, so that containers survive a restart of
-   * dockerd.
+   * A helper process that holds dockerd's mount namespace open, so that containers survive a restart of dockerd.
+   * Undefined if dockerd has no mount namespace of its own.
    */
   protected keeper: LineBasedProcess | undefined
   readonly #flags: readonly string[]
@@ -46,7 +46,10 @@ export class Dockerd {
     this.docker = new DockerCli(this.endpoint)
   }
 
-  /** Starts a dockerd in a new namespace, with its firewall disabled, for containers that act as hosts. */
+  /**
+   * Starts a dockerd in a new network namespace, with Docker's iptables rules turned off. Its containers serve as
+   * cluster hosts.
+   */
   static async isolated(name: string): Promise<Dockerd> {
     await removeDockerd(name)
     const flags = ['--iptables=false', '--ip6tables=false', '--ip-forward=false']
@@ -111,8 +114,8 @@ export class LabDockerd extends Dockerd {
       'mkdir -p /run/docker/plugins',
       `mount --bind '${plugins}' /run/docker/plugins`,
       'echo ready',
-      // `cat` holds the mount namespace open. It exits when its stdin closes, so it cannot outlive this process, even
-      // after a kill.
+      // `cat` holds the mount namespace open. It exits when its stdin closes, so it ends with this Node process even
+      // if Node is killed.
       'exec cat',
     ].join(' && ')
     this.keeper = await LineBasedProcess.start(['unshare', '--mount', 'sh', '-c', script])
@@ -131,7 +134,7 @@ export class LabDockerd extends Dockerd {
   }
 }
 
-/** Removes the leftovers of a killed run's isolated dockerd. */
+/** Removes whatever `Dockerd.isolated(name)` left behind in a run that was killed. */
 export const removeDockerd = (name: string): Promise<void> => removeDockerdLeftovers(placeOf(name))
 
 const placeOf = (name: string): DockerdLocation => ({

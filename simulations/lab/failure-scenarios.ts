@@ -11,7 +11,7 @@ import type { ScenarioCluster } from './stage.ts'
 export interface FailureScenario {
   readonly name: string
   readonly promise: string
-  /** Runs the scenario. The second parameter is the minimum time for which an agent is frozen. */
+  /** Runs the scenario. If it freezes an agent, the freeze lasts at least `frozenMs`. */
   play(stage: ScenarioCluster, frozenMs: number): Promise<void>
 }
 

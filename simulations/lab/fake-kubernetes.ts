@@ -60,8 +60,8 @@ export class FakeKubernetes implements AsyncDisposable {
   }
 
   /**
-   * Starts the host's agent as if it were in a Pod. Its mounts are private, because `ip netns exec` creates a mount
-   * namespace.
+   * Starts the host's agent as if it were in a Pod, with a service account under /run/secrets. The mount over /run
+   * does not affect this machine, because `ip netns exec` creates a mount namespace.
    */
   async startAgent(options: readonly string[] = [], program = executable): Promise<void> {
     const { directory } = this.#host

@@ -26,8 +26,8 @@ export interface ChaosResult {
     readonly allowed: number
   }
   /**
-   * The recovery times of all rounds, listed under each kind of fault in the round. Recovery is timed from the round's
-   * last repair until all checks pass.
+   * The recovery times for each kind of fault. A round of faults has one recovery time, measured from its last repair
+   * until all checks pass. That time is listed under every kind of fault in the round.
    */
   readonly recoveries: ReadonlyMap<FaultName, readonly Millis[]>
   /** How often each kind of fault was injected. */
@@ -95,8 +95,8 @@ export function injectedFaultsOf(
 }
 
 /**
- * Returns when the cluster could begin to recover from a fault. That may be later than the fault's repair, if
- * containers had to be reattached or another fault kept the host's agent down.
+ * Returns the time at which the cluster could begin to recover from a fault. This is normally when the fault was
+ * repaired. It can be later if containers had to be reattached, or if another fault kept the host's agent down.
  */
 function healedAtMs(
   { fault, mendedAtMs }: Omit<InjectedFault, 'healedAtMs'>,

@@ -1,6 +1,6 @@
 /**
- * Determines which lost echoes an injected fault accounts for ("excuses"). It uses only the schedule and the recorded
- * times, never what agents report.
+ * Determines which lost echo packets are "excused", meaning that an injected fault explains them. It uses only the
+ * fault schedule and the recorded times, never what agents report.
  */
 
 import type { Millis } from '../../../src/core/step/rng.ts'
@@ -29,18 +29,23 @@ export interface TimeSpan {
   readonly toMs: Millis
 }
 
-/** Identifies a stream of echoes: source host, destination host, and whether they are full-size. */
+/**
+ * Identifies a stream of echo packets by its source host, its destination host, and whether the packets are MTU-sized.
+ */
 export interface EchoStreamKey {
   readonly from: number
   readonly to: number
   readonly isFull: boolean
 }
 
-/** Lost echoes sent this long before a fault starts are excused too, because they may still have been in flight. */
+/**
+ * A fault also explains the loss of echoes sent up to this long before it started, because they may have been in
+ * flight.
+ */
 const underWayMs = 50
 /** Replaces `underWayMs` while another fault is delaying frames, which keeps echoes in flight for longer. */
 const lateMs = 300
-/** How long frames may be lost at the start and end of a fault that only reroutes them. */
+/** Some faults only reroute frames. They may cause losses for this long when they start, and again when they end. */
 const edgeMs = 1_000
 
 export interface ExcusedLossPeriod extends TimeSpan {

@@ -69,8 +69,8 @@ function lossText(line: Lost, count: number): string {
 }
 
 /**
- * Reports TCP problems that began when no fault was allowed to cause packet loss. Only the start of a problem is
- * checked, because retransmission backoff can make a stall last twice as long as the fault.
+ * Reports TCP problems that no injected fault explains. A fault only has to cover the start of a problem, because
+ * retransmission backoff can make a stall last twice as long as the fault.
  */
 export function checkTcpStreams(
   lines: readonly ChaosLogLine[],
@@ -79,7 +79,8 @@ export function checkTcpStreams(
   return lines.flatMap((line): ChaosViolation[] => {
     if (line.type !== 'stream') return []
     const { from, to, kind, fromMs, toMs, why } = line
-    // Use the rules for MTU-sized echoes, because TCP also suffers from faults that drop only large frames.
+    // Treat the connection like MTU-sized echoes (`isFull`), because a fault that drops only large frames also
+    // disrupts TCP.
     const isExcused = excusedLossPeriods(played, { from, to, isFull: true }).some(
       (span) => span.fromMs <= fromMs && fromMs <= span.toMs,
     )

@@ -47,7 +47,9 @@ export function checkIcmpUnreachableReplies(
   ]
 }
 
-/** Returns the periods of unanswered probes that no fault on the sending host explains. */
+/**
+ * Returns the periods in which probes went unanswered, leaving out the time that a fault on the sending host explains.
+ */
 function unexcused({ from, firstMs, lastMs }: Probe, played: readonly InjectedFault[]) {
   if (isFlooded(played, firstMs, lastMs)) return []
   const way = { from, to: unclaimedSubnetHostNumber, isFull: false }
@@ -68,8 +70,8 @@ function isFlooded(played: readonly InjectedFault[], fromMs: Millis, toMs: Milli
 }
 
 /**
- * Finds the faults that kept the probed host dead while these probes went unanswered. Such probes should have got an
- * ICMP error. A fault is skipped if the sending host may not have learnt of the death.
+ * Returns the faults during which these probes to a dead host should have got an ICMP error, but got no answer. Leaves
+ * out a fault if the sending host may not have known that the target was dead.
  */
 function ofDead({ from, to, firstMs, lastMs, count }: Probe, played: readonly InjectedFault[]) {
   if (isFlooded(played, firstMs, lastMs)) return []
@@ -79,8 +81,8 @@ function ofDead({ from, to, firstMs, lastMs, count }: Probe, played: readonly In
     const fromMs = bittenAtMs + deadMs
     const toMs = mendingAtMs - answerMs
     const isWithin = (atMs: Millis) => fromMs <= atMs && atMs <= toMs
-    // Unanswered probes before and after the period imply one within it only if the series has more than two probes.
-    // Two probes could lie on either side of the period.
+    // Only the times of the first and last unanswered probe are known. If they lie on either side of `fromMs`..`toMs`,
+    // it takes at least a third probe for one to fall inside that period.
     const isThroughout = count > 2 && firstMs < fromMs && lastMs > toMs
     if (toMs < fromMs || !(isWithin(firstMs) || isWithin(lastMs) || isThroughout)) return false
     return !played.some((other) => other.fault !== fault && hinders(other, from, bittenAtMs, toMs))

@@ -4,8 +4,8 @@ import type { Millis } from '../../../src/core/step/rng.ts'
 import type { ChaosSchedule } from '../plan/schedule.ts'
 
 /**
- * The pseudo host number under which probes to an unclaimed subnet are logged. It is the last of the echo program's 64
- * peer slots.
+ * The host number that the log uses for probes to an unclaimed subnet, which belongs to no real host. The echo program
+ * has 64 peer slots, and this is the last.
  */
 export const unclaimedSubnetHostNumber = 63
 
@@ -55,7 +55,7 @@ export type ChaosLogLine =
       readonly rightAtMs: Millis | undefined
       readonly wrong: readonly string[]
     }
-  /** The number of route changes in the period after a round's recovery, when there should be none. */
+  /** The number of route changes seen after the cluster had recovered from a round of faults. It should be 0. */
   | { readonly type: 'quiet'; readonly round: number; readonly changes: number }
   /** A series of consecutive echoes between two containers that failed in the same way. */
   | {
@@ -64,7 +64,7 @@ export type ChaosLogLine =
       readonly to: number
       readonly kind: PacketLossKind
       readonly isFull: boolean
-      /** True if the sender expected ICMP errors, so that silence is the failure. */
+      /** True if the packets were probes, which test for ICMP errors. A probe fails by getting no answer at all. */
       readonly isProbe: boolean
       readonly firstMs: Millis
       readonly lastMs: Millis
@@ -126,7 +126,7 @@ export type ChaosLogLine =
     }
   /** The unclaimed prefix that the probes are sent to. */
   | { readonly type: 'free'; readonly prefix: string }
-  /** A lease is inconsistent with what the agent granted or released earlier. */
+  /** An agent's list of address leases contradicts what it granted or released earlier. */
   | {
       readonly type: 'lease'
       readonly host: number
@@ -147,7 +147,10 @@ export type ChaosLogLine =
     }
   /** The number of messages echoed over a TCP connection. */
   | { readonly type: 'moved'; readonly from: number; readonly to: number; readonly count: number }
-  /** Replies that a container dropped because it was too slow, which is not the cluster's fault. */
+  /**
+   * The number of replies that a test container dropped because it was too slow. The cluster is not to blame for
+   * these.
+   */
   | { readonly type: 'dropped'; readonly host: number; readonly count: number }
   | {
       readonly type: 'event'

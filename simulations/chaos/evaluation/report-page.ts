@@ -136,7 +136,7 @@ function charts(
   return all.map((chart) => ({ x, bands, ...chart }))
 }
 
-/** The share of host pairs without losses, for each half second. */
+/** Returns, for each half second, the share of host pairs that lost no packets. */
 function reached(lines: readonly ChaosLogLine[], hosts: number, time: TimeSpan): Point[] {
   const stepMs = 500
   const count = Math.ceil((time.toMs - time.fromMs) / stepMs)

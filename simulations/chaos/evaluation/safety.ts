@@ -17,8 +17,8 @@ const growthMbMax = 100
 /** The limit on file descriptors. An agent in a small cluster has about 60, and the `little-memory` fault adds 400. */
 const descriptorsMax = 600
 /**
- * The most events that one agent may log per minute. The test's own lease requests cause 120, and 300 were measured
- * during the `announce-storm` fault.
+ * The most log events that one agent may emit per minute. The test's own lease requests cause 120 a minute. During the
+ * `announce-storm` fault, 300 a minute were measured.
  */
 const eventsMax = 1_000
 const minuteMs = 60_000
@@ -78,7 +78,8 @@ function found(checker: CheckerName, atMs: Millis, host: number, what: string): 
 
 /** Reports agent processes whose memory grew too much, once per process. */
 function growing(nodes: readonly NodeLine[]): ChaosViolation[] {
-  // Key by host as well as pid, because pids may be reused within half an hour.
+  // Key by host as well as pid, because another host's agent may get the same pid later in the run. Pids can be reused
+  // within half an hour.
   const processes = new Map<string, { readonly first: NodeLine; isReported: boolean }>()
   return nodes.flatMap((node) => {
     const key = `${node.host} ${node.pid}`
@@ -167,7 +168,8 @@ function routing(
   const { host, atMs, destination, change, isOwned } = route
   if (!isOwned) return [found('alien', atMs, host, `somebody else's route to ${destination} went`)]
   if (change === 'removed' || destination.startsWith(stormPrefix)) return []
-  // Compare with the claims of the whole run, because a route may be logged before the claim that justifies it.
+  // Accept a subnet that was claimed at any time in the run, because a route may be logged before the claim to its
+  // subnet is.
   const isClaimed = (claim: string) => [claim, ...testRoutesOf(claim)].includes(destination)
   if (!nodes.some(({ claims }) => claims.some(isClaimed)) && !isKept(destination, left)) {
     return [found('stranger', atMs, host, `a route to ${destination}, which nobody ever claimed`)]

@@ -12,7 +12,8 @@ export type CheckerName =
   // `leak`: packets for pool addresses reached the LAN's gateway. `plaintext`: the switch saw a packet that should have
   // been encrypted.
   | ('leak' | 'plaintext')
-  // `right` and `observed`: the cluster recovered too late or not at all. `quiet`: routes changed without a fault.
+  // `right`: the cluster recovered too late. `observed`: it did not recover at all. `quiet`: routes changed without a
+  // fault.
   | ('right' | 'observed' | 'quiet')
   // The fault had no observable effect.
   | 'witness'

@@ -17,13 +17,13 @@ const stepBytes = 2 << 20
 const limitsMax = 30
 const fineBytes = 256 << 10
 const finerMax = 8
-/** How many API sessions are opened per wave to exhaust the agent's memory. */
+/** The number of API sessions to open in each batch while exhausting the agent's memory. */
 const sessionsEach = 100
 const wavesMax = 4
 const waveMs = 1_000
 const plentyBytes = 2 * 2 ** 30
 /**
- * An agent with at most this many free descriptors counts as being at its limit, because most processes keep a few in
+ * Treat an agent as out of file descriptors once it has at most this many left, because most processes keep a few in
  * reserve.
  */
 const spareFiles = 2
@@ -235,7 +235,10 @@ async function limitFiles(pid: number, count: number): Promise<void> {
   await run(['prlimit', `--pid=${pid}`, `--nofile=${count}:`])
 }
 
-/** Opens an HTTP/2 session on its own connection. The gRPC client would share one connection per process. */
+/**
+ * Opens an HTTP/2 session to the agent on a new connection. It bypasses the gRPC client, which shares one connection
+ * per process.
+ */
 function session({ socket }: ChaosHost): ClientHttp2Session {
   const opened = openSession('http://starling', { createConnection: () => connect(socket) })
   return opened.on('error', () => undefined)

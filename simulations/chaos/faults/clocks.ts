@@ -9,7 +9,7 @@ const hourMs = 3_600_000
 export const setClockAhead: FaultInjector = (victims) => jump(victims, '+1h')
 export const setClockBehind: FaultInjector = (victims) => jump(victims, '-1h')
 
-/** Shifts the agent's clock and restarts the agent, which reads the wall clock only at startup. */
+/** Shifts the agent's clock. Then restarts the agent, because it reads the wall clock only at startup. */
 async function jump(victims: FaultTargets, ahead: string) {
   const { site, host } = victims
   await runningAgentPid(host)

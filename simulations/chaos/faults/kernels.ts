@@ -46,7 +46,10 @@ export const dropBridgeAddress: FaultInjector = async ({ host }) => {
   return async () => ({ what: 'addresses deleted', count: 1 })
 }
 
-/** Turns IP forwarding off. An agent in a container cannot turn it back on, because /proc/sys is read-only there. */
+/**
+ * Turns IP forwarding off until the fault is repaired. The agent cannot turn it back on, because /proc/sys is
+ * read-only in its container.
+ */
 export const disableIpForwarding: FaultInjector = switching('net.ipv4.ip_forward', 0)
 
 export const deleteBridge: FaultInjector = async ({ host }) => {
@@ -86,8 +89,8 @@ export const addForeignIpRule: FaultInjector = async ({ host, fault }) => {
 export const enableStrictRpFilter: FaultInjector = switching('net.ipv4.conf.all.rp_filter', 1)
 
 /**
- * Flushes the nftables ruleset. The repair restores all tables except starling's, because Docker's name resolution
- * needs them.
+ * Flushes the nftables ruleset. The repair restores other programs' tables, because Docker's name resolution needs
+ * them. It does not restore starling's tables.
  */
 export const flushFirewall: FaultInjector = async ({ site, host }) => {
   const nft = (...words: string[]) => ip(`netns exec ${host.namespace} nft ${words.join(' ')}`)

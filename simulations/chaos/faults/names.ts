@@ -32,8 +32,10 @@ export const serveStaleDnsRecord: FaultInjector = async (victims) => {
 }
 
 /**
- * Counts the outgoing packets that match `rule`, before Docker's rules redirect them. The returned function reads the
- * count. It first waits for one packet, because a restarted agent may be slow to send on a busy machine.
+ * Counts the outgoing packets that match `rule`, before Docker's rules redirect them.
+ *
+ * The returned function waits for at least one packet, then removes the rule and returns the count. It waits because a
+ * restarted agent may be slow to send on a busy machine.
  */
 async function counting(
   { fault, host }: FaultTargets,

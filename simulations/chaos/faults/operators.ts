@@ -30,8 +30,8 @@ export const evictRunningNode: FaultInjector = async ({ site, host }) => {
     .ask('Peers', {}, callMs)
     .then(({ peers }) => peers.some((peer) => peer.node === node && peer.connected))
     .catch(() => false)
-  // Skip the fault if the two hosts are disconnected. The eviction could then legitimately succeed, and the evicted
-  // node would refute it later.
+  // Skip the fault if the two hosts are disconnected, because the agent would then be right to accept the eviction.
+  // The evicted node would undo it later by showing that it is alive.
   if (!isReached) throw new FaultNotApplicable('the other host does not reach it')
   const isRefused = await other
     .ask('Evict', { node }, callMs)
@@ -53,13 +53,16 @@ export const changeSettings: FaultInjector = async ({ site, host }) => {
   }
 }
 
-/** Tells the agent to purge its routes from the kernel. They stay away until the repair requests a resync. */
+/**
+ * Tells the agent to remove its routes from the kernel. The agent does not reinstall them until the repair requests a
+ * resync.
+ */
 export const purgeRoutes: FaultInjector = async ({ host }) => {
   const count = (await host.routes()).length
   await host.ask('Purge', {}, callMs).catch(throwAgentUnresponsive)
   const left = (await host.routes()).length
   return async () => {
-    // A resync ends the purge. If the agent has been restarted meanwhile, the restart has already ended it.
+    // Make the agent reinstall its routes. If it has restarted since the purge, it has already reinstalled them.
     await host.ask('Resync', {}, callMs)
     return { what: 'routes that were purged', count: count - left }
   }

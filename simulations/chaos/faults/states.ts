@@ -1,4 +1,6 @@
-/** Faults of the stored state: a full or read-only disk, damaged, foreign or old files. */
+/**
+ * Faults in an agent's stored state. The disk is full or read-only, or the files are damaged, foreign or out of date.
+ */
 
 import { copyFile, cp, mkdir, readFile, rm, statfs, truncate, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -14,8 +16,8 @@ import { startLeaseChurn } from './writes.ts'
 /** How long a starting agent may take to exit or report a problem with its state. */
 const refusedMs = 10_000
 /**
- * How long the agent runs between a backup of its state and the restore. This is long enough to store several newer
- * versions of its record.
+ * How long the agent runs between the backup of its state and the restore. In this time it stores several newer
+ * versions of its node record, which makes the backup stale.
  */
 const oldMs = 4_000
 

@@ -13,7 +13,7 @@ import { type FaultInjector, faultEffectTimeoutMs } from './fault.ts'
 
 const port = 7871
 const attackProgram = new URL('../../hostile/attack.ts', import.meta.url).pathname
-/** The attacks to choose from. None gains the attacker anything or costs the victims much. */
+/** The attacks to choose from. They are mild: the attacker gains nothing, and the victims suffer little harm. */
 const attacks = [
   'oversized-messages',
   'truncated-messages',

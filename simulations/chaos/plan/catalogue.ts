@@ -27,8 +27,8 @@ export interface FaultDefinition {
   /** Extra recovery time per affected host. Agents that restart together compete for the CPU of one machine. */
   readonly rightPerHostMs: Millis
   /**
-   * Problems that agents deliberately keep reporting for a while after the fault. All other checks keep the normal time
-   * limit.
+   * Problems that agents deliberately keep reporting for a while after the repair. Only these get extra time to clear.
+   * All other checks must pass within the normal recovery limit.
    */
   readonly lingering?: ProblemsAllowedAfterRepair
 }
@@ -73,7 +73,7 @@ export type FaultTargetScope = 'one' | 'pair' | 'minority' | 'half' | 'all' | 'r
  */
 export type AllowedPacketLoss = 'nothing' | 'own' | 'across' | 'between' | 'ring' | 'full' | 'edges'
 
-/** The recovery time that every round is allowed at least. */
+/** Every round of faults gets at least this long to recover. */
 export const minRecoveryTimeLimitMs = 10_000
 /**
  * The recovery limit after a host is replaced. The cluster must notice that a new node has the old node's address, and
@@ -150,7 +150,7 @@ export const faultCatalogue = {
     hits: 'all',
     what: 'kill -9 of all agents at once',
     lastsMs: [0, 0],
-    // Measured: twelve agents needed up to 25.9 s to start on two busy cores.
+    // Allow extra recovery time for each host, because twelve agents took up to 25.9 s to start on two busy cores.
     rightPerHostMs: 1_500,
   },
   'restart-in-turn': {
@@ -402,8 +402,8 @@ export const faultCatalogue = {
     what: 'another agent starts with a copy of what a host has stored',
     lastsMs: [10_000, 20_000],
     rightWithinMs: 20_000,
-    // Agents keep reporting the duplicate identity until the clone has been silent for 30 s. The extra time lets that
-    // news spread.
+    // Agents keep reporting the duplicate identity until the cloned agent has been silent for 30 s. Allow another 5 s
+    // for all agents to learn that it is gone.
     lingering: { codes: ['duplicate-identity', 'node-twice'], forMs: 35_000 },
   },
   'hostile-member': {

@@ -1,6 +1,6 @@
 /** Network partitions with overlapping majorities: each host reaches only its neighbours in a ring. */
 
-/** True if two hosts do not reach each other. */
+/** True if the two hosts are too far apart in `ring` to reach each other. */
 export function areSeparatedByRingPartition(
   ring: readonly number[],
   one: number,

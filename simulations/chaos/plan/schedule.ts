@@ -36,7 +36,7 @@ export interface ChaosSchedule {
   readonly scenario: string
   readonly isEncrypted?: true
   readonly rounds: readonly FaultRound[]
-  /** The number of faults originally drawn, including any that were filtered out afterwards. */
+  /** The number of faults originally generated, including any that were filtered out afterwards. */
   readonly drawn: number
 }
 
@@ -92,7 +92,7 @@ export function filterSchedule(
   return { ...schedule, rounds }
 }
 
-/** Returns the options that play the same schedule again. */
+/** Returns the command-line options that reproduce this schedule. */
 export function formatReplayArguments({
   scenario,
   hosts,
@@ -157,7 +157,8 @@ function drawFault(
     /** The hosts that cannot take another fault in this round. */
     readonly taken: Set<number>
     /**
-     * The hosts that already have a network or kernel fault in this round. No other fault may remove their namespaces.
+     * The hosts that already have a single-host or two-host fault in this round. They must not also get a fault that
+     * destroys their containers' network.
      */
     readonly touched: Set<number>
   },
@@ -214,7 +215,10 @@ export const allScheduledFaults = ({ rounds }: ChaosSchedule): readonly Schedule
 export const formatFault = ({ id, name, hosts }: ScheduledFault): string =>
   `#${id} ${name} of ${hosts.join(' ')}: ${faultDefinitionOf(name).what}`
 
-/** Returns the steps for shrinking a schedule: first dropping whole rounds, then single faults. */
+/**
+ * Returns the steps to try when minimising a failing schedule. The first steps each drop a whole round, and the rest
+ * each drop one fault.
+ */
 export function scheduleShrinkSteps(schedule: ChaosSchedule): ShrinkStep<ChaosSchedule>[] {
   const rounds = schedule.rounds.map(({ faults }) => faults.map(({ id }) => id))
   return [...rounds, ...rounds.flat().map((id) => [id])].map((ids) => (each) => {
