@@ -5,7 +5,7 @@ export type ShrinkStep<Run> = (run: Run) => Run | undefined
 
 export interface ShrinkOptions<Run> {
   readonly fails: (run: Run) => boolean | Promise<boolean>
-  /** True if there is time for another run, given the number tried so far. */
+  /** Returns true if there is time for another run. `tries` is the number of runs so far. */
   readonly hasTime: (tries: number) => boolean
 }
 

@@ -2,7 +2,7 @@
 
 export const median = (samples: readonly number[]): number => percentile(samples, 50)
 
-/** Returns the smallest sample that at least `percent` of all samples do not exceed. NaN without samples. */
+/** Returns the nearest-rank percentile, or NaN if there are no samples. */
 export function percentile(samples: readonly number[], percent: number): number {
   const sorted = [...samples].sort((a, b) => a - b)
   const rank = Math.max(1, Math.ceil((percent / 100) * sorted.length))

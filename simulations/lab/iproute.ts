@@ -24,8 +24,8 @@ export async function eth0AddressIn(host: { readonly ip: typeof ip }): Promise<s
 
 /** Creates a network namespace with a working loopback interface. */
 export async function addNamespace(name: string): Promise<void> {
-  // Check for an interrupt and create the namespace without awaiting in between. Otherwise it could appear after the
-  // cleanup has listed the namespaces to remove.
+  // Create the namespace synchronously, right after the interrupt check. With an `await` in between, an interrupt's
+  // cleanup could run first and miss the new namespace.
   interruptSignal.throwIfAborted()
   execFileSync('ip', ['netns', 'add', name], { stdio: 'pipe' })
   await ip(`-n ${name} link set lo up`)

@@ -1,6 +1,6 @@
 /**
- * Cleans up after a test's dockerd or its parent process was killed. Removes the remaining processes, mounts,
- * namespaces and control groups.
+ * Cleans up after a test's dockerd when the daemon or its parent process has been killed. Removes the remaining
+ * processes, mounts, namespaces and control groups.
  */
 
 import { readdir, readFile, rm, rmdir } from 'node:fs/promises'

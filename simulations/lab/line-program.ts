@@ -19,7 +19,8 @@ export class LineBasedProcess {
 
   static start([name = '', ...words]: readonly string[], read?: Read): Promise<LineBasedProcess> {
     const child = spawn(name, words, { stdio: ['pipe', 'pipe', 'inherit'] })
-    // Ignore write errors, because removing a namespace also kills the programs in it.
+    // Ignore write errors: the program may be dead, because the lab kills all programs in a namespace when it removes
+    // the namespace.
     child.stdin.on('error', () => undefined)
     const program = new LineBasedProcess(child)
     return new Promise((resolve, reject) => {

@@ -7,8 +7,8 @@ import { join } from 'node:path'
 
 const tmpfsMagic = 0x01021994
 /**
- * The free space that a tmpfs needs to be used. With less, tests are more likely to fail from a full tmpfs than from a
- * slow disk. A container's /dev/shm, for example, has only 64 MB.
+ * A tmpfs is used only if it has this much free space. With less, tests are more likely to fail from a full tmpfs than
+ * from a slow disk. A container's /dev/shm, for example, has only 64 MB.
  */
 const freeBytesMin = 2 ** 30
 /**
@@ -18,8 +18,8 @@ const freeBytesMin = 2 ** 30
 const prefix = 'starling.'
 
 /**
- * Points TMPDIR of this process and its children to a tmpfs, until it exits. Root mounts one, and other users get a
- * directory in /dev/shm. If neither works, it prints a warning and the files stay on the disk.
+ * Points TMPDIR at a tmpfs for this process and its children, until this process exits. As root, mounts a new tmpfs.
+ * Otherwise uses a directory in /dev/shm. If neither works, prints a warning and leaves the files on disk.
  */
 export function keepTemporaryFilesInMemory(): void {
   if (isSuitable(tmpdir())) return

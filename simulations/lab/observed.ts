@@ -17,7 +17,7 @@ export interface AgentReportedRoute {
   readonly state: string
 }
 
-/** The input of the checkers. */
+/** The observed state of one host, which the cluster checks take as input. */
 export interface ObservedHost {
   readonly name: string
   readonly address: string

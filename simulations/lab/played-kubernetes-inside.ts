@@ -28,7 +28,10 @@ const data = Object.fromEntries(
 )
 
 const collections = new Map<string, Collection>()
-/** For each resource kind that is being ignored, the requests that are waiting. */
+/**
+ * Requests that are being held unanswered, by resource kind. An `IGNORE` line on stdin starts holding the requests for
+ * a kind.
+ */
 const ignored = new Map<string, (() => void)[]>()
 let version = 1
 

@@ -6,7 +6,10 @@ import { ip } from './iproute.ts'
 import { until } from './poll.ts'
 import { stopProcess } from './programs.ts'
 
-/** The monitor adds and removes this route to test itself. It is outside every pool. */
+/**
+ * The monitor adds and removes a route to this prefix to test that changes are being reported. The prefix is outside
+ * every container address pool.
+ */
 const probe = '192.0.2.1/32'
 
 export class RouteMonitor {

@@ -85,7 +85,8 @@ export class ScenarioCluster {
       ip(`-n ${host.namespace} addr ${verb} ${which}/16 dev eth0`)
     await change('add', address)
     await change('del', seen.address)
-    // Add the new address again: the kernel may have removed it as a secondary of the deleted address.
+    // Add the new address a second time. When the kernel deletes a primary address, it may also delete the other
+    // addresses in the same subnet.
     await change('add', address).catch(() => undefined)
     this.#seen.set(host, { ...seen, address })
   }

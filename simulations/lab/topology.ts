@@ -14,7 +14,10 @@ import { removeNamespaces } from './leftovers.ts'
 export interface LabOptions {
   /** Prefix of all namespaces, so that labs with different names do not interfere. */
   readonly name: string
-  /** The first octets of the hosts' /16 LAN. Hosts have addresses from .71 on. */
+  /**
+   * The first three octets of the first host's address: `10.0.1` numbers the hosts from 10.0.1.71 upwards. The LAN is
+   * a /16.
+   */
   readonly lan?: string
 }
 

@@ -9,7 +9,7 @@ export interface Chart {
   readonly x: Axis
   /** The y axis. By default it runs from 0 to the highest point. */
   readonly y?: Axis
-  /** Names of rows, from the top, which replace the y axis. */
+  /** Labels for horizontal rows (lanes), from top to bottom. If given, they replace the y axis. */
   readonly lanes?: readonly string[]
   /** Event markers, drawn as ticks above the x axis. `what` is the tooltip. */
   readonly marks?: readonly { readonly at: number; readonly what: string }[]

@@ -262,8 +262,8 @@ function copiedIdentity(swarm: SimulatedCluster): void {
   before.expectNoFlap()
   swarm.endCopy(copy)
   swarm.settle('the copy is gone', 60_000)
-  // Wait until the original host considers its clone gone. It then updates its record once more, which would fail the
-  // check for inactivity below.
+  // Wait until the original host considers its clone gone and updates its record. If that update came during
+  // `stayQuiet` below, the check would fail.
   swarm.world.runFor(cloneDetectionMs)
   swarm.referee.stayQuiet('the copy is gone')
   before.expectSubnets()

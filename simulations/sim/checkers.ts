@@ -176,8 +176,8 @@ export function checkNoActivity(
 }
 
 /**
- * Checks that no node has too many connections, however large the cluster is. Connections from nodes behind NAT do not
- * count against a public node, because it may be their only way into the cluster.
+ * Checks that no node has too many connections, however large the cluster is. On a public node, connections from nodes
+ * behind NAT are not counted, because those nodes may have no other way into the cluster.
  */
 export function checkConnectionLimit(hosts: readonly HostSnapshot[]): Violation[] {
   return hosts.flatMap((host) => {
@@ -215,8 +215,8 @@ export function checkNoSubnetTheft(
   const precedes = (owned: ClaimWithOwner, claim: SubnetClaim): boolean =>
     owned.origin !== origin &&
     overlaps(owned.claim.prefix, claim.prefix) &&
-    // The rival wins if more nodes support its claim. It also wins if its claim has precedence and was made after the
-    // prefix was last freed.
+    // The rival claim (`owned`) wins if more nodes support it. It also wins if `compareClaims` ranks it first, unless
+    // its `fence` shows that it was made before the prefix was last freed.
     (support(owned) > support({ origin, claim }) ||
       (owned.claim.fence >= fenceOf(owned.claim.prefix) &&
         compareClaims(owned, { origin, claim }) < 0))
@@ -240,8 +240,8 @@ export function checkSubnetsUnchanged(
   hosts: readonly HostSnapshot[],
   held: ReadonlyMap<NodeId, Prefix>,
 ): Violation[] {
-  // Collect the addresses in each host's subnet that it has ceded to containers on other nodes. Their routes may lead
-  // to those nodes.
+  // A host can cede single addresses in its subnet to containers on other nodes. Collect those addresses, because
+  // their routes need not lead to the subnet's owner.
   const left = new Map(hosts.map((host) => [host.id, awardedBy(host)]))
   return hosts.flatMap((host) => {
     const own = held.get(host.id)
@@ -336,7 +336,8 @@ export class RecordVersionReuseChecker {
   published(host: Pick<HostSnapshot, 'name'>, { body, hash }: Entry): Violation[] {
     const { origin, kind, version } = body
     if (this.#exempt.has(origin)) return []
-    // Skip evictions, which other nodes write. Several evictions may legitimately have the same version.
+    // Skip evictions: tombstones that one node writes about another. Several evictions may legitimately have the same
+    // version.
     if (body.kind === 'tombstone' && body.author !== origin) return []
     const key = `${origin} ${kind} ${version.incarnation}.${version.seqno}`
     const before = this.#hashes.get(key)

@@ -299,7 +299,10 @@ export class SimulatedCluster {
     this.#admissionChanged()
   }
 
-  /** Sends the revocation to all other agents. Like an operator, retries until one confirms that it has stored it. */
+  /**
+   * Sends the revocation to every running agent except the revoked one. Retries, as an operator would, until an agent
+   * confirms that the revocation is stored.
+   */
   #installRevocation(revocation: Uint8Array, revoked: SimulatedHost): void {
     const others = this.running.filter((other) => other !== revoked)
     const ids = others.map((other) => other.command({ type: 'install', credentials: [revocation] }))
@@ -417,7 +420,7 @@ export class SimulatedCluster {
   }
 
   /**
-   * Tells the checkers not to expect records and tombstones that no host has on disk. Call it while no agent is
+   * Makes the checkers expect only the records and tombstones that some host has on disk. Call it while no agent is
    * running.
    */
   forgetUnstored(): void {

@@ -12,7 +12,7 @@ export class SimulatedConnection<E extends End<E>> {
   isInMesh = false
   readonly #ends: readonly [E, E]
   readonly #open: Set<E>
-  /** Ends that receive no heartbeats. */
+  /** The ends of this connection that have stopped receiving heartbeats. */
   readonly #silent = new Set<E>()
   readonly #lastArrival = new Map<E, Millis>()
 

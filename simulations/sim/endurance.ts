@@ -76,7 +76,8 @@ function comeAndGo(swarm: SimulatedCluster, times: number): void {
       'only survivors are known',
       host.name,
     )
-    // An agent stores one fence (reclaim counter) per freed subnet, and each departed node frees one subnet.
+    // An agent stores one counter (a fence) per freed subnet. Each departed node frees one subnet, so there must be no
+    // more fences than departed nodes.
     swarm.expect(fences <= transientNodes, `${fences} fences`, host.name)
   }
 }

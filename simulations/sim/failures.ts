@@ -120,8 +120,8 @@ function setUpAnew(swarm: SimulatedCluster): void {
   for (let round = 1; round <= 3; round += 1) {
     host = swarm.setUpAnew(host)
     swarm.settle(`set up anew, time ${round}`, 60_000)
-    // Wait until each host has exactly one route per peer. The extra route to the old node's subnet disappears when
-    // that node is evicted.
+    // Wait until each host has exactly one route per peer. The reinstalled host's old subnet keeps an extra route
+    // until its old identity is evicted.
     const isOne = () =>
       swarm.running.every((each) => ownedRoutesOf(each).length === swarm.running.length - 1)
     swarm.world.runUntil(isOne, { withinMs: 120_000, everyMs: 500 })
@@ -132,8 +132,8 @@ function setUpAnew(swarm: SimulatedCluster): void {
 }
 
 /**
- * Removes some hosts' addresses, and then reinstalls those hosts. Their old nodes cannot be dialled, but the cluster
- * must still detect that they are gone.
+ * Removes some hosts' addresses, and then reinstalls those hosts. The cluster must detect that their old identities
+ * are gone, even though it has no address to dial.
  */
 function setUpAnewWithoutAddress(swarm: SimulatedCluster): void {
   swarm.start(swarm.hosts, 500)
@@ -186,8 +186,8 @@ function leasesOutlive(swarm: SimulatedCluster): void {
   const holders = swarm.hosts.filter((host) => swarm.subnetOf(host) === '172.16.0.0/22')
   for (const host of holders) swarm.allocateAt(host, doubled)
   swarm.heal()
-  // Crash hosts soon after the merge, before they have stored the other half's records. After their restart, they grant
-  // addresses without that knowledge.
+  // Crash hosts soon after the merge, before they have stored the records from the other half of the cluster. They
+  // then restart and grant addresses without knowing which ones that half uses.
   swarm.world.runFor(random.between(300, 2_500))
   const killed = random.sample(swarm.hosts, swarm.hosts.length >> 1)
   for (const host of killed) swarm.crash(host)

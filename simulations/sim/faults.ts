@@ -22,8 +22,8 @@ const restartsMs = [0, 10_000, 20_000, 30_000]
 /** How long a malicious member takes to connect to most nodes. */
 const connectedMs = 2_000
 /**
- * The attacks that must fail even while other faults are active. Some attacks are left out because they may then
- * succeed, such as evicting a node that is down.
+ * The attacks that must fail even while other faults are active. The filter leaves out attacks that a fault can make
+ * succeed. For example, an attacker can evict a node that is down.
  */
 const forbiddenAttacks = Object.entries(recordAttacks).flatMap(([name, publish]) =>
   /^(eviction|backdated|fenced|addresses)/.test(name) ? [] : [publish],
@@ -52,7 +52,8 @@ export const faults = {
     swarm.partition([swarm.hosts.filter((host) => !hosts.includes(host)), hosts])
     return () => swarm.heal()
   },
-  // Reinstalls a host. An isolated host is skipped, because its latest records would be lost together with its state.
+  // Reinstalls a host, which erases its disk. Skips the host unless another host has stored its latest record, because
+  // that record would be lost.
   'set-up-anew': (swarm, [host]) => {
     const { network } = swarm
     const isMet = host && !network.isDark(host.config.self) && swarm.isReachable(host)
@@ -103,7 +104,7 @@ export const faults = {
     for (const host of hosts) if (host !== seed && host.isRunning) swarm.readdress(host)
     return noopRepair
   },
-  // Moves hosts behind a router, or back.
+  // Moves hosts to other LANs, behind a router. The repair moves all but the first host back.
   move: (swarm, hosts) => {
     const [seed] = swarm.hosts
     const hit = hosts.filter((host) => host !== seed && host.isRunning)
@@ -147,8 +148,8 @@ export const faults = {
     startStoppedHosts(swarm, hit)
     return () => {
       for (const host of hit) host.crashAt = undefined
-      // Try the restart several times. On a slow disk, a crash that was already triggered may happen only after this
-      // repair.
+      // Try the restart several times. An agent may still be waiting for a slow write that will crash it, so one
+      // immediate attempt could come too early.
       for (const laterMs of restartsMs)
         swarm.world.after(laterMs, () => startStoppedHosts(swarm, hit))
     }
@@ -264,7 +265,8 @@ function spoil(hosts: readonly SimulatedHost[], state: 'hung' | 'full'): () => v
 }
 
 /**
- * Issues new certificates. Hosts that have been reinstalled are skipped, because their old nodes need no certificate.
+ * Issues new certificates. Skips hosts that a reinstall has replaced, because their old identities need no
+ * certificate.
  */
 function certifyAnew(swarm: SimulatedCluster, hosts: readonly SimulatedHost[]): void {
   for (const host of hosts) if (swarm.hosts.includes(host)) swarm.certify(host)

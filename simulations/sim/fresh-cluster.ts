@@ -40,7 +40,7 @@ export function compareWithFreshCluster(swarm: SimulatedCluster): Violation[] {
 
 /**
  * Performs the repairs that need an operator:
- * - Restarts agents that started with a wrong clock, because they read it only once.
+ * - Restarts agents that started with a wrong wall clock, because an agent reads that clock only at startup.
  * - Evicts nodes that no longer exist, because agents cannot tell that a host behind NAT is gone for good.
  */
 function followAdvice(swarm: SimulatedCluster): void {

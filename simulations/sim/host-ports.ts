@@ -58,7 +58,7 @@ export function createFakeKernelAdapters(
       probeNeighbours: () => call('neighbours', () => ({ silent: [], answering: [] })),
     },
     firewall: { reconcile: (request) => call('firewall', () => kernel.configureFirewall(request)) },
-    // Simulated containers have no namespaces, so none is ever reported missing.
+    // Never report a container as missing, because simulated containers have no network namespaces to inspect.
     containers: { inspect: () => call('containers', () => []) },
   }
 }

@@ -514,8 +514,8 @@ export class SimulatedHost {
   }
 
   /**
-   * Runs an adapter call after a simulated delay, and applies any injected fault. The result is returned at the instant
-   * at which the call takes effect, before any later notification.
+   * Runs an adapter call after a simulated delay, and applies any injected fault. The caller gets the result as soon
+   * as the call takes effect, so no later notification can overtake the result.
    */
   readonly #call: AdapterCallWrapper = (port, act, items = 0) => {
     const fault = this.portFaults.get(port)

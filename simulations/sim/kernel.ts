@@ -76,8 +76,8 @@ export class FakeKernel {
   readonly #links = new Map<number, Interface>()
   #addresses: HostAddress[] = []
   /**
-   * The keys of other programs' routes that have blocked one of the agent's writes. Changes to those routes are always
-   * reported.
+   * The keys of other programs' routes that made one of the agent's writes fail with EEXIST. The agent is always
+   * notified when one of these routes changes.
    */
   readonly #inTheWay = new Set<string>()
   #deliver: ((event: KernelEvent) => void) | undefined
@@ -116,7 +116,7 @@ export class FakeKernel {
     return this.#links.get(ifindex)?.up === true
   }
 
-  // The agent's calls. They take effect immediately; the simulated host adds the latency.
+  // The methods below are called by the agent. They take effect immediately; the simulated host adds the latency.
 
   watch(deliver: (event: KernelEvent) => void): void {
     this.#deliver = deliver
@@ -254,8 +254,8 @@ export class FakeKernel {
     return this.#match(destination, 0)?.target
   }
 
-  // Changes that other programs make to the kernel. The agent sees them as drift in its own state, or as foreign
-  // routes.
+  // The methods below simulate other programs that change the kernel, either by altering what the agent has set up or
+  // by adding routes of their own.
 
   /** Like `ip route replace`. */
   putRoute(route: KernelRoute): void {
@@ -404,8 +404,8 @@ export class FakeKernel {
       if (!found?.owned) return ['absent', 'ESRCH']
       if (leadsElsewhere(found.target, change.nextHop)) return ['absent', 'ESRCH']
       this.#routes.delete(key)
-      // This simulation stores one route per key, so the removed route may have displaced a connected route. Restore
-      // the connected route, because Linux would have kept both.
+      // Restore any connected route that the removed route had overwritten. Linux would have kept both routes, but
+      // this simulation stores only one per key.
       for (const held of this.#addresses)
         if (held.length === key.prefix.length && containsAddress(key.prefix, held.address))
           this.#connect(held)

@@ -49,8 +49,8 @@ export function switchClusterKey(host: SimulatedHost, line: KeyChange): KeyChang
   invariant(keyFiles !== undefined, 'the host has a key')
   const standing = classifyKeyChange(line, keyFiles)
   if (standing !== 'next' && standing !== 'winning-rival') return standing
-  // Use the agent's key ids only if it has loaded the current key files. The real `starling key` command waits until it
-  // has.
+  // Ignore the agent's key ids if it has not loaded the current key files yet. The real `starling key` command waits
+  // for the agent to load them.
   const keyIds = agent?.view().keyIds
   const isCurrent = keyIds?.[0] === createClusterKey(keyFiles.key).id
   const { key, changes } = applyKeyChange(keyFiles, line, isCurrent ? keyIds : undefined)

@@ -29,7 +29,7 @@ export function checkContainersReachable({
   return [...holders.values()].flatMap((all) => {
     const keeping = all.filter(({ host, lease }) => !reportsLost(host, lease))
     const [only, ...others] = keeping
-    // All reachable hosts may report the address as lost if its rightful owner could be on an unreachable host.
+    // No reachable host has kept the address. That is acceptable if its rightful owner may be on an unreachable host.
     if (!only && records.some((record) => isGone(record.origin) && mayHave(record, all))) return []
     if (!only)
       return all.map(({ host, lease }) => violation(host, `all lost ${lease.address.text}`))
@@ -89,8 +89,8 @@ export function checkContainerNames({ hosts, records, isGone }: ConnectedHostGro
 }
 
 /**
- * A DNS answer with at least this many addresses may omit further containers of the same name. A shorter answer must be
- * complete.
+ * A DNS answer with fewer addresses than this must list every container that has the name. Longer answers may be
+ * incomplete.
  */
 const answersMin = 128
 

@@ -38,7 +38,8 @@ export class PublishedEntryLog {
       }
     }
     const before = this.#entries.get(body.origin)
-    // Nodes drop a record whose certificate is revoked, so a valid entry replaces it regardless of version.
+    // If the previous entry is excluded, for example by a revoked certificate, let a valid entry replace it regardless
+    // of version. Nodes do the same, because they have dropped the excluded entry.
     const isReadmitted = before && this.#isOut(before.body) && !this.#isOut(body)
     if (before && !isReadmitted && !supersedes(entry, before)) return
     this.#entries.set(body.origin, entry)

@@ -21,13 +21,13 @@ export interface NetworkFaults {
   readonly duplicateRate: number
 }
 
-/** A period of packet loss in which heartbeats are dropped like datagrams. Real connections would retransmit them. */
+/** A period of packet loss. A dropped heartbeat is lost for good, whereas a real connection would retransmit it. */
 export interface HeartbeatLossPeriod {
   readonly lossRate: number
   readonly until: Millis
 }
 
-/** A connection, together with the node that monitors its peer over it. */
+/** A node (`station`) and the connection over which it monitors a peer. */
 interface Watching {
   readonly station: SimulatedTransport
   readonly connection: SimulatedConnection<SimulatedTransport>
@@ -298,7 +298,8 @@ export class SimulatedNetwork {
       return answer('silent', watchMs * silentShare)
     }
     if (peer === from.id) {
-      // The prober has reached another agent with its own identity. Tell that agent about the duplicate.
+      // The probe has reached a clone: another agent with the same node id as the prober. Tell the clone about the
+      // duplicate.
       const [, , place = ''] = from.addresses[0]?.split('/') ?? []
       const met = parseAddress(place)
       if (met) this.#world.after(roundTripMs, () => to.deliver({ type: 'self-met', address: met }))

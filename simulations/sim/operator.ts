@@ -15,7 +15,7 @@ export class SimulatedOperator {
   readonly #cluster: string
   readonly #signed = new Map<NodeId, string[]>()
   readonly #revoked = new Set<string>()
-  /** The subnets that certificates have reserved (pinned) for a node, and the ids of those nodes. */
+  /** Holds both subnets and node ids. When a certificate reserves (pins) a subnet for a node, both are added. */
   readonly #moved = new Set<string>()
   #serial = 0
 
@@ -60,8 +60,8 @@ export class SimulatedOperator {
   }
 
   /**
-   * True if the node may legitimately lose the subnet. That is the case if a certificate has reserved some subnet for
-   * this node, or this subnet for some node.
+   * True if the node may legitimately lose the subnet. A certificate can cause that in two ways: by reserving any
+   * subnet for this node, or by reserving this subnet for any node.
    */
   mayMove(node: NodeId, subnet: Prefix): boolean {
     return this.#moved.has(node) || this.#moved.has(subnet.text)

@@ -18,7 +18,7 @@ export interface PropagationOptions extends Pick<SimulatedClusterOptions, 'nodes
 }
 
 const stepMs = 20
-/** A larger pool than the default, in which 1,024 hosts would leave no room for service addresses. */
+/** Use a large pool, because 1,024 hosts would fill the default pool and leave no room for service addresses. */
 const pool = { prefix: prefixOf('10.64.0.0/10'), subnetLength: 22 }
 const faults = { lossRate: 0, duplicateRate: 0, latencyMs: [1, 5] } as const
 

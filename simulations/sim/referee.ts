@@ -111,8 +111,8 @@ export class InvariantMonitor implements HostObserver {
   /** Prepares the checks for an agent that is about to start. */
   booting(host: SimulatedHost): void {
     this.#inSync.delete(host)
-    // Make sure that the host's partition has a ledger of published records. The checks skip partitions without one, so
-    // the host would wrongly count as converged.
+    // Create the ledger of published records for the host's partition, if it is missing. Otherwise the checks would
+    // skip that partition, and the host would wrongly count as converged.
     this.#ledgerOf(host)
     const { entry } = host.store.load().own
     if (entry) this.#bootedWith.set(host, entry)
@@ -351,8 +351,8 @@ export class InvariantMonitor implements HostObserver {
           },
           isGone: (origin: NodeId) =>
             this.#swarm.network.isGone(origin, group) &&
-            // Only hosts on the same private network can detect that a host behind NAT is down, so do not require the
-            // cluster to notice.
+            // A host behind NAT does not count as gone while the cluster sees it as merely unresponsive. Only hosts on
+            // its own private network can confirm that it is down.
             !(recordOfEntry(ledger.get(origin))?.nat && isOnlyMissed(hosts[0], origin)),
           isStrange: ({ text }: Prefix) => this.insiders.some(({ wanted }) => wanted.has(text)),
         },
@@ -453,6 +453,9 @@ function isOnlyMissed(viewer: SimulatedHost | undefined, node: NodeId): boolean 
   return seen?.liveness === 'agent-down' || seen?.liveness === 'suspect'
 }
 
-/** True for the route to a prefix that a feature has reserved. The feature's own tests check such routes. */
+/**
+ * True for an on-link route to more than one address. Such a route is for a prefix that an optional feature has
+ * reserved, and that feature's own tests check it.
+ */
 const isReserved = ({ prefix, target }: KernelRoute): boolean =>
   target.type === 'on-link' && prefix.first < prefix.last

@@ -161,8 +161,9 @@ class Rollout implements FaultStormHooks {
       const isStolen = view.nodes.some(({ record }) => this.#stolen.has(record.origin))
       swarm.expect(view.keyIds[0] !== newest || !isStolen, 'the thief is back', host.name)
       const isRequired = view.own.wireguard?.isRequired === true
-      // A host that was restored from a backup may stop requiring encryption, because the backup can predate that
-      // decision. Such hosts are also exempt from the version check.
+      // A host that was restored from a backup may stop requiring encryption, because the backup can predate the
+      // requirement. `isExempt` is used to recognise restored hosts, since a restore exempts them from the version
+      // check.
       const mayForget = swarm.referee.versions.isExempt(host.config.self)
       swarm.expect(isRequired || mayForget || !this.#requiring.has(host), 'it fell back', host.name)
       if (isRequired) this.#requiring.add(host)

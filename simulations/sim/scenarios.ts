@@ -105,7 +105,7 @@ export const scenarios: readonly Scenario[] = [
     nodesMin: 3,
     seeds: firstHostAsSeed,
     pool: defaultScenarioPool,
-    // Resync with the kernel often, because that is when failed route writes are retried.
+    // Use a short resync interval, because agents retry failed route writes when they resync with the kernel.
     timing: { resyncMs: 20_000 },
     play: kernelFaults,
   },

@@ -16,9 +16,9 @@ const siteCount = 3
 const keepaliveMs = 25_000
 
 /**
- * Makes all hosts require encryption, and spreads them over several networks. The first `open` hosts are not behind
- * NAT, and all of those but the seed get a global IPv6 address. The other hosts go behind NAT, in private networks that
- * all use the same addresses.
+ * Makes all hosts require encryption, and spreads them over several networks:
+ * - The first `open` hosts are not behind NAT. Each gets a global IPv6 address, except the seed.
+ * - The remaining hosts go behind NAT, in private networks that all use the same addresses.
  */
 export function spreadHostsOverNatSites(swarm: SimulatedCluster, open: number): void {
   encryptAll(swarm)

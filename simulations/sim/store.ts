@@ -11,7 +11,7 @@ import { VirtualTimePromise } from './virtual-promise.ts'
 const emptyOwn: OwnNodeState = { entry: undefined, incarnation: 0, announced: [], gateways: [] }
 
 export interface FakeStoreOptions {
-  /** Schedules the completion of a write. `extraMs`: additional delay of a slow disk. */
+  /** Schedules `synced` for when a write completes. `extraMs` is the additional delay of a slow disk. */
   readonly later: (synced: () => void, extraMs: Millis) => void
 }
 

@@ -175,9 +175,9 @@ function play(
 }
 
 /**
- * Evicts removed nodes again if they have reappeared, as an operator would. They reappear when a long-isolated host
- * brings their old records back. Automatic eviction may be blocked: it needs a majority of nodes to be alive, and an
- * attacker's fake nodes can prevent that.
+ * Evicts removed nodes that have reappeared, as an operator would. They reappear when a long-isolated host brings
+ * their old records back. The agents cannot always evict them automatically: that needs a majority of nodes to be
+ * alive, and an attacker's fake nodes count towards the total.
  */
 function evictRevived(swarm: SimulatedCluster): void {
   const seed = swarm.host(0)

@@ -53,7 +53,7 @@ export function checkNoPlaintext(
     const { pools = [], own: listed = [] } = kernel.firewall.killSwitch ?? {}
     return pools.length === 0 || listed.some((prefix) => overlaps(prefix, subnet))
   }
-  // Decrypted packets for the host's own containers must stay on the host.
+  // True if decrypted packets for the host's own containers would wrongly leave the host through a gateway.
   const strays = (subnet: Prefix) =>
     isForwarded(subnet) &&
     kernel.has(gatewayOf(subnet)) &&

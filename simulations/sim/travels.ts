@@ -72,8 +72,8 @@ export const networkFaults = {
 
 export const hostMoveFaults = {
   travel: (swarm, hosts) => visit(swarm, hosts, () => home),
-  // Moves a host to a home network, then brings it back and reinstalls it. Its old node appears to stay on the home
-  // network until the operator evicts it.
+  // Moves a host to a home network, then brings it back and reinstalls it under a new identity. Peers believe that the
+  // old identity is still on the home network, until the operator evicts it.
   'return-set-up-anew': (swarm, hosts) => {
     const host = hosts.findLast(({ location }) => location.outside)
     if (!host) return noopRepair
@@ -97,8 +97,8 @@ export const hostMoveFaults = {
     swarm.isRough = true
     return visit(swarm, hosts, ({ outside }) => outside && locationBehindNat(outside, 'guests'))
   },
-  // Makes dial-backs fail, the connections with which peers test whether a host is reachable. The hosts' agents are
-  // restarted to trigger dial-backs during the fault.
+  // Makes dial-backs fail. A dial-back is a connection that a peer opens to test whether a host is reachable. The
+  // hosts' agents are restarted to trigger dial-backs during the fault.
   'lost-dial-backs': (swarm, hosts) => {
     const hit = hosts.filter(({ isRunning }) => isRunning)
     for (const host of hit) {

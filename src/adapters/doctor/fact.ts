@@ -38,8 +38,8 @@ export const tryReadText = (path: string): Promise<string | undefined> =>
   readFileAsFact(path).then((text) => (text.isKnown ? text.value : undefined))
 
 /**
- * Whether this process can see all of the host's processes. Kernel threads such as kthreadd are visible only in that
- * case.
+ * True if this process can see all of the host's processes. The test looks for the kernel thread kthreadd, which is
+ * visible only in the host's pid namespace.
  */
 export const canSeeHostProcesses = async (): Promise<boolean> =>
   (await tryReadText('/proc/2/comm')) === 'kthreadd'

@@ -35,8 +35,8 @@ export async function readRoutes(): Promise<HostRoutes> {
 const local: ReadonlySet<string> = new Set(['local', 'broadcast', 'multicast', 'anycast'])
 
 export function parseIpRoutes(text: string, family: 4 | 6): HostRoute[] {
-  // iproute2 6.1 prints a tunnel's remote endpoint as a second `dst` key, which would overwrite the route's
-  // destination.
+  // Rename a tunnel's `dst` key before parsing. iproute2 6.1 prints the tunnel's remote endpoint as a second `dst`,
+  // which would overwrite the route's destination.
   const plain = text.replaceAll(/("encap":"ip6?"[^{}]*?)"dst":/g, '$1"far":')
   const shown = JSON.parse(plain.trim() || '[]') as {
     dst?: string

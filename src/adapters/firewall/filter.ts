@@ -89,8 +89,8 @@ function parentsIn(filter: Filter, ours: OwnIptablesChain): string[] {
   const isAsked = forward.includes('-j DOCKER-USER') && filter.chains.has('DOCKER-USER')
   if (!isAsked || forward.some((rule) => /-j KUBE-/.test(rule))) return ['FORWARD']
   const user = rulesIn(filter, 'DOCKER-USER').filter((rule) => !leadsTo(ours, rule))
-  // If an earlier rule can return from DOCKER-USER, packets may never reach our jump. The rules commonly used with ufw
-  // do that. In that case, jump from FORWARD as well.
+  // Jump to our chain from FORWARD as well if a rule in DOCKER-USER can return early, because packets could then miss
+  // our jump in DOCKER-USER. Common ufw setups have such rules.
   const isLeftEarly = user
     .slice(0, lastPlaceAmong(user))
     .some((rule) => /-j RETURN$|-g \S+$/.test(rule))

@@ -25,9 +25,10 @@ export const maxRulesetDumpLength = 1_000_000
 const listings = new Map<Family, Promise<readonly BaseChain[]>>()
 
 /**
- * Evaluates a forwarded packet against the host's firewall. `unopened` is the container bridge's name if
- * `--open-forward` is off, and otherwise empty. Given the name, the result also says whether that flag would let the
- * packet through.
+ * Evaluates a forwarded packet against the host's firewall.
+ *
+ * If `--open-forward` is off, pass the container bridge's name as `unopened`. The result then also says whether
+ * turning the flag on would let the packet through. If the flag is on, pass an empty string.
  */
 export async function evaluateForwardedPacket(
   packet: Packet,

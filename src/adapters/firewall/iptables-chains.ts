@@ -99,8 +99,8 @@ const never: Condition = () => false
 
 function parse(chain: string, text: string): Parsed {
   const words = text.match(/"(?:[^"\\]|\\.)*"|\S+/g) ?? []
-  // A rule that requires kube-proxy's mark never matches here. Only Service traffic has that mark, and we evaluate
-  // direct traffic between containers.
+  // Treat a rule that requires kube-proxy's mark as never matching. Only Kubernetes Service traffic has that mark, and
+  // we evaluate direct traffic between containers.
   const needsKubeMark = chain.startsWith('KUBE-') && text.includes('-m mark --mark ')
   const conditions: Condition[] = needsKubeMark ? [never] : []
   let action: RuleAction = { type: 'pass-on' }

@@ -14,14 +14,14 @@ export interface FirewallLeftovers {
   /** True if our rules that accept forwarded packets (the `openForward` setting) may still be installed. */
   readonly hasOpening: boolean
   readonly hasAny: boolean
-  /** True if a leftover table is one for which the agent enables netfilter on the container bridge. */
+  /** True if any leftover table needs traffic between the container bridge's ports to pass through the firewall. */
   readonly filtersBridge: boolean
   hasTable(table: NftTableDefinition): boolean
 }
 
 /**
- * Finds leftover rules by querying the kernel, because they can also reappear when another program restores a saved
- * rule set.
+ * Finds firewall rules left by an earlier run of the agent. Queries the kernel, because even removed rules can
+ * reappear when another program restores a saved rule set.
  */
 export async function findFirewallLeftovers(
   name: string,

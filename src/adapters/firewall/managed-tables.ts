@@ -28,7 +28,8 @@ interface Entry {
   /** True while we are writing this table and the kernel's notification of that write has not arrived yet. */
   isExpecting: boolean
   /**
-   * The first transaction that arrives during our write is presumed to be our own. These are the sets that it changed.
+   * The nftables sets changed by the first transaction that arrived during our write. We presume that this transaction
+   * was our own.
    */
   presumedOwn: readonly string[]
   /** The current streak of repairs. The count resets after a quiet period. */
@@ -36,8 +37,8 @@ interface Entry {
 }
 
 /**
- * Limits the rate of repairs, so that a program that undoes each repair, such as a second agent, cannot keep the host
- * busy.
+ * Limits the rate of repairs. Otherwise another program, such as a second agent, could keep the host busy by undoing
+ * every repair.
  */
 const pacing = { repairsFree: 3, calmMs: 10_000, restMsMin: 1_000, restPerWork: 4 } as const
 
@@ -98,8 +99,8 @@ export class ManagedTables {
         entry.presumedOwn = sets
         continue
       }
-      // Two transactions arrived during our write, and we cannot tell which was ours. Treat the sets of both as
-      // altered.
+      // We did not expect this transaction, so mark its sets as altered. If it is the second to arrive during our
+      // write, either could be ours, so also mark the sets of the first (`presumedOwn`).
       entry.table.markAltered([...sets, ...entry.presumedOwn])
       this.#deps.changed()
     }
@@ -134,8 +135,8 @@ export class ManagedTables {
     entry.isExpecting = true
     const [outcome] = await Promise.allSettled([write(...words)])
     await catchUp()
-    // Our write succeeded, but its notification was lost, perhaps because it overflowed the socket. That accounts for
-    // one missed transaction.
+    // Our write succeeded, but its notification never arrived, perhaps because the socket overflowed. One of the
+    // missed transactions was therefore ours, so take it off the count.
     if (outcome.status === 'fulfilled' && entry.isExpecting && this.#unexplained > 0)
       this.#unexplained -= 1
     // Our write failed, yet a transaction arrived. It may have been another program's, so the table's contents are

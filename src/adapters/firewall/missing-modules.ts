@@ -26,7 +26,7 @@ const probes = {
   nft_fib_inet: { use: /\bfib /, chain: 'fib saddr type local' },
   nft_numgen: { use: /\bnumgen /, chain: 'numgen random mod 2 == 0' },
   nft_reject_inet: { use: /\breject\b/, chain: 'reject' },
-  // Since Linux 5.17, counters are built into nf_tables and need no separate module.
+  // This module can be missing only before Linux 5.17. Later kernels build counters into nf_tables.
   nft_counter: { use: /\bcounter\b/, chain: 'counter' },
   nft_meta_bridge: {
     use: /^frames$/m,
