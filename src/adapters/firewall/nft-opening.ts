@@ -25,8 +25,8 @@ import type { TableWriteOutcome } from './table.ts'
 export const acceptChainName = (name: string): string => `${name}-opening`
 
 /**
- * The iptables tables to which we never add accept rules. A drop rule there is deliberate, unlike a default policy in
- * `filter`.
+ * We never add accept rules to these iptables tables. A drop in one of them is deliberate, whereas a drop in `filter`
+ * may just be the default policy.
  */
 const untouched = ['ip', 'ip6'].flatMap((family) =>
   ['mangle', 'security'].map((table) => `${family} ${table}`),
@@ -86,8 +86,8 @@ export class NftAcceptRuleInstaller {
         kept.add(await this.#keepTable(place, wanted))
       } catch (thrown) {
         if (!(thrown instanceof ProgramError)) throw thrown
-        // One possible cause is the table's `owner` flag, which lets only its creator change it. Continue with the
-        // other tables.
+        // Remember the error and continue with the other tables. A write can fail if, for example, the table has the
+        // `owner` flag, which lets only its creator change it.
         const text = `table ${place} stays as it is (docs/guides/firewall.md): ${thrown.message}`
         failure ??= new ProgramError(text)
       }
@@ -124,10 +124,10 @@ export class NftAcceptRuleInstaller {
   }
 
   /**
-   * Removes our chains. Rejects with a ProgramError.
+   * Removes the chains that we added through nft. Rejects with a ProgramError.
    *
-   * `shown` names the tables that iptables can still read. iptables cannot clean up any other table, so the chain that
-   * we added to such a table through iptables is removed here too.
+   * Also removes a chain that we added through iptables, if iptables can no longer read that chain's table. `shown`
+   * lists the tables that iptables can read.
    */
   async remove(shown: IptablesTableNames): Promise<void> {
     this.#opened.clear()
@@ -183,7 +183,8 @@ const closedIn = ({ bases }: NftTable, ours: string, packets: readonly Packet[])
     .map(({ base }) => base.name)
 
 /**
- * Whether a chain drops any of the packets. If that depends on an unsupported condition, the chain's policy decides.
+ * Whether a chain drops any of the packets. If the verdict depends on a rule that we cannot evaluate, assume that the
+ * chain's default policy applies.
  */
 const isClosed = (chain: NftBaseChain, packets: readonly Packet[]): boolean =>
   packets.some((packet) => {
@@ -241,5 +242,8 @@ function packetsOf({ bridge, relay }: ForwardAcceptRules, family: Family): Packe
   ]
 }
 
-/** Documentation addresses, so that rules for specific addresses do not match. */
+/**
+ * The source and destination of the sample packets. These addresses are reserved for documentation, so rules for real
+ * addresses do not match them.
+ */
 const examples = { 4: ['192.0.2.1', '198.51.100.1'], 6: ['2001:db8::1', '2001:db8:1::1'] } as const

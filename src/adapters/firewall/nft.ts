@@ -22,8 +22,8 @@ type Execute = (words: CommandLine, input: string) => Promise<ProgramResult>
 export const segfaultExitCode = 139
 
 /**
- * The nft binary in use. starling's container image has two. `nft` is an old version, so any host's own nft can read
- * the sets that it creates. `nft-newer` is the fallback if `nft` crashes.
+ * The nft binary in use. starling's container image ships two binaries. The default, `nft`, is deliberately old, so
+ * that the host's own nft can read our sets whatever its version. `nft-newer` is the fallback if `nft` crashes.
  */
 let program: 'nft' | 'nft-newer' = 'nft'
 let isNewer: boolean | undefined
@@ -62,8 +62,8 @@ async function isNewerNft(execute: Execute, name: string): Promise<boolean> {
 const declaration = /(?<=(?:^|\s)(?:set|map) [^{\n]+\{ )type [^;]+/
 
 /**
- * Maps each data type to an expression for `typeof`. nft 1.0.6 can read all sets declared this way, and 0.9.8 can read
- * all except verdict maps.
+ * Translations for rewriting a set declaration, such as from `type ipv4_addr` to `typeof ip saddr`. nft 1.0.6 can read
+ * all the rewritten sets, and 0.9.8 can read all except verdict maps.
  */
 const expressions: ReadonlyMap<string, string> = new Map([
   ['type', 'typeof'],

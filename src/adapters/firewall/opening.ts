@@ -94,6 +94,6 @@ export class AcceptRuleInstaller {
   }
 }
 
-/** Returns the `filter` table of each variant in use. */
+/** Returns the `filter` table of each iptables variant (legacy or nft) in use. */
 const filtersOf = async (family: 4 | 6): Promise<readonly IptablesVariant[]> =>
   (await readIptablesVariants(family, { table: 'filter' })).found

@@ -73,9 +73,10 @@ export function findRuleBlockingInbound(
 }
 
 /**
- * Finds a chain that drops all new connections to containers, or all new connections from them. A chain that filters
- * the opposite direction by port or address is not reported, because it looks like a deliberate policy. Only TCP and
- * UDP are tested, because ufw lets pings through by default.
+ * Finds a chain that drops all new connections in one direction: either to containers or from them.
+ *
+ * If the chain blocks one direction but filters the other by port or address, it looks like a deliberate policy and is
+ * not reported. Only TCP and UDP are tested, because ufw lets pings through by default.
  */
 export function findRuleBlockingForwarding(
   chains: readonly BaseChain[],

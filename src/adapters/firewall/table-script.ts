@@ -15,7 +15,10 @@ export const scriptToReplaceTable = (table: string, contents: NftTableObjects): 
 
 /**
  * Returns a script that rewrites an existing table in place. It flushes sets instead of recreating them, because
- * packets in flight would see a deleted set as empty. Sets listed in `intact` are rewritten only if they have changed.
+ * packets in flight would see a deleted set as empty.
+ *
+ * `intact` lists the sets that are known to be as we last wrote them. Each of these is skipped if it already matches
+ * `contents`.
  */
 export function scriptToRewriteTableInPlace(
   table: string,

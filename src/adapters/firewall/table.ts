@@ -28,7 +28,10 @@ import {
 
 export type TableWriteOutcome = 'as it was' | 'written' | 'restored'
 
-/** Thrown if a write failed, and a listing then shows that the table or its essential rule (`marker`) is missing. */
+/**
+ * Thrown after a failed write, if the kernel turns out to lack the table or the table's essential rule. The pattern
+ * `NftTableContents.marker` identifies that rule.
+ */
 export class TableMissingError extends Error {}
 
 export class ManagedTable {
@@ -75,8 +78,8 @@ export class ManagedTable {
       if (changes === '') return 'as it was'
       if (!readsManyIntervals(changes, before)) {
         if (await this.#commit(changes, wanted).then(() => true, unlessRefused)) return 'written'
-        // Fall back to a full rewrite. Old nft versions reject an interval that overlaps another interval deleted in
-        // the same transaction.
+        // nft rejected the incremental update, so rewrite the whole table. This can happen with old nft versions,
+        // which cannot delete an interval and add an overlapping one in the same transaction.
         this.#isInDoubt = true
       }
     }
@@ -199,8 +202,8 @@ function unlessRefused(thrown: unknown): false {
  */
 async function listObjects(table: string): Promise<string | undefined> {
   const commands = ['sets', 'maps', 'chains'].map((kind) => `list ${kind} ${table.split(' ')[0]}`)
-  // These commands cover all tables of the family, and nft can crash on a set that a newer version created. On failure,
-  // list only this table.
+  // Fall back to listing only this table if the commands fail. They read all tables of the family, so nft can crash on
+  // an unrelated set that a newer nft version created.
   const listed = await runProgram(['nft', '-t', commands.join('; ')]).catch(() => undefined)
   if (listed === undefined) return listTable(table)
   const parts = listed.split(/^table /m).filter((part) => part.startsWith(`${table} {`))

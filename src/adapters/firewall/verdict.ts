@@ -113,7 +113,10 @@ const depthMax = 16
 interface Evaluation {
   readonly others: ReadonlyMap<string, FirewallChain>
   readonly packet: FirewallFlow
-  /** How to treat a rule whose match or action is unknown: false skips it, and undefined follows both cases. */
+  /**
+   * How to treat a rule whose match or action is unknown. False skips the rule. Undefined explores both possibilities:
+   * that the rule applies, and that it does not.
+   */
   readonly assumed: false | undefined
   /** Cached results, because many rules may lead to the same chain. */
   readonly known: Map<FirewallChain, readonly Outcome[]>

@@ -21,8 +21,8 @@ export const hostContainerInspector: ContainerInspector = {
 }
 
 /**
- * True if the agent can inspect all processes, which it needs to detect the exit of a container with an unnamed
- * namespace.
+ * True if the agent can inspect all processes. Without that access, it cannot tell when a container with an unnamed
+ * network namespace has exited.
  */
 export const canInspectProcesses = async (): Promise<boolean> => (await readProcesses()).isWhole
 
@@ -60,7 +60,8 @@ const unknownView: View = { inodes: new Set(), isWhole: false }
 /** A lazy snapshot of the host's namespaces. Each directory is read at most once. */
 interface NamespaceSnapshot {
   /**
-   * Returns an id for a directory as it is mounted for the agent, or an empty string if the directory is inaccessible.
+   * Returns an id for the directory `place`, made of its path and inode. For /proc, the inode is that of the agent's
+   * pid namespace. Returns an empty string if the directory is inaccessible.
    */
   nameOf(place: string): Promise<string>
   view(place: string): Promise<View>
@@ -89,8 +90,8 @@ async function readDirectory(path: string): Promise<View> {
     const inodes = new Set<string>()
     let isWhole = true
     for (const { inode } of await inodesOf(await readdir(path), (name) => join(path, name))) {
-      // Each named namespace is a mount point. If this file is not, the host's mounts do not propagate to the agent,
-      // and the list is incomplete.
+      // A named namespace is a mount point, so its device should differ from the directory's. If the devices are
+      // equal, the host's mounts do not propagate to the agent, and the list is incomplete.
       if (inode === undefined || inode.startsWith(`${own.dev}:`)) isWhole = false
       else inodes.add(inode)
     }
@@ -105,7 +106,7 @@ async function readProcesses(): Promise<View> {
   try {
     const inodes = new Set<string>()
     const names = (await readdir(processes)).filter((name) => /^[0-9]+$/.test(name))
-    // If pid 1 is missing, /proc hides other users' processes.
+    // If pid 1 is not listed, /proc is hiding other users' processes, so the list is incomplete.
     let isWhole = names.includes(first)
     const found = await inodesOf(names, (name) => join(processes, name, 'ns/net'))
     for (const { name, inode, why = '' } of found) {

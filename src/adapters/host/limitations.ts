@@ -24,8 +24,8 @@ const firstPidNamespace = 'pid:[4026531836]'
 let seesAll = false
 
 /**
- * Reports missing privileges that keep the agent from noticing when the containers of these address leases exit. Leases
- * without a namespace path, such as those from the Docker driver, are never affected.
+ * The agent needs privileges to notice when a container that holds one of these address leases exits. Returns the
+ * privileges that it lacks. Leases without a namespace path, such as those from the Docker driver, need none.
  */
 export async function readMissingPrivileges(
   leases: Iterable<Pick<Lease, 'witness'>>,

@@ -10,7 +10,10 @@ import type { ProbeBatch } from '../../core/paths/probe.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
 import type { ProbeEvent, ProbeSender } from '../../ports/probes.ts'
 
-/** The datagram's first byte. The rest of the header is opaque to the receiver, which echoes it. */
+/**
+ * The values of a datagram's first byte. The receiver of a probe echoes the rest of the header without interpreting
+ * it.
+ */
 const kind = { probe: 1, echo: 2 } as const
 const at = { size: 2, test: 4, sentAt: 8, tag: 16, end: 32 } as const
 const ipAndUdpBytes = { 4: 28, 6: 48 } as const
@@ -96,8 +99,8 @@ export class UdpProbeSender implements ProbeSender {
   }
 
   /**
-   * Reports when the socket has probably dropped datagrams. Node cannot query the kernel's drop count, so a backlog of
-   * half the receive buffer is taken as a sign of it.
+   * Reports when the socket has probably dropped datagrams. Node cannot query the kernel's drop count, so this assumes
+   * drops whenever the backlog reaches half the receive buffer.
    */
   #watchBacklog(socket: Socket): void {
     let bufferBytes = Number.POSITIVE_INFINITY

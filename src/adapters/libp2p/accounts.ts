@@ -44,7 +44,7 @@ export const rateLimitsWhileJoining = (nodesMax: number): PeerRateLimits => ({
   },
 })
 
-/** Beyond this many accounts, the least recently used account is discarded. */
+/** The maximum number of per-peer rate limiters. Beyond it, the least recently used limiter is discarded. */
 const accountsMax = 4_096
 
 /** The human-readable name of the limit that a peer exceeded. */
@@ -123,10 +123,11 @@ const overMs = 60_000
 export class PeerRateLimiters {
   readonly #deps: PeerRateLimitersDeps
   readonly #accounts = new QuickLRU<string, PeerRateLimiter>({ maxSize: accountsMax })
-  /** For each peer that has been reported as flooding, the time at which it last exceeded a limit. */
+  /** Maps each peer that was reported for flooding to the time when it last exceeded a rate limit. */
   readonly #lastAt = new Map<string, Millis>()
   /**
-   * Each peer that has been reported as flooding has a timer that clears the report. These functions cancel the timers.
+   * Maps each peer that was reported for flooding to a function that cancels its timer. The timer clears the report
+   * when the flood is over.
    */
   readonly #cancels = new Map<string, () => void>()
 

@@ -13,12 +13,13 @@ import {
 import { containsAddress, type Prefix, prefix } from '../../core/ip/prefix.ts'
 
 /**
- * The prefix length of the network around each seed (bootstrap peer) that may be dialled. Nearby nodes are assumed to
- * be in that network.
+ * This node may dial any address in the same /24 or /64 as a seed (bootstrap peer), because other nodes are assumed to
+ * be nearby.
  */
 const lengthOfSeeds = { 4: 24, 6: 64 } as const
 /**
- * The maximum number of networks that are allowed because they contain a seed. The operator must configure any others.
+ * Each seed (bootstrap peer) adds its network to the allowlist, up to this many networks. The operator must configure
+ * any others.
  */
 const networksMax = 256
 
@@ -39,7 +40,7 @@ export class DialAllowlist {
     this.#configured = configured
   }
 
-  /** Allows dials to the network around this address of a seed. */
+  /** Adds the /24 or /64 that contains `ip` to the allowlist. `ip` is the address of a seed (bootstrap peer). */
   seedAt(ip: string): void {
     const address = parseAddress(ip)
     if (!address || this.#ofSeeds.size >= networksMax) return

@@ -113,9 +113,10 @@ export class Dialler {
   }
 
   /**
-   * Probes a peer by connecting to all its addresses at once, and returns the best result. Probes bypass the dial
-   * queue. `silentMs` is the TCP connect timeout. The addresses must not contain a peer id, so that a different node at
-   * the address is detected too.
+   * Checks whether a peer is alive by connecting to all its addresses at once, and returns the best result. Probes
+   * bypass the dial queue. `silentMs` is the TCP connect timeout.
+   *
+   * Pass addresses without a peer id, so that the probe can also detect that a different node now has the address.
    */
   async probe(
     peer: NodeId,

@@ -40,8 +40,8 @@ export function seedDiallerFactory(
       clock,
       resolver,
       dialler,
-      // Do not dial a seed that is already a known cluster member, or every node would stay connected to that seed. The
-      // exception is when this node has no connections at all.
+      // Skip a seed that is already connected. Also skip one that is a known cluster member, unless this node has no
+      // connections at all. Otherwise every node would stay connected to the seed.
       needs: (peer) => !links.has(peer) && !(hasMember(peer) && links.any),
       isOwn: (ip, at) =>
         at === port && (publicAddresses.includes(ip) || isOwnListenAddress(ip, listen)),
@@ -76,8 +76,8 @@ export function createSeedDiallers(
 }
 
 /**
- * Creates a dialler for a discovered host. It works as for a seed, except that the host's network is not added to the
- * networks that may be dialled.
+ * Creates a dialler for a host from LAN discovery or an inventory. Unlike a configured seed, such a host does not get
+ * its network added to the dial allowlist.
  */
 export function createDiscoveredHostDialler(
   { address, port, isListed }: DiscoveredHost,

@@ -6,7 +6,7 @@
 export interface ConcurrencySlotLimits {
   readonly most: number
   readonly mostEach: number
-  /** Whether an address loses its oldest or its newest slot. */
+  /** Which slot to evict when an address must give one up: its oldest (`first`) or its newest (`last`). */
   readonly loser: 'first' | 'last'
 }
 

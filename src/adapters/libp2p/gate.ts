@@ -27,8 +27,8 @@ export interface ConnectionGateLimits {
   readonly strangers: ConcurrencySlotLimits
   readonly handshakes: TokenBucketRate
   /**
-   * Maximum connections per node. Two nodes that dial each other have two connections, and a node that was cut off
-   * opens another when it returns.
+   * The maximum number of connections per peer. A peer can legitimately have several: both sides may dial at once, and
+   * a peer that was cut off opens another when it returns.
    */
   readonly ofPeer: number
   readonly handshakeBytes: number

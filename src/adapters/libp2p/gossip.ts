@@ -57,7 +57,7 @@ const limited = (topic: string) =>
     Dout: 1,
     Dscore: 2,
     Dlazy: 3,
-    // gossipsub's heartbeat can be slow, because peers join the mesh as soon as they subscribe. The heartbeat only
+    // A long interval is enough, because peers join the mesh as soon as they subscribe. gossipsub's heartbeat only
     // repairs the mesh and offers missed messages, which anti-entropy delivers anyway.
     heartbeatInterval: 2_000,
     allowedTopics: [topic],
@@ -91,8 +91,9 @@ const limited = (topic: string) =>
       appSpecificScore: () => 1,
       appSpecificWeight: 10,
       retainScore: 60_000,
-      // Only rejected messages lower the score. The penalty is the square of a counter that halves every second. Four
-      // rejections per second remove a peer from the mesh, and ten block the peer for a few seconds.
+      // Only rejected messages lower a peer's score. The penalty is the square of the peer's rejection count, and the
+      // count halves every second. At four rejections per second, the peer is removed from the mesh. At ten, it is
+      // blocked for a few seconds.
       topics: {
         [topic]: {
           topicWeight: 1,

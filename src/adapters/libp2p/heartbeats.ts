@@ -36,18 +36,18 @@ const factors = {
   /** A ping may be sent this much early, so that nearby deadlines share one timer wake-up. */
   slack: 0.1,
   /**
-   * The ping interval for a peer whose reply is overdue. It is longer, because TCP retransmits the earlier pings
-   * anyway, and a slow peer would have to read them all.
+   * The ping interval for a peer whose reply is overdue. Frequent pings would not help: TCP retransmits the earlier
+   * ones anyway, and a slow peer would have to read them all.
    */
   overduePing: 5,
   /**
-   * The length of an alarm, during which all peers are monitored closely. An alarm starts when one peer's reply is
-   * overdue, because this host may itself be cut off.
+   * How long an alarm lasts. When one peer's reply is overdue, this host may be the one that is cut off. To find out,
+   * it starts an alarm: a period in which it monitors all peers closely.
    */
   alarm: 4,
   /**
-   * After a false alarm, alarms are suppressed for this long. Otherwise, among overloaded hosts, each alarm would cause
-   * the next.
+   * How long to suppress alarms (close monitoring of all peers) after a false alarm. Otherwise, among overloaded
+   * hosts, each alarm would cause the next.
    */
   alarmPause: 15,
   /** If the timer fires later than this, our own event loop counts as having stalled. */
@@ -93,10 +93,7 @@ export class HeartbeatMonitor {
     this.#cancelWaking?.()
   }
 
-  /**
-   * Updates the set of closely monitored peers. `peers` lists all peers to stay connected to, and the `watched` flag
-   * selects among them.
-   */
+  /** Sets which peers get frequent heartbeats: those in `peers` that have the `watched` flag. */
   watch(peers: readonly WantedPeer[]): void {
     const now = this.#deps.clock.now()
     const before = this.#watched
@@ -210,8 +207,8 @@ export class HeartbeatMonitor {
   }
 
   /**
-   * Caps the recorded idle time of a peer when close monitoring starts. Otherwise the peer could count as overdue
-   * before it has been pinged.
+   * Called when a peer switches to the short heartbeat deadline. Caps its recorded idle time, or a peer that has long
+   * been idle could miss that deadline before it has even been pinged.
    */
   #pingSoon(peer: NodeId, now: Millis): void {
     const idleMs = this.#deps.watchMs * factors.firstPing

@@ -20,8 +20,8 @@ export type IncrementalMessageReader = Iterator<number, void>
  */
 export const entriesPerEventLoopTurn = 4
 /**
- * When turns of the event loop are far apart, a turn gets a larger budget: one entry for every this many milliseconds
- * since the previous turn.
+ * Scales the work budget when the event loop is slow. A turn may process one entry (a signed record or tombstone) for
+ * every `pauseMsPerEntry` ms since the previous turn.
  */
 const pauseMsPerEntry = 2
 /** When more bytes than this are queued, messages are processed without yielding, which makes the senders wait. */
@@ -46,7 +46,10 @@ export class InboundMessageQueue {
   }[] = []
   readonly #clock: Pick<Clock, 'now'>
   #bytes = 0
-  /** The work done in this turn of the event loop, and the turn's budget. Both are measured in validated entries. */
+  /**
+   * The work done in this turn of the event loop, and the turn's budget. One unit is the cost of validating one signed
+   * record.
+   */
   #turn = { entries: 0, entriesMax: entriesPerEventLoopTurn }
   #pausedAt: Millis = 0
 

@@ -55,10 +55,7 @@ export class PeerLinks {
     this.#heartbeats.root = root
   }
 
-  /**
-   * Updates the set of closely monitored peers. `peers` lists all peers to stay connected to, and the `watched` flag
-   * selects among them.
-   */
+  /** Sets which peers get frequent heartbeats: those in `peers` that have the `watched` flag. */
   watch(peers: readonly WantedPeer[]): void {
     this.#heartbeats.watch(peers)
   }
@@ -213,8 +210,8 @@ export class PeerLinks {
   }
 
   /**
-   * Handles a lost connection. Streams cannot move to another connection, so all connections to the peer are closed and
-   * the peer is redialled. If the lost connection was an unused duplicate, the other connections stay.
+   * Handles a lost connection. If it was an unused duplicate, only that connection is removed. Otherwise all
+   * connections to the peer are closed and the peer is redialled, because streams cannot move to another connection.
    */
   #lose(link: PeerLink, lane: PeerConnection, reason: string): void {
     const [first] = link.lanes.values()

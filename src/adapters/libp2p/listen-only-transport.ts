@@ -44,8 +44,8 @@ export function createListenOnlyTransport(transport: Transport, self: NodeId): T
 }
 
 /**
- * Sent in place of our real state digest, and never matches a peer's. A joining peer would take a match with this dry
- * run as proof that it is in sync with the cluster.
+ * A dry run sends this dummy value instead of its real state digest. If a joining peer saw a digest that matched its
+ * own, it would wrongly conclude that it is in sync with the cluster.
  */
 const unmatchableDigest = 'f'.repeat(16)
 

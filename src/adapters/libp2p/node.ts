@@ -81,8 +81,8 @@ export function createNode(options: NodeOptions) {
       // in favour of known nodes.
       inboundConnectionThreshold: 100_000,
       maxIncomingPendingConnections: 100_000,
-      // On a seed, this must fit a connection from every node of a large cluster, plus the unknown nodes that
-      // `ConnectionGate` allows.
+      // Every node of a large cluster may connect to the same seed (bootstrap peer). Leave room for all of them, plus
+      // the unknown nodes that `ConnectionGate` allows.
       maxConnections: 8_192,
       // Disable libp2p's reconnects, which stop after five attempts. `RedialScheduler` retries indefinitely.
       reconnectRetries: 0,

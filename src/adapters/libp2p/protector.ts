@@ -25,8 +25,8 @@ const header = Buffer.from('\x13/multistream/1.0.0\n')
 const refusalMsMax = 3_000
 
 /**
- * How long to keep offering a fallback key to an address that refused our newest key. After that, the newest key is
- * tried again, because the peer may by then require it from this node.
+ * After a peer refuses our newest cluster key, we offer it a fallback key for this long. Then we try the newest key
+ * again, because the peer may have started to require it.
  */
 const offerMs = 10_000
 
@@ -83,8 +83,8 @@ export function clusterKeyProtector(
 }
 
 /**
- * Handles an outbound connection when this node has no key. A peer that has a key sends its nonce first. Abort in that
- * case, or the peer would wait for our nonce until it times out.
+ * Handles an outbound connection when this node has no cluster key. If the peer starts by sending a nonce, it requires
+ * a key, so the connection is aborted. Otherwise the peer would wait for our nonce until it timed out.
  */
 function plain(connection: MultiaddrConnection, watcher: HandshakeListener): MultiaddrConnection {
   socketOf(connection).prependOnceListener('data', (first: Buffer) => {
@@ -113,8 +113,8 @@ async function accept(
 }
 
 async function exchangeNonces(connection: MultiaddrConnection, options?: AbortOptions) {
-  // Start the nonce with two bytes that look like an oversized length prefix. An agent without a key then disconnects
-  // immediately.
+  // Start the nonce with 0xff 0x7f. A peer without a cluster key reads these bytes as an oversized length prefix, and
+  // disconnects immediately.
   const local = Buffer.concat([Uint8Array.of(0xff, 0x7f), randomBytes(nonceBytes - 2)])
   const stream = byteStream(connection)
   const [remote] = await Promise.all([
@@ -136,7 +136,7 @@ class EncryptedConnection extends AbstractMultiaddrConnection {
       readonly local: Uint8Array
       readonly remote: Uint8Array
       readonly key: Uint8Array
-      /** Called when the other side answered with this key. */
+      /** Called when the peer's first reply shows that it uses the same cluster key. */
       readonly taken: () => void
     },
   ) {

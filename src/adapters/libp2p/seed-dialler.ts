@@ -15,8 +15,8 @@ export interface SeedDiallerDeps {
   readonly dialler: Dialler
   readonly needs: (peer: NodeId) => boolean
   /**
-   * Returns the known cluster member at an address. After a cluster-wide restart, this identifies a seed without
-   * dialling it. Otherwise every node would keep dialling the seed.
+   * Returns the known cluster member at an address, so that a seed can be identified without dialling it. Without this
+   * lookup, every node would keep dialling the seed after a cluster-wide restart.
    */
   readonly memberAt?: ((address: string) => NodeId | undefined) | undefined
   readonly resolved: (ip: string) => void

@@ -12,7 +12,10 @@ import type { Clock } from '../../ports/clock.ts'
 
 /** With TCP keepalive on, Node.js probes the remote kernel every second and gives up after ten misses. */
 const keepAliveMs = 1_000
-/** An unused sentinel connection is closed after this time, which is longer than the interval between probes. */
+/**
+ * The idle TCP connection that monitors a hung peer is closed if no probe has checked it for this long. This is longer
+ * than the interval between probes.
+ */
 const unusedMs = 3 * dialBackoff.maxMs
 
 export interface HungPeerMonitorDeps {
@@ -36,8 +39,8 @@ export class HungPeerMonitor {
   }
 
   /**
-   * Opens a sentinel connection. It is half-closed immediately, so the remote agent closes it as soon as that agent
-   * runs again.
+   * Opens an idle TCP connection (a sentinel) to a hung agent, and half-closes it. The agent closes its own end as
+   * soon as it resumes, which tells us that it has recovered.
    */
   post(address: Multiaddr): void {
     const key = `${address}`
@@ -57,8 +60,9 @@ export class HungPeerMonitor {
   }
 
   /**
-   * Checks, without dialling, whether the agent at `address` is still hung. Resolves with true if its sentinel
-   * connection stays open for a whole handshake timeout. Returns undefined if the address has no sentinel.
+   * Checks whether the agent at `address` is still hung, by watching the idle connection that `post` opened. Resolves
+   * with true if that connection stays open for a whole handshake timeout. Returns undefined if there is no such
+   * connection.
    */
   stands(address: Multiaddr): Promise<boolean> | undefined {
     const sentinel = this.#all.get(`${address}`)

@@ -48,8 +48,8 @@ export interface TransportSession
  */
 const connectTimeoutFactor = 1.2
 /**
- * The delay before redialling a seed whose node id is lower than ours. Between nodes that know each other, the lower id
- * dials, so this lets the seed reconnect first.
+ * The delay before redialling a seed whose node id is lower than ours. Normally the node with the lower id dials, so
+ * the delay gives the seed a chance to reconnect to us first.
  */
 const seedRedialDelayMs = 2_000
 
@@ -87,7 +87,8 @@ export async function openTransportSession(
   })
   const accountOf = ({ remotePeer, remoteAddr }: Connection) =>
     accounts.of(remotePeer.toString() as NodeId, rateLimitKeyOf(remoteAddr))
-  // Holds each peer's certificate from its handshake until its first message, so a small cache is enough.
+  // The certificates that peers presented in their handshakes. A small cache is enough, because each is needed only
+  // until the peer's first message.
   const certificates = new QuickLRU<NodeId, Uint8Array>({ maxSize: 1_024 })
   const keyIds = new QuickLRU<NodeId, string>({ maxSize: 1_024 })
   const keysUsed = new WeakMap<MultiaddrConnection, Uint8Array>()
@@ -254,8 +255,9 @@ export async function openTransportSession(
         // be slow. Also keep a connection that was opened during the probe, perhaps to another address.
         const isGone = ['refused', 'silent', 'displaced'].includes(answer.type)
         if (isGone && links.connection(peer) === before) links.disconnect(peer)
-        // Close a redundant connection only if the peer was connected before the probe. Otherwise both nodes may have
-        // dialled at once, and closing one connection could make the peer drop both.
+        // The probe opened a connection. Treat it as a duplicate only if the peer was connected before the probe
+        // began. If it was not, both nodes may have dialled at once, and closing one connection could make the peer
+        // drop both.
         else if (answer.type === 'connected' && hadLink) links.refreshed(peer)
         deliver({ type: 'peer-probed', peer, answer })
       })

@@ -42,8 +42,8 @@ export function* readSyncFrame(
   const { link, lane } = source
   const { peer } = link
   const { verified, traffic, deliver } = deps
-  // A joining node processes the whole frame without pausing. During a pause, it would ask other peers for entries that
-  // it has already received.
+  // While this node is joining, process the whole frame without yielding. If it yielded, it would ask other peers for
+  // entries that are waiting in the rest of the frame.
   const pauses = !deps.joins()
   for (const [at, part] of (pauses
     ? splitDeltaMessage(frame, entriesPerEventLoopTurn)

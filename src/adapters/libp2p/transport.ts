@@ -25,9 +25,9 @@ export function libp2pTransport(options: Libp2pOptions): Transport & PeerRpc {
     publish(entry) {
       session?.gossip.publish(entry)
       if (entry.body.kind !== 'record') return
-      // Send the record directly to peers that gossip does not reach yet, so that they see a new subnet claim before it
-      // is confirmed. `last` is false, because a joining peer would take `last` as the end of its initial
-      // synchronization.
+      // Send the record directly to new peers that gossip does not reach yet. It may claim a subnet, and they must see
+      // the claim before it is confirmed. Set `last: false`, or a joining peer would take this message as the end of
+      // its initial sync.
       const carried = [{ entry, remainMs: Number.POSITIVE_INFINITY }]
       for (const peer of session?.links.awaitingGossip() ?? [])
         send(peer, { type: 'delta', carried, want: [], last: false })

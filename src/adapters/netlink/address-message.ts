@@ -78,7 +78,10 @@ export interface AddressWriteRequest {
    * - `floating`: is not picked as the source if the link has an earlier address.
    */
   readonly role?: 'source' | 'hidden' | 'floating'
-  /** For a floating address: the kernel removes it after this time, unless it is added again. */
+  /**
+   * Only for the `floating` role. The kernel removes the address after this time, unless it is renewed by adding it
+   * again.
+   */
   readonly lifetimeMs?: number
 }
 
@@ -107,7 +110,8 @@ export function encodeAddressChange(
   const isDeprecated =
     address.role === 'floating' || (address.role === 'hidden' && address.family === 6)
   if (!adding || !isDeprecated) return
-  // A struct ifa_cacheinfo with a preferred lifetime of 0, and the valid lifetime in seconds.
+  // Mark the address as deprecated, so that the kernel avoids it as a source address. The fields of struct
+  // ifa_cacheinfo start with the preferred lifetime (0) and the valid lifetime in seconds.
   const lifetimes = Uint32Array.of(0, lifetimeMs / 1_000 || 0xffff_ffff, 0, 0)
   writer.attributeBytes(addressAttribute.lifetimes, new Uint8Array(lifetimes.buffer))
 }

@@ -133,9 +133,9 @@ export class BridgeConfigurator {
   /**
    * Removes obsolete addresses, and adds missing addresses to the bridge. If `ifindex` is 0, nothing is added.
    *
-   * New addresses are normally added first, because a link loses all its routes with its last IPv4 address. The
-   * exception is a new address in the same subnet as an obsolete one. The kernel would delete both together, so it is
-   * added afterwards.
+   * Additions normally come first, because removing a link's last IPv4 address deletes all its routes. But if a new
+   * address shares a subnet with an obsolete one, it is added last. Otherwise the kernel would delete it along with
+   * the obsolete address.
    */
   async #readdress(wanted: BridgeState, links: readonly LinkDetails[], ifindex = 0): Promise<void> {
     const addresses = await this.#editor.addresses()
@@ -209,7 +209,8 @@ export class BridgeConfigurator {
 
 /** Makes the bridge keep its IPv6 addresses while it is down. Best effort: lost addresses are added again anyway. */
 async function keepAddressesOnDown(name: string, { settings }: LinkEditor): Promise<void> {
-  // This fails if /proc/sys is read-only or IPv6 is disabled. The latter is reported when the address is added.
+  // Ignore errors. The write fails if /proc/sys is read-only or IPv6 is disabled. Disabled IPv6 is reported later,
+  // when adding the address fails.
   await ensureSysctl(settings, `net/ipv6/conf/${name}/keep_addr_on_down`, '1').catch(() => false)
 }
 

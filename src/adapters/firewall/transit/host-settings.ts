@@ -38,7 +38,10 @@ export function isConfiguredAsRouter(family: Family, root = '/'): boolean {
   )
 }
 
-/** True if starling's own sysctl file enables forwarding. An edited file left over from version 0.2.0 may do so. */
+/**
+ * True if starling's own sysctl file enables forwarding. This can happen if the host still has an edited copy of the
+ * file from version 0.2.0.
+ */
 export const isForwardingSetByOurSysctlFile = (family: Family, root = '/'): boolean =>
   switchingOn(family).test(withoutComments(join(root, 'etc/sysctl.d', ownSysctls)))
 

@@ -57,7 +57,10 @@ export const isForwardingOff = (family: Family): boolean =>
 export const switchForwardingOff = (family: Family): void =>
   writeFileSync(forwardingPaths[family], '0')
 
-/** Detects whether an agent enabled IPv6 forwarding: every version sets `accept_ra` to 2 before doing so. */
+/**
+ * True if a starling agent enabled IPv6 forwarding. The evidence is that `accept_ra` is 2, because every agent version
+ * sets that value before it enables forwarding.
+ */
 export const hasAgentEnabledIpv6Forwarding = (): boolean =>
   readFileOrEmpty('/proc/sys/net/ipv6/conf/all/accept_ra') === '2'
 

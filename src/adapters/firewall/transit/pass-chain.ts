@@ -30,12 +30,15 @@ interface PassChainContext {
   readonly dockerBridges: readonly string[]
 }
 
-/** The rules of the pass-through chain and its helper chains, in the format of `iptables-save`. */
+/**
+ * The rules that exempt cluster traffic from FORWARD's DROP policy, in the format of `iptables-save`. `pass` is the
+ * main chain, and `from` and `to` are its helper chains.
+ */
 export interface PassThroughChainRules {
   readonly pass: readonly string[]
   /**
-   * The rules of two helper chains, which accept a packet if its source (`from`) or destination (`to`) is in the
-   * cluster. They are shared by all the extra prefixes that this host announces to the cluster.
+   * The rules of two helper chains. `from` accepts packets that come from the cluster, and `to` accepts packets that
+   * go to it. The main chain jumps to them for each extra prefix that this host announces to the cluster.
    */
   readonly from: readonly string[]
   readonly to: readonly string[]
@@ -111,8 +114,8 @@ export function passThroughChainChanges(
   const forward = filter.rules.get('FORWARD') ?? []
   const unhook = forward.filter((rule) => rule === jump).map(() => `-D FORWARD ${jump}`)
   const hook = wanted.pass.length > 0 ? [`-A FORWARD ${jump}`] : []
-  // Our jump belongs at the end of FORWARD, but other starling agents' jumps may follow it. Otherwise two agents would
-  // keep competing for the last position.
+  // Our jump belongs at the end of FORWARD. Count it as last even if other starling agents' jumps follow it, or two
+  // agents would keep competing for the last position.
   const isLast = forward.slice(forward.indexOf(jump)).every((rule) => /-j STARLING\S*$/.test(rule))
   return [
     // This line creates or empties a chain.

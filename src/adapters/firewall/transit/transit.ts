@@ -45,8 +45,8 @@ export interface ForwardPolicyOptions {
   /** True if dockerd is about to start, in which case its chains may not exist yet. */
   readonly expectsDocker?: boolean
   /**
-   * True if the caller does not know the agent's settings or state, and so can only guess the rules. An existing
-   * pass-through chain is then left unchanged.
+   * True if the caller can only guess which traffic to accept, because it does not know the agent's settings or state.
+   * If our chain of accept rules already exists, a guess does not overwrite it.
    */
   readonly isGuess?: boolean
   /** A dry run passes a function that only records the changes. */
@@ -137,8 +137,8 @@ export class ForwardPolicyInstaller {
   }
 
   /**
-   * True if the sysctl that holds the forwarding marker is read-only, as in a container. This is inferred from the
-   * marker being unset, so call it only after `keep` has tried to set the marker.
+   * True if the agent cannot write sysctls, as in a container. Call this only after `keep` has tried to write our
+   * forwarding marker to its sysctl: a missing marker is taken to mean that the write failed.
    */
   #isReadOnly(family: Family): boolean {
     return !this.#options.write && readForwardingChangeMarker(family) === 'none'
@@ -169,14 +169,14 @@ export const ipFamiliesForwardingDueToAgent = (): Family[] =>
   )
 
 /**
- * True if starling set the IPv6 FORWARD policy to DROP. `removeForwardPolicyRules` must then undo that, even if our
- * pass-through chain is already gone.
+ * True if starling set the IPv6 FORWARD policy to DROP. If so, `removeForwardPolicyRules` must run to undo the policy,
+ * even if our chain of accept rules is already gone.
  */
 export const hasSetIpv6DropPolicy = (): boolean => readForwardingChangeMarker(6) === 'limited'
 
 /**
- * Removes our pass-through chain, and undoes our changes to IPv6 forwarding and its policy. For IPv4, forwarding stays
- * on and the policy stays DROP, as they would with Docker alone. Rejects with a ProgramError.
+ * Removes our chain that accepts cluster traffic, and undoes our changes to IPv6 forwarding and its policy. For IPv4,
+ * forwarding stays on and the policy stays DROP, as they would with Docker alone. Rejects with a ProgramError.
  */
 export async function removeForwardPolicyRules(name: string): Promise<void> {
   const chain = passThroughChainName(name)
@@ -249,8 +249,10 @@ const opensAnnounced = ({ traffic }: ForwardPolicyState): boolean =>
   traffic?.opens === true && traffic.announced.length > 0
 
 /**
- * True if starling should manage the FORWARD policy. If the policy is ACCEPT, that is the case when Docker would have
- * changed it to DROP. If it is already DROP, our pass-through chain shows that we set it.
+ * True if starling should take charge of the FORWARD policy and set it to DROP. The answer depends on the current
+ * policy:
+ * - ACCEPT: true if Docker would have set DROP, and the host is not configured as a router.
+ * - DROP: true if our chain of accept rules exists, which shows that we set the policy.
  */
 const shouldLimit = (filter: FilterTable): boolean =>
   isOpen(filter)

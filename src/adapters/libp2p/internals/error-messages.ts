@@ -2,6 +2,6 @@
 
 import { errorMessageOf } from '../../../ports/errors.ts'
 
-/** libp2p wraps an error that interrupts the encryption handshake, and keeps only its message. */
+/** Matches on the message, because libp2p wraps errors from the encryption handshake and keeps only their text. */
 export const isEncryptionTimeout = (error: unknown): boolean =>
   errorMessageOf(error).includes('due to timeout')

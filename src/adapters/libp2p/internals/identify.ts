@@ -23,7 +23,7 @@ export const staticIdentifyService =
       for (const topology of registrar.getTopologies(protocol))
         topology.onConnect?.(connection.remotePeer, connection)
     })
-    // Forward disconnects too. libp2p itself would forward them only for peers that have opened a stream.
+    // Notify gossipsub of disconnects. libp2p would do so only for peers that have opened a stream.
     events.addEventListener('peer:disconnect', ({ detail: peer }) => {
       for (const topology of registrar.getTopologies(protocol)) topology.onDisconnect?.(peer)
     })

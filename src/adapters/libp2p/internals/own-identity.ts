@@ -12,7 +12,7 @@ import { toMultiaddrConnection } from './connection.ts'
 
 export type Encrypter = (components: Parameters<ReturnType<typeof noise>>[0]) => ConnectionEncrypter
 
-/** The message of the error that ends a connection of this process to itself. */
+/** The error message used to abort a connection when this process has dialled itself. */
 export const selfConnectionErrorMessage = 'this process has reached itself'
 
 /**
@@ -43,7 +43,8 @@ export function noiseWithSelfDialDetection(copyMet: (address: Address) => void):
         const { remoteAddr } = toMultiaddrConnection(below)
         const ip = remoteAddr.getComponents().find(({ name }) => name === 'ip4' || name === 'ip6')
         const address = parseAddress(ip?.value ?? '')
-        // Report the clone here, because libp2p silently closes a connection from its own identity.
+        // A peer with our own identity is a clone of this node. Report it here, because libp2p will close the
+        // connection silently.
         if (address && secured.remotePeer.equals(peerId)) copyMet(address)
         return secured
       },

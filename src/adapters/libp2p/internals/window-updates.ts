@@ -18,8 +18,8 @@ interface StreamInternals {
 }
 
 /**
- * Creates the yamux factory. The initial window update of a stream is skipped too, so its first data frame carries the
- * SYN or ACK flag.
+ * Creates a yamux factory whose streams send a window update only when half of the window is used. A new stream sends
+ * no initial update, so its first data frame carries the SYN or ACK flag instead.
  */
 export function yamuxWithFewerWindowUpdates(init: YamuxMuxerInit): () => StreamMuxerFactory {
   const create = yamux(init)
