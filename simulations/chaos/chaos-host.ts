@@ -6,8 +6,8 @@ import { CniRuntime } from '../lab/cni-runtime.ts'
 import type { DockerCli } from '../lab/docker.ts'
 import { type IpRouteEntry, ip } from '../lab/iproute.ts'
 import { until } from '../lab/poll.ts'
-import { childPidsOf, readProcessMetricOrZero } from '../lab/processes.ts'
-import { agentServiceName, hostLanAddress, netnsHolderServiceName } from './compose-file.ts'
+import { childPidsOf, measureProcessOrZero } from '../lab/processes.ts'
+import { agentServiceName, hostLanAddress, pauseContainerServiceName } from './compose-file.ts'
 import { ChaosContainer } from './container.ts'
 import { chaosAddressPool } from './pool.ts'
 
@@ -59,7 +59,7 @@ export class ChaosHost extends AgentHost {
   }
 
   get holder(): string {
-    return `${this.#project}_${netnsHolderServiceName(this.number)}_1`
+    return `${this.#project}_${pauseContainerServiceName(this.number)}_1`
   }
 
   // Observations
@@ -75,7 +75,7 @@ export class ChaosHost extends AgentHost {
 
   /** Returns the pid of the agent's child process that monitors the kernel, or 0 if it is not running. */
   async monitorPid(): Promise<number> {
-    return readProcessMetricOrZero(await this.agentPid(), (pid) => childPidsOf(pid)[0] ?? 0)
+    return measureProcessOrZero(await this.agentPid(), (pid) => childPidsOf(pid)[0] ?? 0)
   }
 
   /** Returns starling's routes to other hosts. Leaves out the route that covers the whole container address pool. */

@@ -29,7 +29,7 @@ export interface AgentContainerOverrides {
 }
 
 export const agentServiceName = (host: number): string => `agent${host}`
-export const netnsHolderServiceName = (host: number): string => `line${host}`
+export const pauseContainerServiceName = (host: number): string => `line${host}`
 export const runDirectoryOf = (directory: string, host: number): string =>
   join(directory, `run${host}`)
 export const stateDirectoryOf = (directory: string, host: number): string =>
@@ -43,7 +43,7 @@ export const hostLanAddress = (host: number): string => `192.168.77.${10 + host}
 export function buildComposeFile(project: ChaosComposeProject): string {
   const hosts = Array.from({ length: project.hosts }, (_, host) => host)
   const services = hosts.flatMap((host) => [
-    [netnsHolderServiceName(host), holder(project, host)],
+    [pauseContainerServiceName(host), holder(project, host)],
     [agentServiceName(host), agent(project, host)],
   ])
   return JSON.stringify({
@@ -77,7 +77,7 @@ const agent = (
   host: number,
 ) => ({
   image: changes.get(host)?.image ?? image,
-  network_mode: `service:${netnsHolderServiceName(host)}`,
+  network_mode: `service:${pauseContainerServiceName(host)}`,
   environment: {
     STARLING_SEED: 'host',
     STARLING_NAME: `host${host}`,

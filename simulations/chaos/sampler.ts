@@ -7,7 +7,7 @@ import { repeatInBackground } from '../lab/poll.ts'
 import {
   cpuTimeMs,
   descriptorCount,
-  readProcessMetricOrZero,
+  measureProcessOrZero,
   residentBytes,
 } from '../lab/processes.ts'
 import type { ChaosHost } from './chaos-host.ts'
@@ -89,7 +89,7 @@ export class ResourceUsageSampler {
   ): Promise<{ digest: string | undefined; cpuMs: number }> {
     const status = await host.ask('Status', {}, everyMs).catch(() => undefined)
     if (status && pid !== 0) this.#reportNode(host, pid, status)
-    const usedMs = readProcessMetricOrZero(pid, cpuTimeMs)
+    const usedMs = measureProcessOrZero(pid, cpuTimeMs)
     const before = this.#cpu.get(host) ?? usedMs
     this.#cpu.set(host, usedMs)
     // If the CPU counter went down, the agent has restarted and the counter began again at zero.
@@ -102,8 +102,8 @@ export class ResourceUsageSampler {
     this.#receivedAtMs.set(host, atMs)
     const { node, incarnation } = status
     const claims = status.claims.map(({ prefix }) => prefix)
-    const residentMb = Math.round(readProcessMetricOrZero(pid, residentBytes) / 1e6)
-    const descriptors = readProcessMetricOrZero(pid, descriptorCount)
+    const residentMb = Math.round(measureProcessOrZero(pid, residentBytes) / 1e6)
+    const descriptors = measureProcessOrZero(pid, descriptorCount)
     const reported = JSON.stringify([
       node,
       incarnation,

@@ -18,7 +18,7 @@ import {
   buildComposeFile,
   type ChaosComposeProject,
   clockOffsetFile,
-  netnsHolderServiceName,
+  pauseContainerServiceName,
   runDirectoryOf,
   stateDirectoryOf,
 } from './compose-file.ts'
@@ -111,7 +111,7 @@ export class ChaosCluster {
     }
     await this.#describe()
     const up = (...services: string[]) => this.compose('up', '--detach', '--no-build', ...services)
-    await up(...this.hosts.map(({ number }) => netnsHolderServiceName(number)))
+    await up(...this.hosts.map(({ number }) => pauseContainerServiceName(number)))
     for (const host of this.hosts) await this.attach(host)
     await up()
   }

@@ -10,7 +10,7 @@ import { keyPairFromSeed } from '../../src/wire/signature.ts'
 import type { LabHost, LogLine } from '../lab/host.ts'
 import { type IpRouteEntry, ip } from '../lab/iproute.ts'
 import { poll } from '../lab/poll.ts'
-import { readProcessMetricOrZero, residentBytes } from '../lab/processes.ts'
+import { measureProcessOrZero, residentBytes } from '../lab/processes.ts'
 import { RouteMonitor } from '../lab/route-monitor.ts'
 import { Lab } from '../lab/topology.ts'
 import { prefixOf } from '../literal.ts'
@@ -393,4 +393,4 @@ function isPart(destination: string, held: string): boolean {
 }
 
 const residentMbOf = ({ agentPid }: LabHost): number =>
-  Math.round(readProcessMetricOrZero(agentPid, residentBytes) / 2 ** 20)
+  Math.round(measureProcessOrZero(agentPid, residentBytes) / 2 ** 20)

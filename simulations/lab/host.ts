@@ -12,7 +12,7 @@ import { Container } from './container.ts'
 import { addNamespace, ip } from './iproute.ts'
 import { isRunning, stopProcess, waitForExit } from './programs.ts'
 import { recordSeenMessageCode } from './seen-codes.ts'
-import { wireguardSandboxCommand } from './wireguard.ts'
+import { commandPrefixForPrivateWireguardDir } from './wireguard.ts'
 
 export interface LogLine {
   readonly level: string
@@ -64,7 +64,7 @@ export class LabHost extends AgentHost {
       ...['--socket', this.socket, '--log-format', 'json', ...options],
     ]
     // Each wrapper execs the next program, so the child's pid is the agent's.
-    const wrapper = options.includes('--encrypt') ? wireguardSandboxCommand(this) : []
+    const wrapper = options.includes('--encrypt') ? commandPrefixForPrivateWireguardDir(this) : []
     if (existsSync(this.hostsFile))
       wrapper.push('sh', '-c', 'mount --bind "$0" /etc/hosts && exec "$@"', this.hostsFile)
     const words = ['netns', 'exec', this.namespace, ...wrapper, program, 'agent', ...flags]

@@ -14,7 +14,7 @@ import type { KernelRoute, RouteChange, RouteTarget } from '../../src/core/kerne
 import type { Entry, NodeId, NodeRecord, SubnetClaim } from '../../src/core/records/record.ts'
 import type { AgentView } from '../../src/core/view.ts'
 import { encodeEntryBody } from '../../src/wire/body.ts'
-import { expectedLostSubnetAddressRoutes } from './lease-checkers.ts'
+import { expectedPerContainerRoutes } from './lease-checkers.ts'
 import type { ConnectedHostGroup, HostSnapshot, Violation } from './observed.ts'
 import { formatRouteKey } from './route-table.ts'
 import { bestRouteTarget, isRouteToHost } from './underlay.ts'
@@ -199,7 +199,7 @@ export function checkConnectionLimit(hosts: readonly HostSnapshot[]): Violation[
 const connectionsMax = 32
 
 /** Checks that a node loses a confirmed claim only if it leaves or another claim has precedence. */
-export function checkNoSubnetTheft(
+export function checkClaimLossIsJustified(
   host: Pick<HostSnapshot, 'name'>,
   change: { readonly before: Entry | undefined; readonly after: Entry },
   claims: Iterable<ClaimWithOwner>,
@@ -365,7 +365,7 @@ function expectedRoutes(island: ConnectedHostGroup, host: HostSnapshot): Map<str
     const key = { prefix, metric: host.config.metric[prefix.family] }
     expected.set(formatRouteKey(key), island.isGone(origin) ? { type: 'unreachable' } : target)
   }
-  for (const { prefix, target } of expectedLostSubnetAddressRoutes(island, host)) {
+  for (const { prefix, target } of expectedPerContainerRoutes(island, host)) {
     expected.set(formatRouteKey({ prefix, metric: host.config.metric[prefix.family] }), target)
   }
   return expected

@@ -16,7 +16,12 @@ import type { Millis } from '../../src/core/step/rng.ts'
 import type { SimulatedHost } from './host.ts'
 import { CompromisedMember } from './insider.ts'
 import type { NetworkLocation } from './location.ts'
-import { clusterName, type HostOverrides, makeHost, uplinkAddressesOf } from './make-host.ts'
+import {
+  clusterName,
+  createSimulatedHost,
+  type HostOverrides,
+  uplinkAddressesOf,
+} from './make-host.ts'
 import { type NetworkFaults, SimulatedNetwork } from './network.ts'
 import type { Violation } from './observed.ts'
 import { SimulatedOperator } from './operator.ts'
@@ -104,7 +109,7 @@ export class SimulatedCluster {
       allHosts: () => this.hosts,
     }
     this.#make = (index, likeness) => {
-      const host = makeHost(index, around, likeness)
+      const host = createSimulatedHost(index, around, likeness)
       this.referee.planted.set(host, new Map())
       this.#locate(host)
       this.#nodes.add(host.config.self)
@@ -192,7 +197,7 @@ export class SimulatedCluster {
    * True if another host has stored this host's latest record, so that the record would survive the loss of this host's
    * disk.
    */
-  isReachable(host: SimulatedHost): boolean {
+  isRecordReplicated(host: SimulatedHost): boolean {
     const hash = loadOwnSignedRecord(host)?.hash
     return this.hosts.some(
       (other) =>

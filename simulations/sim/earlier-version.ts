@@ -22,7 +22,7 @@ export const toLegacyState = ({ own, known, leases }: StoredState): StoredState 
 })
 
 /** Processes an event and returns the effects that the older version would produce. */
-export function stepAsLegacyAgent(event: Event, step: (event: Event) => Effect[]): Effect[] {
+export function handleEventAsLegacyAgent(event: Event, step: (event: Event) => Effect[]): Effect[] {
   const understood = readEvent(event)
   return understood ? step(understood).flatMap((effect) => writtenEffect(effect) ?? []) : []
 }

@@ -56,7 +56,7 @@ export const faults = {
   // that record would be lost.
   'set-up-anew': (swarm, [host]) => {
     const { network } = swarm
-    const isMet = host && !network.isDark(host.config.self) && swarm.isReachable(host)
+    const isMet = host && !network.isDark(host.config.self) && swarm.isRecordReplicated(host)
     if (host?.isRunning && isMet) swarm.setUpAnew(host)
     return noopRepair
   },

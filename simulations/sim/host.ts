@@ -18,7 +18,7 @@ import { EventLoop } from '../../src/runtime/event-loop.ts'
 import { createKeyring } from '../../src/wire/cluster-key.ts'
 import type { KeyHistory } from '../../src/wire/key-history.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
-import { legacyEntrySigner, stepAsLegacyAgent, toLegacyState } from './earlier-version.ts'
+import { handleEventAsLegacyAgent, legacyEntrySigner, toLegacyState } from './earlier-version.ts'
 import { HostClock } from './host-clock.ts'
 import type { AdapterCallKind, AdapterCallWrapper } from './host-ports.ts'
 import { createFakeKernelAdapters } from './host-ports.ts'
@@ -399,7 +399,7 @@ export class SimulatedHost {
         step: (event, now) => {
           this.#trace(`< ${summariseForTrace(event)}`)
           const step = (each: Event) => agent.step(each, now)
-          const effects = isDowngraded ? stepAsLegacyAgent(event, step) : step(event)
+          const effects = isDowngraded ? handleEventAsLegacyAgent(event, step) : step(event)
           watcher.decided(this, effects)
           return effects
         },

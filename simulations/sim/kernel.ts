@@ -30,9 +30,12 @@ import type {
   RouteResult,
   RouteTarget,
 } from '../../src/core/kernel/route.ts'
-import { type NeighbourProxyConfig, noNeighbourProxy } from '../../src/core/kernel/route.ts'
+import {
+  disabledNeighbourProxyConfig,
+  type NeighbourProxyConfig,
+} from '../../src/core/kernel/route.ts'
 import { formatIpRoute } from '../../src/core/kernel/route-text.ts'
-import type { RecentlyActivePrefixes } from '../../src/core/kernel/tables/activity.ts'
+import type { PrefixesWithRecentTraffic } from '../../src/core/kernel/tables/activity.ts'
 import type { OwnNftTableStates } from '../../src/core/kernel/tables/tables.ts'
 import type { Uplink } from '../../src/core/kernel/uplink.ts'
 import { tunnelDeviceName } from '../../src/core/text/device-names.ts'
@@ -66,13 +69,13 @@ export class FakeKernel {
   /** Why forwarding cannot be switched on. Undefined if it can. */
   forwardingError: string | undefined
   /** The simulated contents of the nftables table that tracks traffic activity. */
-  activity: RecentlyActivePrefixes = { sent: [], heard: [] }
+  activity: PrefixesWithRecentTraffic = { sent: [], heard: [] }
   conditions: UnderlayConditions = {}
   firewall: OwnNftTableStates & Partial<Pick<DesiredResources, 'opening'>> = {}
   /** The addresses of running containers, each behind its own port of the bridge. */
   #containers: readonly Address[] = []
   #forwards = false
-  #answers = noNeighbourProxy
+  #answers = disabledNeighbourProxyConfig
   readonly #links = new Map<number, Interface>()
   #addresses: HostAddress[] = []
   /**

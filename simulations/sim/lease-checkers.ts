@@ -203,7 +203,7 @@ class Routes {
  * Yields the single-address routes that `host` should have, according to the nodes' records. They lead to containers
  * that kept their addresses after their node lost the subnet.
  */
-export function* expectedLostSubnetAddressRoutes(
+export function* expectedPerContainerRoutes(
   { records, keepers, standings, isGone }: ConnectedHostGroup,
   host: HostSnapshot,
 ): Generator<{ readonly prefix: Prefix; readonly target: RouteTarget }> {

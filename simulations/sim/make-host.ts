@@ -27,7 +27,7 @@ import { FakeStore } from './store.ts'
 import { wireguardDeviceName } from './wireguard.ts'
 import type { SimulatedWorld } from './world.ts'
 
-export interface MakeHostDeps {
+export interface HostFactoryDeps {
   readonly world: SimulatedWorld
   readonly network: SimulatedNetwork
   readonly watcher: HostObserver
@@ -63,9 +63,9 @@ export interface HostOverrides {
   readonly beside?: SimulatedHost
 }
 
-export function makeHost(
+export function createSimulatedHost(
   index: number,
-  around: MakeHostDeps,
+  around: HostFactoryDeps,
   { place = uplinkAddressesOf(index), keys, beside }: HostOverrides = {},
 ): SimulatedHost {
   const { world, network, watcher, pool, seeds, timing, operator, hostAt, allHosts } = around

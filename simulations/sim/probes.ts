@@ -7,7 +7,7 @@ import type { ProbeEvent, ProbeSender } from '../../src/ports/probes.ts'
 import type { FakeKernel } from './kernel.ts'
 import type { Random } from './random.ts'
 import { canDeliverPacket } from './traffic.ts'
-import { hostAddressOfRouteTarget } from './underlay.ts'
+import { remoteHostAddressOf } from './underlay.ts'
 
 export interface FakeProbeSenderDeps {
   readonly kernel: FakeKernel
@@ -53,7 +53,7 @@ export class FakeProbeSender implements ProbeSender {
   ): void {
     const { kernel, random, now, at, behindWireguard } = this.#around
     this.#sentAt.set(to.text, now())
-    const host = hostAddressOfRouteTarget(kernel.routeTo(to))
+    const host = remoteHostAddressOf(kernel.routeTo(to))
     const isEncrypted = kernel.routeTo(to)?.type === 'encrypted'
     const other = isEncrypted ? behindWireguard({ from, to }) : host && at(host)
     if (!other) return

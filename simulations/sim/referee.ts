@@ -14,6 +14,7 @@ import type { Millis } from '../../src/core/step/rng.ts'
 import { SimulatedLeaseRequests } from './allocations.ts'
 import {
   type ActivityCounters,
+  checkClaimLossIsJustified,
   checkClaimsDoNotOverlap,
   checkConnectionLimit,
   checkEncryptedDelivery,
@@ -22,7 +23,6 @@ import {
   checkNoActivity,
   checkNodesAgree,
   checkNoRouteRemovedBeforeSync,
-  checkNoSubnetTheft,
   checkRouteConvergence,
   checkSubnetsUnchanged,
   RecordAuthenticityChecker,
@@ -44,7 +44,7 @@ import { type MessageAndWriteCounts, type PhaseMeasurements, PhaseRecorder, sum 
 import { leasesOf, loadOwnRecord } from './stored.ts'
 import type { TrafficEndpoint } from './traffic.ts'
 import { canExchangePackets, checkContainerConnectivity } from './traffic.ts'
-import { hostAddressOfRouteTarget } from './underlay.ts'
+import { remoteHostAddressOf } from './underlay.ts'
 import type { SimulatedWorld } from './world.ts'
 
 /** Thrown to abort a scenario after a violation, because later results would be meaningless. */
@@ -233,7 +233,7 @@ export class InvariantMonitor implements HostObserver {
     // independently.
     if (entry.body.origin === host.config.self && !this.versions.isExempt(host.config.self)) {
       this.violations.push(
-        ...checkNoSubnetTheft(host, { before, after: entry }, ledger.past, {
+        ...checkClaimLossIsJustified(host, { before, after: entry }, ledger.past, {
           fenceOf: (prefix) => ledger.fenceOf(prefix),
           support: (owned) => ledger.support(owned),
           mayMove: (prefix) => this.#operator?.mayMove(host.config.self, prefix) === true,
@@ -400,7 +400,7 @@ export class InvariantMonitor implements HostObserver {
 
   /** True if full-size packets pass in both directions between this host and the route's destination host. */
   #carries(host: SimulatedHost, { target }: KernelRoute): boolean {
-    const far = hostAddressOfRouteTarget(target)
+    const far = remoteHostAddressOf(target)
     const [a, b] = [host, far && this.#swarm.hostAt(far)].map((end) => {
       const subnet = end && loadOwnRecord(end)?.claims[0]?.prefix
       return subnet && { kernel: end.kernel, address: address(subnet.family, subnet.last - 1n) }

@@ -103,13 +103,13 @@ const plays: Readonly<Partial<Record<FaultName, Play>>> = {
   'no-names': crashAtOnce,
   'old-name': crashAtOnce,
   'set-up-anew': ({ swarm, hosts: [host] }) => {
-    if (!host?.isRunning || !swarm.isReachable(host)) return undefined
+    if (!host?.isRunning || !swarm.isRecordReplicated(host)) return undefined
     swarm.setUpAnew(host)
     return noopRepair
   },
   'power-off': like('power-off'),
   'replace-host': ({ swarm, hosts: [host] }) => {
-    if (!host?.isRunning || !swarm.isReachable(host)) return undefined
+    if (!host?.isRunning || !swarm.isRecordReplicated(host)) return undefined
     swarm.powerOff(host)
     return () => {
       swarm.powerOn(host)

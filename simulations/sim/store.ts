@@ -76,7 +76,7 @@ export class FakeStore {
 
   persistLists(lists: StoredContainerLists): AsyncResult<void> {
     return this.#write(() => {
-      this.#lists = replaceStoredListsOfNode(this.#lists, lists)
+      this.#lists = replaceContainerListsOfNode(this.#lists, lists)
     })
   }
 
@@ -101,7 +101,7 @@ export class FakeStore {
   }
 }
 
-export function replaceStoredListsOfNode(
+export function replaceContainerListsOfNode(
   all: readonly StoredContainerLists[],
   { node, lists }: StoredContainerLists,
 ): StoredContainerLists[] {

@@ -46,7 +46,7 @@ const harmless =
   /^(crash|freeze|slow-|hung-|full-|failing-|clock-|mass-|overrun|upgrade|restored-|containers)/
 
 /** True if the run for this random seed puts most hosts behind NAT and makes all hosts require encryption. */
-export const isNatStormSeed = (seed: number): boolean => seed % 13 >= 10
+export const seedSelectsNatTopology = (seed: number): boolean => seed % 13 >= 10
 
 /**
  * Generates the faults for a random seed. Network faults are picked separately, because there are so few kinds that
@@ -64,7 +64,7 @@ export function pickRandomFaults(seed: number): RandomFault[] {
       share: random.next() ** 2,
     })).sort(byTime)
   }
-  return isNatStormSeed(seed)
+  return seedSelectsNatTopology(seed)
     ? [
         ...draw({ ...faults, ...natSiteFaults }, 1 + random.below(12)),
         ...draw({ ...networkFaults, ...hostMoveFaults }, 1 + random.below(4)),
@@ -107,12 +107,12 @@ export const faultStormScenario = (
     ...(seed % 3 === 0 && { tenureMs: 3_000, reclaimMs: 6_000, tombstoneMs: 18_000 }),
   },
   play: (swarm) => {
-    if (isNatStormSeed(seed) && seed % 5 === 1) placeHostsBehindOneRouter(swarm)
-    else if (isNatStormSeed(seed)) spreadHostsOverNatSites(swarm, 13 - (seed % 13))
+    if (seedSelectsNatTopology(seed) && seed % 5 === 1) placeHostsBehindOneRouter(swarm)
+    else if (seedSelectsNatTopology(seed)) spreadHostsOverNatSites(swarm, 13 - (seed % 13))
     else if (seed % 7 < 2) roughen(swarm)
     play(
       swarm,
-      isNatStormSeed(seed) ? 1 : 1 + ((seed % 5) % 3),
+      seedSelectsNatTopology(seed) ? 1 : 1 + ((seed % 5) % 3),
       pickRandomFaults(seed)
         .filter((_, place) => only === undefined || only.has(place))
         .sort(byTime),

@@ -72,11 +72,11 @@ export function bestRouteTarget(
 }
 
 /** The address of the host that a route leads to. */
-export const hostAddressOfRouteTarget = (target: RouteTarget | undefined): Address | undefined =>
+export const remoteHostAddressOf = (target: RouteTarget | undefined): Address | undefined =>
   target?.type === 'via' ? target.nextHop : target?.type === 'tunnel' ? target.far : undefined
 
 /** True if the route target leads to the host whose addresses are `theirs`. */
 export const isRouteToHost = (
   target: RouteTarget | undefined,
   theirs: readonly Address[],
-): boolean => theirs.some(({ text }) => text === hostAddressOfRouteTarget(target)?.text)
+): boolean => theirs.some(({ text }) => text === remoteHostAddressOf(target)?.text)

@@ -11,7 +11,7 @@ import type {
   WireguardPeerChange,
 } from '../../src/core/paths/encryption/wireguard-peers.ts'
 import {
-  rxBytesOfKeepalivePeers,
+  bytesReceivedFromKeepalivePeers,
   WireguardPeerPlanner,
 } from '../../src/core/paths/encryption/wireguard-peers.ts'
 import { isEqual } from '../../src/core/step/equal.ts'
@@ -69,7 +69,7 @@ export class FakeWireguard {
         allowed: byKey.get(key)?.map(({ prefix }) => prefix) ?? [],
       }))
       for (const change of changes.take(wanted?.peers ?? [], found)) this.#apply(change)
-      return { counters: rxBytesOfKeepalivePeers(wanted?.peers ?? [], found) }
+      return { counters: bytesReceivedFromKeepalivePeers(wanted?.peers ?? [], found) }
     }
   }
 

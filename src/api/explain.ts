@@ -17,7 +17,7 @@ import type { HostInspector } from '../ports/inspection.ts'
 import type { ExplainResponse, LeaseMessage } from '../wire/proto/starling.ts'
 import { compareClaimsWinnerFirst } from './explain-node.ts'
 import { describeKernelRouteLookup } from './inspect.ts'
-import { formatTimestamp, leaseMessages } from './lease-views.ts'
+import { formatTimestamp, toLeaseMessages } from './lease-views.ts'
 import { readLinkNames } from './link-names.ts'
 import { toClaimMessage, toPeerMessage, toRouteMessage } from './views.ts'
 
@@ -132,7 +132,7 @@ function localLeaseState(view: AgentView, address: Address): Holding | undefined
 }
 
 const messageOf = (lease: Lease | undefined, view: AgentView): LeaseMessage | null =>
-  leaseMessages(lease ? [lease] : [], view)[0] ?? null
+  toLeaseMessages(lease ? [lease] : [], view)[0] ?? null
 
 function fixedState(subnet: Prefix, { value }: Address): string | undefined {
   if (value === subnet.first) return 'network'

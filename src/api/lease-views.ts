@@ -7,7 +7,7 @@ import type { KeptUseMessage, LeaseMessage, SubnetUseMessage } from '../wire/pro
 
 type Keeping = Pick<AgentView, 'kept'>
 
-export function leaseMessages(leases: readonly Lease[], { kept }: Keeping): LeaseMessage[] {
+export function toLeaseMessages(leases: readonly Lease[], { kept }: Keeping): LeaseMessage[] {
   const lostTo = new Map(kept.map((each) => [each.lease.address.text, each.lostTo]))
   return leases.map((lease) => leaseMessage(lease, lostTo.get(lease.address.text)))
 }
@@ -31,7 +31,7 @@ const leaseMessage = (lease: Lease, lostTo: string | undefined): LeaseMessage =>
   names: lease.naming?.names ?? [],
 })
 
-export function lostSubnetUsageMessages({
+export function reportAddressesInLostSubnets({
   kept,
   claims,
 }: Keeping & Pick<AgentView, 'claims'>): KeptUseMessage[] {
@@ -53,7 +53,7 @@ export function lostSubnetUsageMessages({
 /**
  * Converts a subnet's usage. Counts are capped, because the size of an IPv6 subnet may exceed the largest safe integer.
  */
-export const subnetUsageMessage = (view: SubnetView): SubnetUseMessage => ({
+export const toSubnetUsageMessage = (view: SubnetView): SubnetUseMessage => ({
   prefix: view.prefix.text,
   gateway: view.gateway.text,
   size: rounded(view.size),

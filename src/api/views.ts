@@ -14,7 +14,11 @@ import { describeBaseNote, type NoteFormatter } from '../messages/catalogue.ts'
 import type { TimestampedNote } from '../ports/telemetry.ts'
 import type * as api from '../wire/proto/starling.ts'
 import { collectInBatches } from './collect-in-batches.ts'
-import { formatTimestamp, lostSubnetUsageMessages, subnetUsageMessage } from './lease-views.ts'
+import {
+  formatTimestamp,
+  reportAddressesInLostSubnets,
+  toSubnetUsageMessage,
+} from './lease-views.ts'
 
 export type LinkNamesByIndex = ReadonlyMap<number, string>
 
@@ -71,11 +75,11 @@ export function statusMessage(
     incarnation: view.incarnation,
     software: own.software,
     uptimeMs: Math.round(uptimeMs),
-    subnets: view.ipam.subnets.map(subnetUsageMessage),
+    subnets: view.ipam.subnets.map(toSubnetUsageMessage),
     bridge: view.bridge,
     uplink: view.uplink,
     missed: missedMessage(nodes),
-    kept: lostSubnetUsageMessages(view),
+    kept: reportAddressesInLostSubnets(view),
     discovery: view.discovery ?? null,
     looksForNobody: view.looksForNobody,
     ...disagreement(nodes),

@@ -1,7 +1,7 @@
 /** Implements `starling status --cluster`: one line for each host, worst first, and then what to do. */
 
 import { toPrintable } from '../core/text/printable.ts'
-import { summarizeClusterHealth, toneAndLabelForHostState } from '../messages/status/cluster.ts'
+import { displayStyleForHostState, summarizeClusterHealth } from '../messages/status/cluster.ts'
 import type { ClusterHealthResponse, HostHealthMessage } from '../wire/proto/starling.ts'
 import {
   formatStatusSummary,
@@ -40,8 +40,8 @@ const columns: readonly TableColumn<HostHealthMessage>[] = [
   { title: 'HOST', text: ({ name }) => name, shorten: { to: 24, keep: 'start' } },
   {
     title: 'STATE',
-    text: ({ state }) => toneAndLabelForHostState(state).word,
-    format: ({ state }) => severityColours[toneAndLabelForHostState(state).tone],
+    text: ({ state }) => displayStyleForHostState(state).word,
+    format: ({ state }) => severityColours[displayStyleForHostState(state).tone],
   },
   { title: 'VERSION', text: ({ software }) => software, shorten: { to: 12, keep: 'start' } },
   { title: 'PROBLEMS', text: problemsText, shorten: { to: 30, keep: 'start' } },

@@ -7,14 +7,14 @@ import type { FeatureProtoDefinition } from '../api/service.ts'
 import type { SettingFields } from '../config/field.ts'
 import type { FeatureSettings } from '../config/schema.ts'
 import type { FailureCode } from '../core/note.ts'
-import type { FeatureMessageCodeGroup } from '../messages/catalogue.ts'
+import type { FeatureMessageCodes } from '../messages/catalogue.ts'
 import type { ExplainNodeResponse, StatusResponse } from '../wire/proto/starling.ts'
 import type { FeatureChecks } from './doctor/check.ts'
 import type { ContainerRuntime } from './runtime.ts'
 
 export interface CliFeature<FeatureFields extends SettingFields = Record<never, never>>
   extends FeatureSettings<FeatureFields>,
-    FeatureMessageCodeGroup,
+    FeatureMessageCodes,
     FeatureWithNftTables {
   api?(): Promise<{ readonly proto: FeatureProtoDefinition }>
   commands?(): Promise<FeatureCommands>

@@ -36,7 +36,7 @@ export const formatSubnetUsage = ({
  * Formats how many addresses local containers still use in a subnet that this node no longer owns. For example: `3 of
  * 172.16.8.0/22, which h7 has now, 1 lost`. An address is lost if another node's container has taken it over.
  */
-export const formatLostSubnetUsage = ({
+export const formatAddressesInLostSubnet = ({
   prefix,
   holder,
   addresses,

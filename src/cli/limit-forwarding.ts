@@ -6,7 +6,7 @@
 import { ProgramError } from '../adapters/firewall/program.ts'
 import {
   ForwardPolicyInstaller,
-  markForwardingEnabledByOldAgent,
+  recordThatOldAgentEnabledForwarding,
 } from '../adapters/firewall/transit/transit.ts'
 import { readIdentity } from '../adapters/store/identity.ts'
 import { readStoredState } from '../adapters/store/store.ts'
@@ -28,7 +28,7 @@ export async function limitForwarding(
   occasion: Occasion,
   { features }: { readonly features: CliFeatures },
 ): Promise<number> {
-  if (occasion === 'after-upgrade') markForwardingEnabledByOldAgent()
+  if (occasion === 'after-upgrade') recordThatOldAgentEnabledForwarding()
   const schema = settingsSchemaOf(features)
   const ofService = loadConfig({
     schema,

@@ -50,7 +50,7 @@ export async function findSettingsFile(
 ): Promise<SettingsFile> {
   const schema = settingsSchemaOf(features)
   const refusal = (cause: string, fix: string) =>
-    settingNotInFileError(cause, more ? `${fix}; ${more}` : fix)
+    settingNotEditableError(cause, more ? `${fix}; ${more}` : fix)
   const [running, service] = await Promise.all([runningSettings(socket), readServiceEnvironment()])
   const served = service?.[configFileVariable] && resolve(service[configFileVariable])
   const named = normalizeEnvironment(process.env)[configFileVariable]
@@ -111,7 +111,7 @@ export async function findSettingsFile(
   return { schema, path, running, isServed, load, refuseOverridden }
 }
 
-export const settingNotInFileError = (cause: string, fix: string): CommandError =>
+export const settingNotEditableError = (cause: string, fix: string): CommandError =>
   new CommandError('not-in-file', `nothing was changed, because ${cause}: ${fix}`)
 
 async function runningSettings(socket: string): Promise<readonly SettingMessage[] | undefined> {

@@ -19,7 +19,7 @@ import {
   loadFeatureCommands,
 } from './feature.ts'
 import { colourize, formatLabelledRows, formatStatusSummary, wrapText } from './layout.ts'
-import { formatLostSubnetUsage, formatSubnetUsage } from './lease-text.ts'
+import { formatAddressesInLostSubnet, formatSubnetUsage } from './lease-text.ts'
 import {
   type CommonOptions,
   exitCode,
@@ -109,7 +109,7 @@ function facts(state: StatusResponse, features: readonly FeatureCommands[]): str
     ...encryptionStatusRows(state),
     ...(subnets.length > 0 ? subnets : ['none']).map((text) => ['subnet', text] as const),
     ...state.subnets.map((subnet) => ['addresses', formatSubnetUsage(subnet)] as const),
-    ...state.kept.map((kept) => ['kept', formatLostSubnetUsage(kept)] as const),
+    ...state.kept.map((kept) => ['kept', formatAddressesInLostSubnet(kept)] as const),
     ...features.flatMap(({ statusRows }) => statusRows?.(state) ?? []),
     ['announced', state.announced.join(', ')],
     [

@@ -2,8 +2,8 @@
 
 import type { Family } from '../core/ip/address.ts'
 
-export const openRouterWarning = (families: readonly Family[]): string =>
+export const unrestrictedForwardingWarning = (families: readonly Family[]): string =>
   `starling has switched ${families.map((family) => `IPv${family}`).join(' and ')} forwarding on, and no firewall limits it: this host routes for any machine on its networks`
 
-export const openRouterAdvice =
+export const unrestrictedForwardingAdvice =
   'if it should not, see "Limit forwarding" in docs/guides/firewall.md'

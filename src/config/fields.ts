@@ -24,7 +24,7 @@ import {
   nodeNameParser,
   oneOf,
   operatorKeyParser,
-  orNoneParser,
+  parserAllowingNone,
   prefixParser,
   reservedRangeParser,
   safeNameParser,
@@ -160,7 +160,7 @@ const subnets = withSettingGroup('Subnets', {
 })
 
 const hostNetwork = withSettingGroup('Host network', {
-  bridge: defineScalarSetting(orNoneParser(interfaceNameParser), {
+  bridge: defineScalarSetting(parserAllowingNone(interfaceNameParser), {
     value: 'name',
     default: ['starling0'],
     about:

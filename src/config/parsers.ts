@@ -69,7 +69,7 @@ export function oneOf<const T extends string>(...words: readonly T[]): SettingPa
 }
 
 /** Also accepts `none` in any letter case, and returns it in lower case. */
-export const orNoneParser =
+export const parserAllowingNone =
   <T>(parser: SettingParser<T>): SettingParser<T | 'none'> =>
   (written) =>
     written.toLowerCase() === 'none' ? { value: 'none' } : parser(written)

@@ -17,9 +17,9 @@ import {
 import { canAffectSubnetChoice, type RecordChange } from './records/record-map.ts'
 import {
   type AgentPartName,
+  agentPartsInRunOrder,
   Context,
   type ProblemsByTopic,
-  partsInRunOrder,
 } from './step/context.ts'
 import { invariant, unreachable } from './step/invariant.ts'
 import type { Millis, Rng } from './step/rng.ts'
@@ -412,6 +412,6 @@ export class Agent {
     overlay.recomputeIn(0)
     comparison.start()
     identity.start()
-    this.#context.wake(...partsInRunOrder)
+    this.#context.wake(...agentPartsInRunOrder)
   }
 }

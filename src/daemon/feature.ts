@@ -7,13 +7,13 @@ import type { SettingFields, SettingValuesOf } from '../config/field.ts'
 import type { FeatureSettings } from '../config/schema.ts'
 import type { DisabledFeatureCheck, FeaturePartFactory } from '../core/feature-part.ts'
 import type { NftTableDefinition } from '../core/kernel/tables/table.ts'
-import type { FeatureMessageCodeGroup, NoteFormatter } from '../messages/catalogue.ts'
+import type { FeatureMessageCodes, NoteFormatter } from '../messages/catalogue.ts'
 import { buildMessageCatalogue } from '../messages/catalogue.ts'
 import type { AgentHooks } from './hooks.ts'
 
 export interface DaemonFeature<FeatureFields extends SettingFields = Record<never, never>>
   extends FeatureSettings<FeatureFields>,
-    FeatureMessageCodeGroup,
+    FeatureMessageCodes,
     FeatureWithNftTables {
   /**
    * Whether the feature is enabled. The `part` and `agent` hooks below are called only if it is. If absent, the feature

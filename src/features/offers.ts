@@ -45,10 +45,7 @@ export const labelKeysByFeature: Readonly<Record<'policy' | 'services', readonly
  * True if a container's labels may make it a service backend. The agent keeps `Workload.state` up to date for such
  * containers.
  */
-export const isPossibleServiceBackend = ({
-  labels = [],
-  imageLabels = [],
-}: Workload = {}): boolean =>
+export const mayBeServiceBackend = ({ labels = [], imageLabels = [] }: Workload = {}): boolean =>
   labels.some(([key]) => !labelKeysByFeature.policy.includes(key)) ||
   imageLabels.some(([key]) => labelKeysByFeature.services.includes(key))
 

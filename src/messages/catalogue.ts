@@ -13,7 +13,7 @@ import { eventDefinitionsByTopic } from '../core/codes/topics.ts'
 import type { Note } from '../core/note.ts'
 import { invariant } from '../core/step/invariant.ts'
 
-export interface FeatureMessageCodeGroup {
+export interface FeatureMessageCodes {
   /** The feature's heading in the manual. */
   readonly title: string
   readonly codes?: MessageCodeTable
@@ -29,9 +29,7 @@ export interface MessageCatalogue {
   readonly describe: NoteFormatter
 }
 
-export function buildMessageCatalogue(
-  features: readonly FeatureMessageCodeGroup[],
-): MessageCatalogue {
+export function buildMessageCatalogue(features: readonly FeatureMessageCodes[]): MessageCatalogue {
   const tables: readonly (readonly [title: string, MessageCodeTable])[] = [
     ...Object.entries(eventDefinitionsByTopic),
     ...features.map(({ title, codes = {} }) => [title, codes] as const),

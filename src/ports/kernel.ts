@@ -24,7 +24,7 @@ import type {
   RouteChange,
   RouteResult,
 } from '../core/kernel/route.ts'
-import type { RecentlyActivePrefixes } from '../core/kernel/tables/activity.ts'
+import type { PrefixesWithRecentTraffic } from '../core/kernel/tables/activity.ts'
 import type { Uplink } from '../core/kernel/uplink.ts'
 import type { AsyncResult } from './async-result.ts'
 
@@ -87,6 +87,6 @@ export interface Kernel {
    */
   scanBridge(questions: readonly NeighbourQuery[]): AsyncResult<BridgeNeighbourScan>
   /** Reads which prefixes had recent traffic, from the nftables sets that record it. */
-  readActivity(families: readonly (4 | 6)[]): AsyncResult<RecentlyActivePrefixes>
+  readActivity(families: readonly (4 | 6)[]): AsyncResult<PrefixesWithRecentTraffic>
   stop(): Promise<void>
 }

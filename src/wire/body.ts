@@ -9,8 +9,7 @@ import { isAddressListWellFormed, type PackedAddressList } from '../core/ip/addr
 import type { Pool } from '../core/ip/pool.ts'
 import { listLimits } from '../core/lists/pages.ts'
 import {
-  type AddressOwnershipAward,
-  type ClusterKeyPossessionProofs,
+  type AddressOwnershipDecision,
   createTombstoneFor,
   type Entry,
   type EntryBody,
@@ -20,6 +19,7 @@ import {
   type NodeId,
   type NodeRecord,
   type PrefixWitnessReport,
+  type ProofsOfHoldingClusterKeys,
   type RecordVersion,
   recordLimits,
   type StagedSetting,
@@ -159,7 +159,7 @@ const packedObserved = ({ node, incarnation, observer, state }: FailureReport) =
 
 const packedList = ({ prefix, packed }: PackedAddressList) => [prefix.text, packed]
 
-const packedAward = (award: AddressOwnershipAward) => [award.node, ...packedList(award)]
+const packedAward = (award: AddressOwnershipDecision) => [award.node, ...packedList(award)]
 
 /** The failure states. Each is encoded on the wire as its index in this list. */
 const failings: readonly NodeFailureState[] = ['agent-down', 'host-down', 'displaced']
@@ -223,7 +223,7 @@ function recordFrom(
   }
 }
 
-function keysFrom(value: unknown): ClusterKeyPossessionProofs {
+function keysFrom(value: unknown): ProofsOfHoldingClusterKeys {
   const [serial, proofs] = expectTuple(value, 16, 'keys')
   return {
     serial: expectNonNegativeInteger(serial, 'a serial'),
@@ -395,7 +395,7 @@ function allKeptFrom(value: unknown, parsed: AddressParseCache): PackedAddressLi
  * Decodes `awarded`: the node's decisions on who gets which addresses in its subnets. The field is present only while
  * other nodes still use addresses in those subnets.
  */
-function allAwardedFrom(value: unknown, parsed: AddressParseCache): AddressOwnershipAward[] {
+function allAwardedFrom(value: unknown, parsed: AddressParseCache): AddressOwnershipDecision[] {
   const all = expectList(value ?? [], recordLimits.awarded, 'awarded', (each) => {
     const [node, packedPrefix, packed] = expectTuple(each, 16, 'an award')
     return {

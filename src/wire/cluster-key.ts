@@ -48,7 +48,7 @@ export const createKeyring = (key: string, changes: readonly AppliedKeyChange[])
   })),
 })
 
-export function keyedNodeIdHashesOf(key: string, nodes: readonly NodeId[]): string[] {
+export function hashNodeIdsWithKey(key: string, nodes: readonly NodeId[]): string[] {
   const clusterKey = createClusterKey(key)
   return nodes.map((node) => keyedNodeIdHash(clusterKey, node))
 }

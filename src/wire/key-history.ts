@@ -4,8 +4,8 @@ import type { NodeId } from '../core/records/record.ts'
 import {
   type AppliedKeyChange,
   createClusterKey,
+  hashNodeIdsWithKey,
   type KeyChange,
-  keyedNodeIdHashesOf,
 } from './cluster-key.ts'
 
 /** A host's cluster key, with the changes that led to it, oldest first. */
@@ -43,7 +43,7 @@ export function createKeyChange({ changes }: KeyHistory, request: RotationReques
     key,
     serial: Math.max(Math.round(wallMs), (changes.at(-1)?.serial ?? 0) + 1),
     replaces: keyIds,
-    roster: keyedNodeIdHashesOf(key, staying),
+    roster: hashNodeIdsWithKey(key, staying),
     lockedOut: [...new Set([...earlier, ...leaving])].filter((node) => !staying.includes(node)),
   }
 }

@@ -177,7 +177,7 @@ export const fakePathTo = (endpoint: Address): PathView => ({
 
 const answeredAtMs = Date.now() - 2_000
 
-export function installedRouteView(index: number, origin: NodeId, name: string): RouteView {
+export function fakeInstalledRoute(index: number, origin: NodeId, name: string): RouteView {
   const key = { prefix: prefixOf(`172.16.${4 * index}.0/22`), metric: 0 }
   const target = { type: 'via', nextHop: addressOf(`10.0.1.${70 + index}`), ifindex: 1 } as const
   return {
@@ -315,7 +315,7 @@ export function healthyView(): AgentView {
         own: origin === nodeA,
       })),
     ),
-    routes: [installedRouteView(1, nodeB, 'b'), installedRouteView(2, nodeC, 'c')],
+    routes: [fakeInstalledRoute(1, nodeB, 'b'), fakeInstalledRoute(2, nodeC, 'c')],
     nodes: records.map((each) => ({
       record: each,
       self: each.origin === nodeA,
@@ -406,7 +406,7 @@ export function viewWithProblems(): AgentView {
     ...healthy,
     own: { ...healthy.own, extras: [prefixOf('10.8.0.0/16')] },
     routes: [
-      installedRouteView(1, nodeB, 'b'),
+      fakeInstalledRoute(1, nodeB, 'b'),
       {
         ...base,
         prefix: extra.prefix,

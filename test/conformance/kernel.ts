@@ -12,7 +12,7 @@ import type {
   RouteKey,
   RouteTarget,
 } from '../../src/core/kernel/route.ts'
-import { noNeighbourProxy } from '../../src/core/kernel/route.ts'
+import { disabledNeighbourProxyConfig } from '../../src/core/kernel/route.ts'
 import type { Kernel } from '../../src/ports/kernel.ts'
 import { EventLog } from './event-log.ts'
 
@@ -410,7 +410,7 @@ export function testKernelConformance(name: string, make: () => Promise<Conforma
           name: 'starling0',
           addresses: addresses.map((text) => ({ address: addressOf(text), length: 22 })),
           former,
-          answers: noNeighbourProxy,
+          answers: disabledNeighbourProxyConfig,
         })
       const held = async () => {
         const { links, addresses } = await host.kernel.dump()
@@ -445,7 +445,7 @@ export function testKernelConformance(name: string, make: () => Promise<Conforma
         name: host.link,
         addresses: [{ address: addressOf('172.16.4.1'), length: 22 }],
         former: [],
-        answers: noNeighbourProxy,
+        answers: disabledNeighbourProxyConfig,
       })
       assert.match(error ?? '', /not a bridge/)
     })

@@ -102,7 +102,7 @@ export const addressesLeasedTo = async (host: LabHost, id: string): Promise<stri
  * Finds an unused /24 inside the /22 `subnet`, and returns its first three octets. `taken` lists the addresses in use,
  * which are allocated at random.
  */
-export function unusedSlash24In(subnet: string, taken: string): string {
+export function findUnusedSlash24(subnet: string, taken: string): string {
   const [first, second, third] = subnet.split('.')
   const blocks = [0, 1, 2, 3].map((offset) => `${first}.${second}.${Number(third) + offset}`)
   const block = blocks.find((each) => !taken.includes(`${each}.`))

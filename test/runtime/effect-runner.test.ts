@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { Effect, OwnNodeState } from '../../src/core/effect.ts'
 import type { Event } from '../../src/core/event.ts'
-import { noNeighbourProxy, type RouteChange } from '../../src/core/kernel/route.ts'
+import { disabledNeighbourProxyConfig, type RouteChange } from '../../src/core/kernel/route.ts'
 import { tunnelGuardTable } from '../../src/core/kernel/tables/guard.ts'
 import type { Firewall } from '../../src/ports/firewall.ts'
 import type { Kernel } from '../../src/ports/kernel.ts'
@@ -33,7 +33,7 @@ const lookUp: Effect = { type: 'look-up-next-hops', questions: [question] }
 const bridge: Effect = {
   type: 'reconcile',
   resource: 'bridge',
-  desired: { name: 'br0', addresses: [], former: [], answers: noNeighbourProxy },
+  desired: { name: 'br0', addresses: [], former: [], answers: disabledNeighbourProxyConfig },
 }
 const forwarding: Effect = {
   type: 'reconcile',

@@ -14,7 +14,7 @@ import { DockerHost, saveStubImage } from './docker-host.ts'
 import { guideCodeBlock } from './guide.ts'
 import { eventually } from './machine.ts'
 import { commandToFetchHostname } from './names.ts'
-import { testGuideToServices } from './services.ts'
+import { testServicesGuide } from './services.ts'
 
 const guide = guideCodeBlock.bind(null, 'docs/guides/docker.md')
 const indented = (text: string): string => text.replace(/^/gm, '    ')
@@ -199,7 +199,7 @@ test('starling is a guest', (t) =>
       await h1.sh('sed -i 1d /etc/resolv.conf')
     })
 
-    await testGuideToServices(t, [h1, h2], lan)
+    await testServicesGuide(t, [h1, h2], lan)
     await assertUnharmed()
 
     await t.test('after a reboot', async () => {

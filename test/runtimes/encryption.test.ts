@@ -11,7 +11,7 @@ import { startDockerd } from './dockerd.ts'
 import { guideCodeBlock } from './guide.ts'
 import { saveImages, webImage } from './images.ts'
 import { eventually, IsolatedMachine } from './machine.ts'
-import { assertConnected, containerIpv4Address, runThenStartSuggestedAgent } from './pair.ts'
+import { assertConnected, containerIpv4Address, runSetupAndStartAgent } from './pair.ts'
 import { assertNoPingLost } from './pings.ts'
 
 const found = guideCodeBlock('docs/guides/encryption.md', 'Encryption and NAT')
@@ -39,9 +39,9 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
     const joinLine = async () => /starling up --join \S+$/.exec(await server.sh(found))?.[0] ?? ''
 
     await t.test('containers of a home and the server reach each other', async () => {
-      await runThenStartSuggestedAgent(server, found)
+      await runSetupAndStartAgent(server, found)
       const join = await joinLine()
-      await runThenStartSuggestedAgent(home, join)
+      await runSetupAndStartAgent(home, join)
       await home.sh(join)
       for (const machine of [server, home]) await machine.sh(runWeb)
       await assertConnected([home, server], exec)
@@ -82,7 +82,7 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
         await until('dockerd looks for its driver', async () =>
           /Unable to locate plugin: starling/.test(await home.log('dockerd')),
         )
-        await runThenStartSuggestedAgent(home, found)
+        await runSetupAndStartAgent(home, found)
         await docker
         await isAnswered()
         assert.equal(captured.sightings, 0)
@@ -95,7 +95,7 @@ async function widenPool(machine: IsolatedMachine): Promise<void> {
   const command = guideCodeBlock('docs/guides/operations.md', 'Widen the pool')
   assert.match(await machine.sh(command), /restart the agent, then run this command again/)
   await machine.stop('agent')
-  await runThenStartSuggestedAgent(machine, 'starling up')
+  await runSetupAndStartAgent(machine, 'starling up')
   await machine.sh(command)
 }
 
@@ -105,13 +105,13 @@ async function joinWithOlderInvitation(machine: IsolatedMachine, join: string): 
   assert.ok(typeof values === 'object')
   const older = new Map([...values].filter(([key]) => key !== 'encrypt'))
   const line = `starling up --join ${encodeInvitation(older)}`
-  await runThenStartSuggestedAgent(machine, line)
+  await runSetupAndStartAgent(machine, line)
   const { exitCode, stderr } = await machine.attempt(`timeout 50 ${line}`)
   assert.equal(exitCode, 1, stderr)
   await machine.sh(
     /requires encryption.*: (starling set .*)/.exec(stderr)?.[1] ?? assert.fail(stderr),
   )
   await machine.stop('agent')
-  await runThenStartSuggestedAgent(machine, 'starling up')
+  await runSetupAndStartAgent(machine, 'starling up')
   await machine.sh('starling up')
 }

@@ -64,7 +64,7 @@ export const containerIpv4Address = (machine: IsolatedMachine, exec: string): Pr
   eventually(machine, `${exec} ip -4 address show eth0 | grep -oP 'inet \\K[0-9.]+'`)
 
 /** Runs `line`, then starts the agent command that it prints, as a user would on a host without systemd. */
-export async function runThenStartSuggestedAgent(
+export async function runSetupAndStartAgent(
   machine: IsolatedMachine,
   line: string,
 ): Promise<string> {

@@ -8,7 +8,7 @@ import { until } from '../../simulations/lab/poll.ts'
 import type { DockerHost } from './docker-host.ts'
 import { guideCodeBlock } from './guide.ts'
 import { eventually } from './machine.ts'
-import { testGuideToProxies } from './proxies.ts'
+import { testProxiesGuide } from './proxies.ts'
 
 const guide = guideCodeBlock.bind(null, 'docs/guides/services.md')
 const compose = 'docker compose --project-directory store'
@@ -44,7 +44,7 @@ async function startRequests({ namespace }: LabHost, url: string) {
   }
 }
 
-export async function testGuideToServices(
+export async function testServicesGuide(
   t: TestContext,
   [h1, h2]: readonly [DockerHost, DockerHost],
   lan: LabHost,
@@ -81,7 +81,7 @@ export async function testGuideToServices(
     },
   )
 
-  await testGuideToProxies(t, h2)
+  await testProxiesGuide(t, h2)
 
   await t.test('an update of the service loses no request', async () => {
     await using requests = await startRequests(lan, url)

@@ -12,7 +12,7 @@ import {
   containerIpv4Address,
   observedSourceAddress,
   runOnBothMachines,
-  runThenStartSuggestedAgent,
+  runSetupAndStartAgent,
   withTwoMachines,
 } from './pair.ts'
 import { configurePodman } from './podman.ts'
@@ -56,7 +56,7 @@ test('starling up connects the containers of two hosts', (t) =>
       'the first host prints the same line before and after its agent runs',
       async () => {
         const [invitation = ''] =
-          /starling-invitation:\S+/.exec(await runThenStartSuggestedAgent(first, found)) ?? []
+          /starling-invitation:\S+/.exec(await runSetupAndStartAgent(first, found)) ?? []
         joinLine = join.replace('INVITATION', invitation)
         const printed = await first.sh(found)
         assert.ok(printed.endsWith(joinLine), printed)
@@ -66,7 +66,7 @@ test('starling up connects the containers of two hosts', (t) =>
 
     await t.test('a host whose packets are lost is told so, and gets no network', async () => {
       await second.sh('iptables -I INPUT -p udp -j DROP')
-      await runThenStartSuggestedAgent(second, joinLine)
+      await runSetupAndStartAgent(second, joinLine)
       await eventually(second, 'starling status || true', /path-silent/)
       const { exitCode, stdout, stderr } = await second.attempt(`${joinLine} --timeout 1`)
       assert.equal(exitCode, 1)
@@ -164,7 +164,7 @@ test('starling up connects the containers of two hosts', (t) =>
         const setDns = async (value: boolean): Promise<string> => {
           await second.sh(`starling set dns=${value}`)
           await second.stop('agent')
-          await runThenStartSuggestedAgent(second, found)
+          await runSetupAndStartAgent(second, found)
           return second.sh(`starling set dns=${value}`)
         }
         await second.sh('echo >> /usr/local/libexec/netavark/starling')
@@ -186,7 +186,7 @@ test('starling up connects the containers of two hosts', (t) =>
         await assert.rejects(first.sh(found), /differs from its settings in mtu/)
         await second.stop('agent')
         await second.sh('ip address add 10.64.0.9/24 dev eth0')
-        await runThenStartSuggestedAgent(second, joinLine)
+        await runSetupAndStartAgent(second, joinLine)
         await eventually(second, 'starling status || true', /10\.64\.0\.0\/24/)
         await assert.rejects(second.sh(`${found} --timeout 5`), /the network does not work/)
       },

@@ -4,13 +4,13 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { addressOf, prefixOf } from '../../simulations/literal.ts'
 import {
+  checkClaimLossIsJustified,
   checkClaimsDoNotOverlap,
   checkEveryNodeHasClaim,
   checkForeignRoutesUnchanged,
   checkNoActivity,
   checkNodesAgree,
   checkNoRouteRemovedBeforeSync,
-  checkNoSubnetTheft,
   checkRouteConvergence,
 } from '../../simulations/sim/checkers.ts'
 import type { ConnectedHostGroup, HostSnapshot } from '../../simulations/sim/observed.ts'
@@ -229,12 +229,12 @@ describe('checkers', () => {
     }
     const none = { fenceOf: () => 0, support: () => 0 }
     const seen = { ...none, support: ({ origin }: ClaimWithOwner) => (origin === a ? 0 : 2) }
-    assert.deepEqual(checkNoSubnetTheft({ name: 'a' }, change, [later], seen), [])
-    assert.equal(checkNoSubnetTheft({ name: 'a' }, change, [], none).length, 1)
-    assert.equal(checkNoSubnetTheft({ name: 'a' }, change, [later], none).length, 1)
-    assert.deepEqual(checkNoSubnetTheft({ name: 'a' }, change, [earlier], none), [])
+    assert.deepEqual(checkClaimLossIsJustified({ name: 'a' }, change, [later], seen), [])
+    assert.equal(checkClaimLossIsJustified({ name: 'a' }, change, [], none).length, 1)
+    assert.equal(checkClaimLossIsJustified({ name: 'a' }, change, [later], none).length, 1)
+    assert.deepEqual(checkClaimLossIsJustified({ name: 'a' }, change, [earlier], none), [])
     assert.deepEqual(
-      checkNoSubnetTheft({ name: 'a' }, change, [], { ...none, fenceOf: () => 1 }),
+      checkClaimLossIsJustified({ name: 'a' }, change, [], { ...none, fenceOf: () => 1 }),
       [],
     )
   })

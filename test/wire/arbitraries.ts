@@ -132,7 +132,7 @@ const offers: fc.Arbitrary<Partial<NodeRecord>> = fc.record(
   { requiredKeys: [] },
 )
 
-export const anyRecordBy = (origin: NodeRecord['origin']): fc.Arbitrary<NodeRecord> =>
+export const anyRecordAuthoredBy = (origin: NodeRecord['origin']): fc.Arbitrary<NodeRecord> =>
   fc.tuple(bareRecordBy(origin), offers).map(([record, offered]) => ({ ...record, ...offered }))
 
 const bareRecordBy = (origin: NodeRecord['origin']): fc.Arbitrary<NodeRecord> =>
@@ -176,20 +176,20 @@ const bareRecordBy = (origin: NodeRecord['origin']): fc.Arbitrary<NodeRecord> =>
     }),
   )
 
-export const anyTombstoneBy = (author: Tombstone['author']): fc.Arbitrary<Tombstone> =>
+export const anyTombstoneAuthoredBy = (author: Tombstone['author']): fc.Arbitrary<Tombstone> =>
   certified(
     fc.tuple(anyNode, fc.boolean()).chain(([other, isLeave]) => {
       const writer = isLeave ? findNodeFixture(author) : other
       const reason = isLeave ? ('left' as const) : ('evicted' as const)
-      return anyRecordBy(writer.id)
+      return anyRecordAuthoredBy(writer.id)
         .map((record) => writer.seal(record))
         .filter(({ envelope }) => envelope.length <= recordLimits.recordBytes)
         .map((ended) => createTombstoneFor(ended, { reason, author }))
     }),
   )
 
-export const anyEntryBodyBy = (author: EntryBody['origin']): fc.Arbitrary<EntryBody> =>
-  fc.oneof(anyRecordBy(author), anyTombstoneBy(author))
+export const anyEntryBodyAuthoredBy = (author: EntryBody['origin']): fc.Arbitrary<EntryBody> =>
+  fc.oneof(anyRecordAuthoredBy(author), anyTombstoneAuthoredBy(author))
 
 const digest = fc.bigInt(0n, 2n ** 64n - 1n).map((value) => value.toString(16).padStart(16, '0'))
 

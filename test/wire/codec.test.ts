@@ -6,7 +6,7 @@ import { Packr } from 'msgpackr'
 import { credentialLimits } from '../../src/core/admission/credential.ts'
 import {
   type EntryBody,
-  legacyListTextOf,
+  readLegacyListField,
   recordLimits,
   recordOfEntry,
   versionNumberLimits,
@@ -34,7 +34,7 @@ import {
   testNode,
 } from '../core/fixtures.ts'
 import { fc } from '../seed.ts'
-import { anyEntryBodyBy, anyNode, anySyncMessage } from './arbitraries.ts'
+import { anyEntryBodyAuthoredBy, anyNode, anySyncMessage } from './arbitraries.ts'
 import { signedEnvelope } from './signed.ts'
 
 const packr = new Packr({ useRecords: false })
@@ -58,7 +58,7 @@ describe('an entry', () => {
     const lasting = new VerifiedEntryCache()
     fc.assert(
       fc.property(
-        anyNode.chain((of) => fc.tuple(fc.constant(of), anyEntryBodyBy(of.id))),
+        anyNode.chain((of) => fc.tuple(fc.constant(of), anyEntryBodyAuthoredBy(of.id))),
         ([of, body]) => {
           const entry = of.seal(body)
           fc.pre(entry.envelope.length <= recordLimits.envelopeBytes)
@@ -149,7 +149,7 @@ describe('an entry', () => {
     const read = (names: unknown) => {
       const decoded = decodeEntry(altered(makeRecord(author), { names }))
       assert.ok(decoded.ok)
-      return legacyListTextOf(recordOfEntry(decoded.value), field)
+      return readLegacyListField(recordOfEntry(decoded.value), field)
     }
     assert.equal(read('n'.repeat(100)), 'n'.repeat(100))
     for (const names of [7, ['db'], 'n'.repeat(101)]) assert.equal(read(names), undefined)

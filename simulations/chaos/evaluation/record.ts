@@ -7,7 +7,7 @@ import type { ChaosSchedule } from '../plan/schedule.ts'
  * The host number that the log uses for probes to an unclaimed subnet, which belongs to no real host. The echo program
  * has 64 peer slots, and this is the last.
  */
-export const unclaimedSubnetHostNumber = 63
+export const pseudoHostForUnclaimedSubnet = 63
 
 /** Evidence that a fault had an effect. `count` is 0 if it had none. */
 export interface FaultEffectEvidence {

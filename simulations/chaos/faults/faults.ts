@@ -52,7 +52,7 @@ export const faultInjectors: Readonly<Record<FaultName, FaultInjector>> = {
   'taken-address': strangers.causeHostAddressConflict,
   'delete-routes': kernels.deleteRoutes,
   'flush-routes': kernels.flushRoutes,
-  'replace-routes': kernels.replaceRoutesWithForeign,
+  'replace-routes': kernels.overwriteRoutesAsUnreachable,
   'drop-bridge-address': kernels.dropBridgeAddress,
   'delete-bridge': kernels.deleteBridge,
   'stop-forwarding': kernels.disableIpForwarding,

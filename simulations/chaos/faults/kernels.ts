@@ -28,7 +28,7 @@ export const flushRoutes: FaultInjector = async ({ host }) => {
  * Overwrites starling's routes with `unreachable` routes, as if another program had done so. The repair removes the
  * `unreachable` routes.
  */
-export const replaceRoutesWithForeign: FaultInjector = async ({ host }) => {
+export const overwriteRoutesAsUnreachable: FaultInjector = async ({ host }) => {
   const routes = await host.routes()
   for (const { dst } of routes) await host.ip(`route replace unreachable ${dst}`)
   return async () => {

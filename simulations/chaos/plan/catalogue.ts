@@ -74,7 +74,7 @@ export type FaultTargetScope = 'one' | 'pair' | 'minority' | 'half' | 'all' | 'r
 export type AllowedPacketLoss = 'nothing' | 'own' | 'across' | 'between' | 'ring' | 'full' | 'edges'
 
 /** Every round of faults gets at least this long to recover. */
-export const minRecoveryTimeLimitMs = 10_000
+export const minAllowedRecoveryMs = 10_000
 /**
  * The recovery limit after a host is replaced. The cluster must notice that a new node has the old node's address, and
  * then evict the old node.
@@ -88,7 +88,7 @@ const common = {
   takesContainer: false,
   isDeath: false,
   agents: 'none',
-  rightWithinMs: minRecoveryTimeLimitMs,
+  rightWithinMs: minAllowedRecoveryMs,
   rightPerHostMs: 0,
 } as const
 const agent = { ...common, realm: 'agent', isAlone: true, agents: 'ended' } as const

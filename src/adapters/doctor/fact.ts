@@ -23,7 +23,7 @@ export const unknownFact = (why: string, fix: string): HostFact<never> => ({
 })
 
 /** Returns the trimmed text of a file, or undefined if the file does not exist. */
-export async function readFileAsFact(path: string): Promise<HostFact<string | undefined>> {
+export async function readFileAsHostFact(path: string): Promise<HostFact<string | undefined>> {
   try {
     return knownFact(decodeText(await readFile(path)).trim())
   } catch (thrown) {
@@ -33,9 +33,9 @@ export async function readFileAsFact(path: string): Promise<HostFact<string | un
   }
 }
 
-/** Like `readFileAsFact`, but returns undefined for an unreadable file as well as for a missing file. */
+/** Like `readFileAsHostFact`, but returns undefined for an unreadable file as well as for a missing file. */
 export const tryReadText = (path: string): Promise<string | undefined> =>
-  readFileAsFact(path).then((text) => (text.isKnown ? text.value : undefined))
+  readFileAsHostFact(path).then((text) => (text.isKnown ? text.value : undefined))
 
 /**
  * True if this process can see all of the host's processes. The test looks for the kernel thread kthreadd, which is

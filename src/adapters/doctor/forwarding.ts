@@ -21,7 +21,7 @@ import {
   type NftBaseChainInfo,
 } from '../firewall/nft-chains.ts'
 import { ignoreMissingProgram, ProgramError, runProgram } from '../firewall/program.ts'
-import { ipFamiliesForwardingDueToAgent } from '../firewall/transit/transit.ts'
+import { familiesWhereAgentEnabledForwarding } from '../firewall/transit/transit.ts'
 import { evaluateChains, isOnForwardingPath } from '../firewall/verdict.ts'
 import { type HostFact, knownFact, runAsRootAdvice, unknownFact } from './fact.ts'
 
@@ -73,11 +73,11 @@ export async function evaluateForwardChains(
  * Returns the address families in which starling has turned the host into an open router: it enabled forwarding, and no
  * firewall rule restricts it.
  */
-export async function findOpenRouterIpFamilies(
+export async function findUnrestrictedForwarding(
   ownTables: readonly NftTableDefinition[],
 ): Promise<Family[]> {
   const unlimited: Family[] = []
-  for (const family of ipFamiliesForwardingDueToAgent()) {
+  for (const family of familiesWhereAgentEnabledForwarding()) {
     const from = address(family, outsideAddresses[family])
     const to = address(family, outsideAddresses[family] + 1n)
     const packet = { family, from, to, iif: '', oif: '', isReply: false }

@@ -65,11 +65,11 @@ export async function readKernelModules(): Promise<KernelModules> {
   }
   return {
     release: release(),
-    modules: buildModuleAvailabilityMap((module) => moduleAvailabilityOf(module, files)),
+    modules: availabilityByModule((module) => moduleAvailabilityOf(module, files)),
   }
 }
 
-export const buildModuleAvailabilityMap = (
+export const availabilityByModule = (
   presence: (module: KernelModule) => ModuleAvailability,
 ): KernelModules['modules'] =>
   Object.fromEntries(

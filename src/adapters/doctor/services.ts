@@ -8,7 +8,7 @@ import {
   canSeeHostProcesses,
   type HostFact,
   knownFact,
-  readFileAsFact,
+  readFileAsHostFact,
   tryReadText,
   unknownFact,
 } from './fact.ts'
@@ -71,7 +71,7 @@ export async function readNetworkManagerFacts(): Promise<HostFact<NetworkManager
 export async function readDockerFacts(
   links: ReadonlyMap<string, number>,
 ): Promise<HostFact<DockerFacts>> {
-  const text = await readFileAsFact('/etc/docker/daemon.json')
+  const text = await readFileAsHostFact('/etc/docker/daemon.json')
   if (!text.isKnown) return text
   const isThere = existsSync('/var/run/docker.sock') || links.has('docker0')
   if (text.value === undefined) {

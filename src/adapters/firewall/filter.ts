@@ -8,29 +8,29 @@ import {
   rulesAcceptingBridgeTraffic,
 } from './transit/pass-chain.ts'
 
-export interface OwnIptablesChain {
+export interface AgentIptablesChain {
   readonly chain: string
   readonly jump: string
 }
 
-export const ownIptablesChainFor = (name: string): OwnIptablesChain => {
+export const agentIptablesChainFor = (name: string): AgentIptablesChain => {
   const chain = name.toUpperCase()
   return { chain, jump: `-m comment --comment ${name} -j ${chain}` }
 }
 
 /** True if other programs' rules may drop forwarded packets. */
-export const canDropForwardedPackets = (filter: Filter, ours: OwnIptablesChain): boolean =>
+export const canDropForwardedPackets = (filter: Filter, ours: AgentIptablesChain): boolean =>
   (filter.chains.get('FORWARD') ?? 'ACCEPT') !== 'ACCEPT' ||
   rulesIn(filter, 'FORWARD').some((rule) => !leadsTo(ours, rule))
 
-export const hasJumpToOwnChain = (filter: Filter, ours: OwnIptablesChain): boolean =>
+export const hasJumpToAgentChain = (filter: Filter, ours: AgentIptablesChain): boolean =>
   jumpsIn(filter, ours).length > 0
 
 /**
  * True if the rule jumps to our chain. The rule's comment is not compared, because it is lost when nft saves and
  * restores the rules.
  */
-const leadsTo = ({ chain }: OwnIptablesChain, rule: string): boolean =>
+const leadsTo = ({ chain }: AgentIptablesChain, rule: string): boolean =>
   ['-j', '-g'].some((word) => ` ${rule}`.endsWith(` ${word} ${chain}`))
 
 /**
@@ -39,7 +39,7 @@ const leadsTo = ({ chain }: OwnIptablesChain, rule: string): boolean =>
  */
 export function scriptToAddAcceptRules(
   filter: Filter,
-  ours: OwnIptablesChain,
+  ours: AgentIptablesChain,
   { bridge, relay, pools }: ForwardAcceptRules,
 ): string {
   const { chain, jump } = ours
@@ -71,9 +71,9 @@ export function scriptToAddAcceptRules(
 }
 
 /** Returns the `iptables-restore` input that removes our chain and the jumps to it. Empty if neither exists. */
-export function scriptToRemoveAcceptRules(filter: Filter, ours: OwnIptablesChain): string {
+export function scriptToRemoveAcceptRules(filter: Filter, ours: AgentIptablesChain): string {
   const { chain } = ours
-  if (!filter.chains.has(chain) && !hasJumpToOwnChain(filter, ours)) return ''
+  if (!filter.chains.has(chain) && !hasJumpToAgentChain(filter, ours)) return ''
   return lines([
     ...jumpsIn(filter, ours).map((each) => `-D ${each}`),
     ...(filter.chains.has(chain) ? [`-F ${chain}`, `-X ${chain}`] : []),
@@ -84,7 +84,7 @@ export function scriptToRemoveAcceptRules(filter: Filter, ours: OwnIptablesChain
  * Chooses the chains that should jump to our chain. The first choice is DOCKER-USER, which Docker provides for this
  * purpose. With kube-proxy, FORWARD is used instead, because our rules must not run before kube-proxy's.
  */
-function parentsIn(filter: Filter, ours: OwnIptablesChain): string[] {
+function parentsIn(filter: Filter, ours: AgentIptablesChain): string[] {
   const forward = rulesIn(filter, 'FORWARD')
   const isAsked = forward.includes('-j DOCKER-USER') && filter.chains.has('DOCKER-USER')
   if (!isAsked || forward.some((rule) => /-j KUBE-/.test(rule))) return ['FORWARD']
@@ -120,7 +120,7 @@ function lastPlaceAmong(others: readonly string[]): number {
 }
 
 /** Returns all rules that jump to our chain, each prefixed with the name of the chain that contains it. */
-const jumpsIn = ({ rules }: Filter, ours: OwnIptablesChain): string[] =>
+const jumpsIn = ({ rules }: Filter, ours: AgentIptablesChain): string[] =>
   [...rules].flatMap(([parent, all]) =>
     all.filter((rule) => leadsTo(ours, rule)).map((rule) => `${parent} ${rule}`),
   )

@@ -14,7 +14,7 @@ import {
   parseBaseChains,
   parseNftTable,
 } from './nft-chains.ts'
-import { isOwnTable } from './own-tables.ts'
+import { isStarlingTable } from './own-tables.ts'
 import { ProgramError, runProgram } from './program.ts'
 import { type BaseChain, evaluateChains, isOnForwardingPath, netfilterHooks } from './verdict.ts'
 
@@ -84,7 +84,7 @@ export async function readNftBaseChains(
   const tables = new Map(bases.map((base) => [`${base.family} ${base.table}`, base]))
   const chains: NftBaseChain[] = []
   for (const { family, table } of tables.values()) {
-    if (isOwnTable(table, ownTables)) continue
+    if (isStarlingTable(table, ownTables)) continue
     const rules = await read(['nft', '--json', 'list', 'table', family, table])
     chains.push(...parseNftTable(rules, shown, isWanted).bases)
   }

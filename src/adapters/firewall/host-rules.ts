@@ -6,7 +6,7 @@ import type { Clock } from '../../ports/clock.ts'
 import type { NftChange } from '../../ports/nftables.ts'
 import { maxRulesetDumpLength, type RulesetCommandRunner, readBaseChains } from './forwarded.ts'
 import { readLegacyIptablesTableNames } from './iptables-variants.ts'
-import { isOwnTable } from './own-tables.ts'
+import { isStarlingTable } from './own-tables.ts'
 import { ProgramError, runProgram } from './program.ts'
 import type { BaseChain } from './verdict.ts'
 
@@ -47,7 +47,7 @@ export class HostFirewallRulesCache {
   /** True if an nftables change may affect how the cached rules treat a packet. */
   concerns({ table, of }: NftChange): boolean {
     const [, name] = /^(?:ip6?|inet) (.*)/.exec(table) ?? []
-    if (name === undefined || isOwnTable(name, this.#ownTables)) return false
+    if (name === undefined || isStarlingTable(name, this.#ownTables)) return false
     const isRead = this.#listings.has(`nft --json list table ${table}`)
     return name !== 'nat' || isRead || of === 'base chain'
   }

@@ -1,7 +1,7 @@
 /** Finds and removes the firewall rules that an earlier run of the agent left behind. */
 
 import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
-import { ownIptablesChainFor } from './filter.ts'
+import { agentIptablesChainFor } from './filter.ts'
 import { readLegacyIptablesTableNames } from './iptables-variants.ts'
 import { acceptChainName } from './nft-opening.ts'
 import { AcceptRuleInstaller } from './opening.ts'
@@ -28,7 +28,7 @@ export async function findFirewallLeftovers(
   ownTables: readonly NftTableDefinition[],
 ): Promise<FirewallLeftovers> {
   const lines = await listChains()
-  const chains = [ownIptablesChainFor(name).chain, acceptChainName(name)]
+  const chains = [agentIptablesChainFor(name).chain, acceptChainName(name)]
   // Without nft, we cannot check whether our chain exists. Assume that it does, because it may have been added through
   // iptables.
   const isInNftables = !lines || chains.some((chain) => lines.has(`chain ${chain} {`))

@@ -8,7 +8,7 @@ import type { ForwardAcceptRules } from '../../core/kernel/resources.ts'
 import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import type { Packet } from '../../core/paths/explain/lookup.ts'
 import type { NftChange } from '../../ports/nftables.ts'
-import { ownIptablesChainFor } from './filter.ts'
+import { agentIptablesChainFor } from './filter.ts'
 import {
   evaluateNftChain,
   type IptablesTableNames,
@@ -18,7 +18,7 @@ import {
   parseNftTable,
   tablesWithChain,
 } from './nft-chains.ts'
-import { isOwnTable } from './own-tables.ts'
+import { isStarlingTable } from './own-tables.ts'
 import { type FirewallCommandRunner, ProgramError, runProgram, tryRunProgram } from './program.ts'
 import type { TableWriteOutcome } from './table.ts'
 
@@ -71,7 +71,7 @@ export class NftAcceptRuleInstaller {
     // Skip kube-proxy's table: its drops are all intended, and listing it can take megabytes.
     const forwarding = bases.filter(
       ({ hook, table }) =>
-        hook === 'forward' && table !== 'kube-proxy' && !isOwnTable(table, this.#ownTables),
+        hook === 'forward' && table !== 'kube-proxy' && !isStarlingTable(table, this.#ownTables),
     )
     this.#watched = placesOf(forwarding)
     const wanted = {
@@ -132,7 +132,7 @@ export class NftAcceptRuleInstaller {
   async remove(shown: IptablesTableNames): Promise<void> {
     this.#opened.clear()
     const listed = await chainsListed()
-    const byIptables = ownIptablesChainFor(this.#name).chain
+    const byIptables = agentIptablesChainFor(this.#name).chain
     const remains = [
       ...[...placesOf(tablesWithChain(listed, this.#ours))].map(
         (place) => [place, this.#ours] as const,

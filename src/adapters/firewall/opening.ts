@@ -7,10 +7,10 @@ import type { ForwardAcceptRules } from '../../core/kernel/resources.ts'
 import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import type { NftChange } from '../../ports/nftables.ts'
 import {
+  type AgentIptablesChain,
+  agentIptablesChainFor,
   canDropForwardedPackets,
-  hasJumpToOwnChain,
-  type OwnIptablesChain,
-  ownIptablesChainFor,
+  hasJumpToAgentChain,
   scriptToAddAcceptRules,
   scriptToRemoveAcceptRules,
 } from './filter.ts'
@@ -30,7 +30,7 @@ import {
 import type { TableWriteOutcome } from './table.ts'
 
 export class AcceptRuleInstaller {
-  readonly #ours: OwnIptablesChain
+  readonly #ours: AgentIptablesChain
   readonly #write: FirewallCommandRunner
   readonly #inNftables: NftAcceptRuleInstaller
   /** The iptables variants in which our rule is known to be installed. */
@@ -41,7 +41,7 @@ export class AcceptRuleInstaller {
     ownTables: readonly NftTableDefinition[],
     write: FirewallCommandRunner = runProgram,
   ) {
-    this.#ours = ownIptablesChainFor(name)
+    this.#ours = agentIptablesChainFor(name)
     this.#write = write
     this.#inNftables = new NftAcceptRuleInstaller(name, ownTables, write)
   }
@@ -60,7 +60,7 @@ export class AcceptRuleInstaller {
         : scriptToRemoveAcceptRules(filter, this.#ours)
       if (input !== '') await this.#restore(program, input)
       const wasTaken =
-        isNeeded && this.#installedIn.has(program) && !hasJumpToOwnChain(filter, this.#ours)
+        isNeeded && this.#installedIn.has(program) && !hasJumpToAgentChain(filter, this.#ours)
       if (wasTaken) kept = 'restored'
       else if (input !== '' && kept === 'as it was') kept = 'written'
       if (isNeeded) this.#installedIn.add(program)

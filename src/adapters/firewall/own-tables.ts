@@ -19,7 +19,7 @@ export const listOwnNftTables = (
  * True for a table of any starling agent on this host. Callers skip these tables, which are large and whose effect is
  * known.
  */
-export function isOwnTable(name: string, ownTables: readonly NftTableDefinition[]): boolean {
+export function isStarlingTable(name: string, ownTables: readonly NftTableDefinition[]): boolean {
   const suffix = /^starling(?:-\d+)?(.*)$/.exec(name)?.[1]
   return ownTables.some((table) => table.suffix === suffix)
 }

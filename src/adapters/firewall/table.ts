@@ -3,7 +3,7 @@
  * another program has changed the table, it rewrites the whole table.
  */
 
-import { flattenChangedTableParts, flattenTableParts } from '../../core/kernel/tables/parts.ts'
+import { flattenTableParts, flattenTablesForDiff } from '../../core/kernel/tables/parts.ts'
 import type {
   NftTableContents,
   NftTableDefinition,
@@ -73,7 +73,7 @@ export class ManagedTable {
     const before = this.#written
     if (before && !this.needsRepair) {
       const changes = this.#script(wanted, (name, after, at) =>
-        scriptToApplyTableDiff(name, ...flattenChangedTableParts(before[at] ?? after, after)),
+        scriptToApplyTableDiff(name, ...flattenTablesForDiff(before[at] ?? after, after)),
       )
       if (changes === '') return 'as it was'
       if (!readsManyIntervals(changes, before)) {

@@ -32,7 +32,7 @@ import type { HandshakeListener } from './protector.ts'
 import { RedialScheduler } from './redial.ts'
 import type { SeedDialler } from './seed-dialler.ts'
 import { HungPeerMonitor } from './sentinels.ts'
-import { createWantedPeerDialler, dialableAddresses } from './wanted-peers.ts'
+import { createDiallerForWantedPeers, dialableAddresses } from './wanted-peers.ts'
 
 export interface TransportSession
   extends Pick<Transport, 'goOnline' | 'connect' | 'seek' | 'probe' | 'dialBack' | 'stop'> {
@@ -206,7 +206,7 @@ export async function openTransportSession(
   const parts = { dialler, links, networks, deliver }
   const seekerOf = seedDiallerFactory(setting, parts)
   seekers = createSeedDiallers(setting, parts, seekerOf)
-  const dialThem = createWantedPeerDialler({ ...parts, self: keys.id, redial })
+  const dialThem = createDiallerForWantedPeers({ ...parts, self: keys.id, redial })
   const stayConnected = (peers: readonly WantedPeer[]): void => {
     links.watch(peers)
     dialThem(peers)

@@ -9,7 +9,7 @@ import type { RedialScheduler } from './redial.ts'
 import { tcpMultiaddr } from './seeds.ts'
 
 /** Keeps one redial task for each wanted peer that this node must dial. */
-export function createWantedPeerDialler(
+export function createDiallerForWantedPeers(
   deps: DiallerFactoryDeps & { readonly self: NodeId; readonly redial: RedialScheduler },
 ) {
   const { self, redial, links, dialler, networks, deliver } = deps

@@ -5,7 +5,7 @@
 
 import { type Address, address, type Family } from '../../core/ip/address.ts'
 import {
-  type RecentlyActivePrefixes,
+  type PrefixesWithRecentTraffic,
   trafficActivityTable,
 } from '../../core/kernel/tables/activity.ts'
 import { firewallTableName } from '../../core/text/device-names.ts'
@@ -23,8 +23,8 @@ export class TrafficActivityReader {
   }
 
   /** Returns the prefixes that had recent traffic. Rejects if the nftables table that records them is missing. */
-  async read(families: readonly Family[]): Promise<RecentlyActivePrefixes> {
-    const all = async (set: keyof RecentlyActivePrefixes) =>
+  async read(families: readonly Family[]): Promise<PrefixesWithRecentTraffic> {
+    const all = async (set: keyof PrefixesWithRecentTraffic) =>
       (await Promise.all(families.map((family) => this.#elements(set, family)))).flat()
     const sent = await all('sent')
     return { sent, heard: sent.length > 0 ? await all('heard') : [] }
@@ -34,7 +34,7 @@ export class TrafficActivityReader {
     return this.#socket.close()
   }
 
-  async #elements(set: keyof RecentlyActivePrefixes, family: Family): Promise<Address[]> {
+  async #elements(set: keyof PrefixesWithRecentTraffic, family: Family): Promise<Address[]> {
     const all = await dumpSetElements(this.#socket, {
       family: 'inet',
       table: this.#table,

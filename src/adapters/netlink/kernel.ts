@@ -27,7 +27,7 @@ import { decodeNotifications } from './notification.ts'
 import { OwnRouteWriteLog } from './own-write-log.ts'
 import { type KernelAddress, KernelReader } from './reader.ts'
 import { NetlinkRouteWriter, type RouteWriteOutcome } from './route-writer.ts'
-import { RouteScopeFilter, serializeKernelScope, watchedPrefixKey } from './scope.ts'
+import { prefixToMapKey, RouteScopeFilter, serializeKernelScope } from './scope.ts'
 import { RequestSocket } from './socket.ts'
 import { configureTunnel } from './tunnel.ts'
 import { locateUplink, possibleUplinkNames, type UplinkOptions } from './uplink.ts'
@@ -276,7 +276,7 @@ export class NetlinkKernel implements Kernel {
       const { change } = result
       const { prefix } = change.key
       if (this.#scope.interest.some((wide) => contains(wide, prefix))) continue
-      if (!this.#filter.watch(watchedPrefixKey(prefix))) continue
+      if (!this.#filter.watch(prefixToMapKey(prefix))) continue
       isNew = true
       this.#unread.set(routeKeyString(change.key), change.key)
     }

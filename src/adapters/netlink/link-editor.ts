@@ -17,9 +17,9 @@ import {
 } from './link-message.ts'
 import type { NetlinkRequestEncoder } from './message.ts'
 import {
+  encodeDisableProxyArpDelay,
   encodeProxyArpSetting,
   encodeProxyNeighbourChange,
-  encodeZeroProxyDelay,
 } from './neighbour-message.ts'
 import type { KernelReader } from './reader.ts'
 import { encodeAdvertisedRouteRemoval, encodeBroadcastRouteRemoval } from './route-message.ts'
@@ -107,7 +107,7 @@ const encoder =
       case 'proxy-arp':
         return encodeProxyArpSetting(writer, edit)
       case 'prompt-proxy':
-        return encodeZeroProxyDelay(writer, edit)
+        return encodeDisableProxyArpDelay(writer, edit)
       case 'forget-route':
         return encodeAdvertisedRouteRemoval(writer, edit.route)
       case 'forget-broadcast':

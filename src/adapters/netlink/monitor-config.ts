@@ -2,10 +2,10 @@
 
 import { familyNumber, familyOf } from './rtnetlink.ts'
 import {
-  formatWatchedPrefixKey,
-  parseWatchedPrefixKey,
+  prefixFromMapKey,
   type SerializedKernelScope,
   type SerializedPrefix,
+  serializedPrefixToMapKey,
 } from './scope.ts'
 
 /** The monitor's complete configuration. Each one that is sent replaces the previous configuration. */
@@ -21,7 +21,7 @@ export interface MonitorConfig {
    */
   readonly readsRoutes: boolean
   readonly scope: SerializedKernelScope
-  /** Additional prefixes to report, in the format of `watchedPrefixKey`. */
+  /** Additional prefixes to report, in the format of `prefixToMapKey`. */
   readonly watched: readonly string[]
 }
 
@@ -36,7 +36,7 @@ export function encodeMonitorConfig({
   watched,
 }: MonitorConfig): Buffer {
   const { protocol, table, interest } = scope
-  const prefixes = [...interest, ...watched.map(parseWatchedPrefixKey)]
+  const prefixes = [...interest, ...watched.map(prefixFromMapKey)]
   const bytes = Buffer.alloc(headerBytes + prefixes.length * prefixBytes)
   const numbers = [ownPort, readsRoutes ? 1 : 0, protocol, table, interest.length, watched.length]
   for (const [index, number] of numbers.entries()) bytes.writeUInt32LE(number, 4 * index)
@@ -66,6 +66,6 @@ export function decodeMonitorConfig(
     return { family, length: bytes.readUInt8(at + 1), bytes: [...address] }
   })
   const scope = { protocol, table, interest: prefixes.slice(0, wide) }
-  const watched = prefixes.slice(wide).map(formatWatchedPrefixKey)
+  const watched = prefixes.slice(wide).map(serializedPrefixToMapKey)
   return { order: { ownPort, readsRoutes: readsRoutes !== 0, scope, watched }, length }
 }

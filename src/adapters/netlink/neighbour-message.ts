@@ -75,7 +75,7 @@ export function encodeProxyArpSetting(
 }
 
 /** Sets a link's proxy delay to zero. By default, the kernel delays proxy ARP and NDP replies by up to 0.8 s. */
-export function encodeZeroProxyDelay(
+export function encodeDisableProxyArpDelay(
   writer: MessageWriter,
   { family, ifindex }: { family: 4 | 6; ifindex: number },
 ): void {
@@ -100,10 +100,10 @@ export function encodeProxyNeighbourChange(
   )
   // Make the entry permanent. Other entries are flushed on carrier loss, which happens when the bridge's last container
   // stops.
-  writer.header(address.family, ifindex, rt.neighbourState.permanent | ndmsgProxyFlagMask)
+  writer.header(address.family, ifindex, rt.neighbourState.permanent | proxyNeighbourFlagMask)
   writer.attributeAddress(rt.neighbourAttribute.destination, address.family, address.value)
   if (adding) writer.attributeBytes(rt.neighbourAttribute.protocol, Uint8Array.of(protocol))
 }
 
 /** NTF_PROXY, shifted to its position in the last 32-bit word of struct ndmsg. */
-export const ndmsgProxyFlagMask = rt.neighbourFlagProxy << 16
+export const proxyNeighbourFlagMask = rt.neighbourFlagProxy << 16

@@ -21,7 +21,7 @@ import {
   type DecodedNeighbourMessage,
   decodeNeighbourMessage,
   type NeighbourTable,
-  ndmsgProxyFlagMask,
+  proxyNeighbourFlagMask,
 } from './neighbour-message.ts'
 import {
   decodeRouteLookupReply,
@@ -129,7 +129,7 @@ export class KernelReader {
 
   /** Returns the proxy NDP entries of all links. */
   proxied(): Promise<DecodedNeighbourMessage[]> {
-    const proxies = dumpRequestEncoder(rt.messageType.getNeighbour, 6, 0, ndmsgProxyFlagMask)
+    const proxies = dumpRequestEncoder(rt.messageType.getNeighbour, 6, 0, proxyNeighbourFlagMask)
     return dumpObjects(this.#socket, proxies, (message) => decodeNeighbourMessage(message, 6))
   }
 

@@ -89,17 +89,17 @@ export class RouteScopeFilter {
   }
 }
 
-export function watchedPrefixKey(prefix: Prefix): string {
+export function prefixToMapKey(prefix: Prefix): string {
   return textOf(Buffer.from(bytesOf(prefix)), prefix.length)
 }
 
-export function parseWatchedPrefixKey(key: string): SerializedPrefix {
+export function prefixFromMapKey(key: string): SerializedPrefix {
   const [address = '', length] = key.split('/')
   const bytes = Buffer.from(address, 'hex')
   return { family: bytes.length === 4 ? 4 : 6, length: Number(length), bytes: [...bytes] }
 }
 
-export const formatWatchedPrefixKey = ({ bytes, length }: SerializedPrefix): string =>
+export const serializedPrefixToMapKey = ({ bytes, length }: SerializedPrefix): string =>
   textOf(Buffer.from(bytes), length)
 
 function watchKeyOf({ message, family, length, destinationAt }: DecodedRouteMessage): string {

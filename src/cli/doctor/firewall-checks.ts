@@ -9,7 +9,10 @@ import {
 import { evaluateIgnoringUnknownRules } from '../../adapters/firewall/verdict.ts'
 import { overlaps } from '../../core/ip/prefix.ts'
 import { formatShortList } from '../../core/text/listed.ts'
-import { openRouterAdvice, openRouterWarning } from '../unlimited-forwarding.ts'
+import {
+  unrestrictedForwardingAdvice,
+  unrestrictedForwardingWarning,
+} from '../unlimited-forwarding.ts'
 import {
   type CheckFindings,
   type DoctorCheck,
@@ -25,14 +28,14 @@ import {
  * Assigns checks to the report's firewall section, and skips them if the agent manages no bridge. Without the bridge,
  * they cannot identify container traffic.
  */
-export const asFirewallChecks = (checks: readonly DoctorCheck[]): DoctorCheck[] =>
+export const withFirewallGroup = (checks: readonly DoctorCheck[]): DoctorCheck[] =>
   checks.map((check) => ({
     ...check,
     group: 'firewall',
     evaluate: (facts) => (facts.setup.bridge === '' ? [] : check.evaluate(facts)),
   }))
 
-const bridgeChecks = asFirewallChecks([
+const bridgeChecks = withFirewallGroup([
   {
     code: 'forward-policy',
     wrong: 'iptables drops forwarded packets, and no rule accepts those to and from the bridge.',
@@ -93,7 +96,9 @@ export const firewallChecks: readonly DoctorCheck[] = [
     // Report a warning or nothing, but never `ok`. When run in a container, the doctor cannot tell whether starling
     // enabled forwarding, so an empty `unlimited` list does not prove that the host is safe.
     evaluate: ({ unlimited }) =>
-      unlimited.length > 0 ? warningFinding(openRouterWarning(unlimited), openRouterAdvice) : [],
+      unlimited.length > 0
+        ? warningFinding(unrestrictedForwardingWarning(unlimited), unrestrictedForwardingAdvice)
+        : [],
   },
 ]
 

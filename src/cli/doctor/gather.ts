@@ -3,7 +3,7 @@
 import { access, constants } from 'node:fs/promises'
 import {
   evaluateForwardChains,
-  findOpenRouterIpFamilies,
+  findUnrestrictedForwarding,
   readIptables,
 } from '../../adapters/doctor/forwarding.ts'
 import { readKernelModules } from '../../adapters/doctor/modules.ts'
@@ -41,7 +41,7 @@ import {
   parseDoctorSettings,
   type SeedFacts,
 } from './check.ts'
-import { crossCheckWithAgentProbes, probeGateways } from './reachability.ts'
+import { dismissFalseProbeFailures, probeGateways } from './reachability.ts'
 
 /** Collects all facts. Uses the running agent's settings, or `given` if no agent responds. */
 export async function gatherFacts(
@@ -109,10 +109,10 @@ export async function gatherFacts(
     iptables,
     forwarding,
     seeds,
-    unlimited: await findOpenRouterIpFamilies(listOwnNftTables(features)),
+    unlimited: await findUnrestrictedForwarding(listOwnNftTables(features)),
     reachability:
       answering && typeof reachability === 'object'
-        ? await crossCheckWithAgentProbes(reachability, answering, () => askAgent(socket, features))
+        ? await dismissFalseProbeFailures(reachability, answering, () => askAgent(socket, features))
         : undefined,
     unprobed: typeof reachability === 'string' ? reachability : undefined,
   }

@@ -60,7 +60,7 @@ const noticeMs = 8_000
  * own probes to it keep succeeding. The remote host's INPUT rules may drop the test connection even though container
  * traffic passes.
  */
-export async function crossCheckWithAgentProbes(
+export async function dismissFalseProbeFailures(
   reachability: GatewayReachability,
   agent: AgentFacts,
   askAgain: () => Promise<AgentFacts | string>,

@@ -3,7 +3,7 @@
  * command is safe to repeat.
  */
 
-import { findOpenRouterIpFamilies } from '../../adapters/doctor/forwarding.ts'
+import { findUnrestrictedForwarding } from '../../adapters/doctor/forwarding.ts'
 import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
 import { settingsSchemaOf } from '../../config/schema.ts'
 import { formatShortList } from '../../core/text/listed.ts'
@@ -11,11 +11,11 @@ import { type CliFeatures, loadContainerRuntimes } from '../feature.ts'
 import type { RuntimeLeftovers } from '../runtime.ts'
 import { CommandError, exitCode, parseOutputFlags, printJson } from '../session.ts'
 import { StepReporter } from '../steps.ts'
-import { openRouterWarning } from '../unlimited-forwarding.ts'
+import { unrestrictedForwardingWarning } from '../unlimited-forwarding.ts'
 import { disableService, isServiceActiveOrEnabled } from '../up/service.ts'
 import { installDirectory, isTarballInstalled } from '../up/tarball.ts'
 import { findInstallation, type Installation, removeSettings } from './installation.ts'
-import { bridgePorts, hasOwnBridge, removeKernelState } from './kernel.ts'
+import { bridgePorts, removeKernelState, usesStarlingBridge } from './kernel.ts'
 import { leaveCluster, withAgentRunning } from './membership.ts'
 
 const flags = ['--json', '--dry-run', '--delete-settings']
@@ -61,9 +61,9 @@ async function takeDown(
   // On a host without Docker, forwarding is left on because another program may rely on it. Warn if no firewall
   // restricts it.
   const unlimited =
-    steps.all.length > 0 ? await findOpenRouterIpFamilies(listOwnNftTables(features)) : []
+    steps.all.length > 0 ? await findUnrestrictedForwarding(listOwnNftTables(features)) : []
   if (unlimited.length > 0)
-    steps.print('firewall', `${openRouterWarning(unlimited)} until its next boot`)
+    steps.print('firewall', `${unrestrictedForwardingWarning(unlimited)} until its next boot`)
 }
 
 async function refuseWhileInUse(
@@ -79,7 +79,7 @@ async function refuseWhileInUse(
     throw inUse(
       `${config.bridge} still has ${formatShortList(ports)}: stop those containers first (starling ip list)`,
     )
-  if (!hasOwnBridge(config) && status?.subnets.some(({ used }) => used > 0))
+  if (!usesStarlingBridge(config) && status?.subnets.some(({ used }) => used > 0))
     throw inUse('containers have addresses: stop them, or release those (starling ip list)')
   for (const { obstacle } of remains) if (obstacle) throw inUse(obstacle)
 }

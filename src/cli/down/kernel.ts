@@ -17,14 +17,14 @@ import type { StepReporter } from '../steps.ts'
 
 const unfiltered = ['nf_call_iptables', '0', 'nf_call_ip6tables', '0']
 
-export const hasOwnBridge = ({ bridge }: Config): boolean => isOwnBridge(bridge)
+export const usesStarlingBridge = ({ bridge }: Config): boolean => isOwnBridge(bridge)
 
 /**
  * Lists the interfaces attached to the bridge, if it is starling's own. Returns none for a bridge that the operator
  * provided, because its interfaces need not belong to containers.
  */
 export async function bridgePorts(config: Config): Promise<string[]> {
-  if (!hasOwnBridge(config)) return []
+  if (!usesStarlingBridge(config)) return []
   return (await links()).flatMap(({ ifname, master }) => (master === config.bridge ? ifname : []))
 }
 
@@ -46,7 +46,7 @@ export async function removeKernelState(
     )
   }
   const names = (await links()).map(({ ifname }) => ifname)
-  const isBridgeKept = names.includes(bridge) && !hasOwnBridge(config)
+  const isBridgeKept = names.includes(bridge) && !usesStarlingBridge(config)
   for (const ifname of names) {
     if (ifname === bridge && isBridgeKept)
       steps.print('links', `kept ${bridge}; if only starling used it, run ip link delete ${bridge}`)

@@ -12,7 +12,7 @@ import { CommandError, fetchStatus, mutatingCallTimeoutMs, queryTimeoutMs } from
 import type { StepReporter } from '../steps.ts'
 import { stopService } from '../up/service.ts'
 import type { Installation } from './installation.ts'
-import { hasOwnBridge } from './kernel.ts'
+import { usesStarlingBridge } from './kernel.ts'
 
 /** The polling interval and timeout while waiting for the agent to start, find a peer or exit. */
 const polling = { everyMs: 100, withinMs: 20_000 }
@@ -64,7 +64,7 @@ export async function leaveCluster({ config }: Installation, steps: StepReporter
       // check found no containers on it, so any remaining leases are stale.
       const left = await agent.call(
         'Leave',
-        { force: hasOwnBridge(config) },
+        { force: usesStarlingBridge(config) },
         mutatingCallTimeoutMs + queryTimeoutMs,
       )
       // `unconfirmed` means that no peer confirmed the leave. Older agents never set it, so also keep what `hasPeer`

@@ -5,7 +5,7 @@ import { ApiError, withApiClient } from '../../api/client.ts'
 import { formatKeyChanges, keyChangesFileOf } from '../../config/key-changes.ts'
 import type { KeyHistory } from '../../wire/key-history.ts'
 import { CommandError, type CommonOptions, mutatingCallTimeoutMs } from '../session.ts'
-import { findSettingsFile, rewriteFile, settingNotInFileError } from '../settings-file.ts'
+import { findSettingsFile, rewriteFile, settingNotEditableError } from '../settings-file.ts'
 
 export interface KeyFile extends KeyHistory {
   readonly path: string
@@ -22,23 +22,23 @@ export async function findKeyFile(options: CommonOptions): Promise<KeyFile> {
   const { config } = settings.load()
   const { clusterKey: key, clusterKeyFile: path, keyChanges: changes, stateDir } = config
   if (key === undefined)
-    throw settingNotInFileError(
+    throw settingNotEditableError(
       'this cluster has no key',
       'see "Add a key to an open cluster" in docs/guides/security.md',
     )
   if (path === undefined)
-    throw settingNotInFileError(
+    throw settingNotEditableError(
       `the key is in ${settings.path} itself`,
       'copy it to a file, and run starling set --unset clusterKey clusterKeyFile=FILE',
     )
   if (config.clusterKeysAccepted.length > 0)
-    throw settingNotInFileError(
+    throw settingNotEditableError(
       'further keys would go on working',
       `finish the change of keys with starling set --unset ${config.clusterKeyAcceptFile ? 'clusterKeyAcceptFile' : 'clusterKeyAccept'}`,
     )
   const running = settings.running?.find((each) => each.key === 'clusterKeyFile')
   if (running && running.values.join() !== path)
-    throw settingNotInFileError(`the running agent does not read ${path}`, 'restart it first')
+    throw settingNotEditableError(`the running agent does not read ${path}`, 'restart it first')
   return { path, key, changes, stateDir, isRunning: running !== undefined }
 }
 

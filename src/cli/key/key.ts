@@ -12,8 +12,8 @@ import {
 import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
 import {
   encodeKeyChange,
+  hashNodeIdsWithKey,
   type KeyChange,
-  keyedNodeIdHashesOf,
   parseKeyChange,
 } from '../../wire/cluster-key.ts'
 import { decodeText } from '../../wire/files/text.ts'
@@ -215,7 +215,7 @@ async function apply(
   if (!file.isRunning)
     return steps.print('service', 'no agent runs; it takes the key when it starts')
   if (!steps.isDry) await reloadKey(file.socket)
-  const tags = keyedNodeIdHashesOf(change.key, idsOf(nodes))
+  const tags = hashNodeIdsWithKey(change.key, idsOf(nodes))
   const roster = new Set(change.roster)
   const remaining = new Set((await fetchNodes(file.socket)).map(({ node }) => node))
   const dropped = nodes.filter(({ node, self }, at) =>

@@ -32,7 +32,7 @@ export async function readPrefixesUsedByHost(): Promise<Prefix[]> {
 /**
  * Predicts the agent's next hops: the addresses of this host through which other hosts will route to its containers.
  */
-export async function guessOwnNextHops(config: Config): Promise<string[]> {
+export async function guessHostAddresses(config: Config): Promise<string[]> {
   if (config.nextHops.length > 0) return config.nextHops.map(({ text }) => text)
   const routes = (await readRoutes()).routes.filter(
     ({ link }) => !/^(docker|podman|veth|br-)/.test(link),

@@ -3,7 +3,7 @@
 import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { parseEnv, promisify } from 'node:util'
-import { readFileAsFact, readProgramOutput } from '../../adapters/doctor/fact.ts'
+import { readFileAsHostFact, readProgramOutput } from '../../adapters/doctor/fact.ts'
 import type { Environment } from '../../config/environment.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import { parseObjectOrEmpty } from '../../wire/files/foreign-json.ts'
@@ -28,7 +28,7 @@ export async function readServiceEnvironment({
     'starling',
   )
   if (!shown.isKnown || (!installs && /^LoadState=not-found$/m.test(shown.value))) return undefined
-  const text = await readFileAsFact(serviceEnvironmentFile)
+  const text = await readFileAsHostFact(serviceEnvironmentFile)
   if (!text.isKnown) throw new CommandError('unreadable', `${text.why}: run it as root`)
   // The unit may have variables of its own, added with `systemctl edit`. The variables file overrides them.
   const ofUnit = shown.value.match(/(?<=")STARLING_[^"]*|STARLING_\S*/g) ?? []

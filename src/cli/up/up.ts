@@ -2,7 +2,7 @@
 
 import { appendFile, mkdir, readFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { findOpenRouterIpFamilies } from '../../adapters/doctor/forwarding.ts'
+import { findUnrestrictedForwarding } from '../../adapters/doctor/forwarding.ts'
 import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
 import { createFile } from '../../adapters/host/atomic-file.ts'
 import { extractOption } from '../../config/flags.ts'
@@ -18,8 +18,11 @@ import type { StatusResponse } from '../../wire/proto/starling.ts'
 import type { CliFeatures } from '../feature.ts'
 import { CommandError, exitCode, parseOutputFlags, printJson } from '../session.ts'
 import { StepReporter } from '../steps.ts'
-import { openRouterAdvice, openRouterWarning } from '../unlimited-forwarding.ts'
-import { doesInterfaceExist, guessOwnNextHops, readPrefixesUsedByHost } from './host-networks.ts'
+import {
+  unrestrictedForwardingAdvice,
+  unrestrictedForwardingWarning,
+} from '../unlimited-forwarding.ts'
+import { doesInterfaceExist, guessHostAddresses, readPrefixesUsedByHost } from './host-networks.ts'
 import { buildJoinInvitation, replaceDeadSeeds } from './invitation.ts'
 import { commandToChangeSetting, planSettings, type UpCommandPlan } from './plan.ts'
 import {
@@ -151,16 +154,23 @@ async function bringUp(
     }
   if (agentCommand)
     return {
-      invitation: buildJoinInvitation(plan, await guessOwnNextHops(plan.config), plan.config.seeds),
+      invitation: buildJoinInvitation(
+        plan,
+        await guessHostAddresses(plan.config),
+        plan.config.seeds,
+      ),
       agentCommand,
       code: exitCode.fine,
     }
   // Wait for the network to come up before setting up the container runtimes. Until the host has reached its cluster,
   // its subnet may still change.
   const status = await awaitPath(plan, { ...options, hasService: service !== undefined }, steps)
-  const unlimited = await findOpenRouterIpFamilies(listOwnNftTables(options.features))
+  const unlimited = await findUnrestrictedForwarding(listOwnNftTables(options.features))
   if (unlimited.length > 0)
-    steps.print('firewall', `${openRouterWarning(unlimited)} -> ${openRouterAdvice}`)
+    steps.print(
+      'firewall',
+      `${unrestrictedForwardingWarning(unlimited)} -> ${unrestrictedForwardingAdvice}`,
+    )
   const { nextHops, natAddress } = status
   const seeds = await replaceDeadSeeds(plan.config.seeds, await fetchNodes(plan.config.socket))
   const runtimes = await findRuntimes(plan.config, options.features)

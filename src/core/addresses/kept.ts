@@ -13,7 +13,7 @@
 
 import type { SubnetClaimant } from '../claims/claimant.ts'
 import type { ClusterState } from '../claims/cluster.ts'
-import { areAddressAwardsEqual } from '../claims/kept-address-index.ts'
+import { areOwnershipDecisionsEqual } from '../claims/kept-address-index.ts'
 import type { RecordPublisher } from '../gossip/publisher.ts'
 import type { HostKernel } from '../host/kernel.ts'
 import { type Address, compareAddresses } from '../ip/address.ts'
@@ -24,9 +24,9 @@ import {
   packAddresses,
 } from '../ip/address-list.ts'
 import { containsAddress, hostPrefix, overlaps, type Prefix } from '../ip/prefix.ts'
-import { type NeighbourProxyConfig, noNeighbourProxy } from '../kernel/route.ts'
+import { disabledNeighbourProxyConfig, type NeighbourProxyConfig } from '../kernel/route.ts'
 import {
-  type AddressOwnershipAward,
+  type AddressOwnershipDecision,
   type NodeId,
   type NodeRecord,
   recordLimits,
@@ -83,7 +83,7 @@ export class LostSubnetAddressTracker {
    * Which node owns each address in this node's subnets that another node still uses, as published in this node's
    * record.
    */
-  #awarded: readonly AddressOwnershipAward[]
+  #awarded: readonly AddressOwnershipDecision[]
   #leftTo: ReadonlySet<NodeId> = new Set()
   /** True if other nodes may have changed the `kept` or `awarded` addresses in their records. */
   #haveRecordsChanged = true
@@ -211,7 +211,7 @@ export class LostSubnetAddressTracker {
     const before = ownersIn(this.#awarded)
     // Keep the previous assignments until this node is in sync with the cluster and can read its leases.
     if (!isInSync || ipam.isUnreadable) return ipam.allocator.withhold(this.#leftBefore())
-    const awards: AddressOwnershipAward[] = []
+    const awards: AddressOwnershipDecision[] = []
     const contested: AssignedAddress[] = []
     for (const prefix of this.#claimed) {
       const owned = this.#ownedIn(prefix, before)
@@ -221,7 +221,7 @@ export class LostSubnetAddressTracker {
     const left = contested.filter(({ owner }) => owner !== config.self)
     ipam.allocator.withhold(left.map(({ address }) => address))
     const contents = awards.slice(0, recordLimits.awarded)
-    if (areAddressAwardsEqual(contents, this.#awarded)) return
+    if (areOwnershipDecisionsEqual(contents, this.#awarded)) return
     this.#reportLeft(left)
     const isUrgent = contested.some(({ address, owner }) => before.get(address.text) !== owner)
     this.#awarded = contents
@@ -273,14 +273,14 @@ export class LostSubnetAddressTracker {
     prefix: Prefix,
     owned: readonly AssignedAddress[],
     before: ReadonlyMap<string, NodeId>,
-  ): AddressOwnershipAward[] {
+  ): AddressOwnershipDecision[] {
     if (owned.length === 0) return []
     const { self } = this.#context.config
     const sorted = [...owned].sort((a, b) => compareAddresses(a.address, b.address))
     const others = new Set(sorted.map(({ owner }) => owner))
     others.delete(self)
     let room = Math.floor(recordLimits.awardedBytes / this.#claimed.length)
-    const awards: AddressOwnershipAward[] = []
+    const awards: AddressOwnershipDecision[] = []
     // The address lists must fit in this node's record. Nodes that were awarded addresses before get space first, and
     // each new node gets only a share of the space that remains.
     const known = new Set(before.values())
@@ -324,7 +324,7 @@ export class LostSubnetAddressTracker {
     const { self } = this.#context.config
     const subnets = subnetsOf(this.#kept)
     const given = this.#awarded.filter(({ node }) => node !== self)
-    if (subnets.length + this.#awarded.length === 0) return noNeighbourProxy
+    if (subnets.length + this.#awarded.length === 0) return disabledNeighbourProxyConfig
     const addresses = given
       .filter(({ prefix }) => prefix.family === 6)
       .flatMap((award) => [...addressesIn(award)])
@@ -379,7 +379,7 @@ function subnetsOf({ leases, lists }: Kept): Prefix[] {
 const isContainerAddress = ({ value }: Address, { first, last, family }: Prefix): boolean =>
   value > first + 1n && (family === 6 || value < last)
 
-function ownersIn(awards: readonly AddressOwnershipAward[]): Map<string, NodeId> {
+function ownersIn(awards: readonly AddressOwnershipDecision[]): Map<string, NodeId> {
   const owners = new Map<string, NodeId>()
   for (const award of awards) {
     for (const { text } of addressesIn(award)) owners.set(text, award.node)

@@ -21,8 +21,8 @@ import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import { SubnetChooser, type SubnetChooserDeps } from './subnet-choice.ts'
 import {
+  countFreeSubnetsToSkip,
   excludedFractionOfPool,
-  ownRankAmongClaimLosers,
   subnetsOverlappingHostNetworks,
 } from './subnets.ts'
 
@@ -321,7 +321,7 @@ export class SubnetClaimant {
     const { now, config } = this.#context
     const waitedMs = now - (this.#waitingSince.get(pool.prefix.family) ?? now)
     if (waitedMs >= config.timing.settleMs) return 0
-    return ownRankAmongClaimLosers(this.#deps.cluster.ownership.losers(pool.prefix), config.self)
+    return countFreeSubnetsToSkip(this.#deps.cluster.ownership.losers(pool.prefix), config.self)
   }
 
   /**

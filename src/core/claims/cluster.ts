@@ -20,11 +20,7 @@ import {
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
-import {
-  type AnnouncedPrefix,
-  type AnnouncedPrefixLookups,
-  PrefixAnnouncerIndex,
-} from './extras.ts'
+import { type AnnouncedPrefix, PrefixAnnouncerIndex, type PrefixOwnerLookup } from './extras.ts'
 import { LostSubnetAddressIndex } from './kept-address-index.ts'
 import { type ClaimWithOwner, PrefixOwnership, type ResolvedClaim } from './ownership.ts'
 import { type ContestedClaim, PrefixHolderTracker, WitnessReportIndex } from './tenure.ts'
@@ -41,11 +37,11 @@ export interface PrefixAnnouncements {
   readonly announcers: Iterable<NodeId>
   /** If the prefix is a single address from a subnet that changed hands, returns the node that may keep using it. */
   keeper(policy: { readonly self: NodeId; isGone(node: NodeId): boolean }): NodeId | undefined
-  readonly world: AnnouncedPrefixLookups
+  readonly world: PrefixOwnerLookup
   record(origin: NodeId): NodeRecord | undefined
 }
 
-export class ClusterState implements AnnouncedPrefixLookups {
+export class ClusterState implements PrefixOwnerLookup {
   readonly records: RecordMap
   readonly ownership: PrefixOwnership
   readonly tenure: PrefixHolderTracker

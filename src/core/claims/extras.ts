@@ -13,7 +13,7 @@ import type { ResolvedClaim } from './ownership.ts'
  * The lookups needed to validate a prefix that a node announces. Their results depend only on the replicated node
  * records.
  */
-export interface AnnouncedPrefixLookups {
+export interface PrefixOwnerLookup {
   holder(prefix: Prefix): ResolvedClaim | undefined
   /** Returns the announced prefixes that strictly contain `prefix`, with their announcers. */
   broader(prefix: Prefix): Iterable<{ readonly prefix: Prefix; readonly nodes: Iterable<NodeId> }>
@@ -35,7 +35,7 @@ export function validateAnnouncedPrefix(
   extra: Prefix,
   announcer: NodeId,
   { pools, accept }: { readonly pools: readonly Pool[]; readonly accept: readonly Prefix[] },
-  deps: AnnouncedPrefixLookups,
+  deps: PrefixOwnerLookup,
 ): AnnouncedPrefixRejection | undefined {
   const holder = deps.holder(extra)
   const claim = holder?.claim

@@ -6,7 +6,7 @@
 import { type Address, address } from '../ip/address.ts'
 import { addressesIn, areAddressListsEqual, type PackedAddressList } from '../ip/address-list.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { AddressOwnershipAward, EntryBody, NodeId } from '../records/record.ts'
+import type { AddressOwnershipDecision, EntryBody, NodeId } from '../records/record.ts'
 
 /**
  * The valid address lists of one record. `kept` holds addresses that the node still uses in subnets that it lost.
@@ -14,7 +14,7 @@ import type { AddressOwnershipAward, EntryBody, NodeId } from '../records/record
  */
 interface Assignments {
   readonly kept: readonly PackedAddressList[]
-  readonly awarded: readonly AddressOwnershipAward[]
+  readonly awarded: readonly AddressOwnershipDecision[]
 }
 
 /**
@@ -144,11 +144,11 @@ export class LostSubnetAddressIndex {
 
   #award(
     origin: NodeId,
-    before: readonly AddressOwnershipAward[],
-    after: readonly AddressOwnershipAward[],
+    before: readonly AddressOwnershipDecision[],
+    after: readonly AddressOwnershipDecision[],
     touched: Map<string, Address>,
   ): void {
-    if (areAddressAwardsEqual(before, after)) return
+    if (areOwnershipDecisionsEqual(before, after)) return
     for (const each of before.flatMap((award) => [...addressesIn(award)])) {
       touched.set(each.text, each)
       const authors = this.#awarded.get(each.text)
@@ -204,9 +204,9 @@ export class LostSubnetAddressIndex {
 }
 
 const sameAssignments = (a: Assignments, b: Assignments): boolean =>
-  areAddressListsEqual(a.kept, b.kept) && areAddressAwardsEqual(a.awarded, b.awarded)
+  areAddressListsEqual(a.kept, b.kept) && areOwnershipDecisionsEqual(a.awarded, b.awarded)
 
-export const areAddressAwardsEqual = (
-  a: readonly AddressOwnershipAward[],
-  b: readonly AddressOwnershipAward[],
+export const areOwnershipDecisionsEqual = (
+  a: readonly AddressOwnershipDecision[],
+  b: readonly AddressOwnershipDecision[],
 ): boolean => areAddressListsEqual(a, b) && a.every(({ node }, at) => node === b[at]?.node)

@@ -79,7 +79,9 @@ function areOfOneNode(
   const { node } = cause
   if (problem.code === 'seed-unreachable') {
     const { subject } = problem
-    return node !== undefined && addressesOf(node).some((text) => isSeedAtMultiaddr(subject, text))
+    return (
+      node !== undefined && addressesOf(node).some((text) => seedMatchesMultiaddr(subject, text))
+    )
   }
   if (problem.code === 'route-refused')
     return problem.origin === node && problem.why === 'other-pool'
@@ -87,7 +89,7 @@ function areOfOneNode(
 }
 
 /** Compares `10.0.1.71`, `10.0.1.71:7871` or `[fd00::1]:7871` with a multiaddr such as `/ip4/10.0.1.71/tcp/7871`. */
-export function isSeedAtMultiaddr(seed: string, multiaddr: string): boolean {
+export function seedMatchesMultiaddr(seed: string, multiaddr: string): boolean {
   const [, , host = '', , port = ''] = multiaddr.split('/')
   return [host, `${host}:${port}`, `[${host}]:${port}`].includes(seed)
 }

@@ -1,7 +1,7 @@
 /** Finds the other nodes, and decides when this node knows enough to take part in the cluster. */
 
 import type { KeyRotation } from '../admission/key-rotation.ts'
-import { isSeedAtMultiaddr } from '../codes/causes.ts'
+import { seedMatchesMultiaddr } from '../codes/causes.ts'
 import type { InitialSyncEndReason } from '../codes/nodes.ts'
 import type { DiscoveredHost, InventoryHost, ProblemReport } from '../event.ts'
 import type { Uplink } from '../kernel/uplink.ts'
@@ -111,7 +111,7 @@ export class ClusterJoiner {
     if (!(isLockedOut || isSilent) || inventory.hasAddress(subject)) return false
     if (!this.#hasKnownOthers) return false
     const addresses = records.records().flatMap((record) => record.addresses)
-    return !addresses.some((address) => isSeedAtMultiaddr(subject, address))
+    return !addresses.some((address) => seedMatchesMultiaddr(subject, address))
   }
 
   /**

@@ -8,8 +8,8 @@ import { isSubnetOfPool } from '../ip/pool.ts'
 import { comparePrefixes } from '../ip/prefix.ts'
 import {
   activityWindowSeconds,
-  type RecentlyActivePrefixes,
-  type TrafficActivityTableState,
+  type PrefixesWithRecentTraffic,
+  type TrafficActivityTableConfig,
   trafficActivityTable,
 } from '../kernel/tables/activity.ts'
 import type { Path } from '../paths/path.ts'
@@ -50,7 +50,7 @@ interface PathActivityDeps {
 }
 
 export class PathActivityMonitor {
-  readonly resource: KernelResource<TrafficActivityTableState | undefined>
+  readonly resource: KernelResource<TrafficActivityTableConfig | undefined>
   readonly #context: Context
   readonly #deps: PathActivityDeps
   readonly #timer: Timer
@@ -59,7 +59,7 @@ export class PathActivityMonitor {
   constructor(context: Context, deps: PathActivityDeps) {
     const { router, records, recheck } = deps
     const { bridge, pools } = context.config
-    const follow = createThrottledCache<TrafficActivityTableState>(context, recheck, followMs)
+    const follow = createThrottledCache<TrafficActivityTableConfig>(context, recheck, followMs)
     this.#context = context
     this.#deps = deps
     this.#timer = context.timer('activity', () => {
@@ -76,14 +76,14 @@ export class PathActivityMonitor {
     this.resource = { ...resource, applied: (desired, { error }) => this.#applied(desired, error) }
   }
 
-  read({ sent, heard, error }: RecentlyActivePrefixes & { readonly error?: string }): void {
+  read({ sent, heard, error }: PrefixesWithRecentTraffic & { readonly error?: string }): void {
     this.#countRead(this.#timer.isSet ? error : undefined)
     const answering = this.#pathsTo(heard)
     for (const path of this.#pathsTo(sent))
       this.#deps.finder.prober.carries(path, answering.has(path) ? 'both-ways' : 'one-way')
   }
 
-  #watch(): TrafficActivityTableState {
+  #watch(): TrafficActivityTableConfig {
     const { bridge, pools, port: probePort } = this.#context.config
     const others = this.#deps.router.reachable
       .filter((prefix) => !pools.some((pool) => isSubnetOfPool(pool, prefix)))
@@ -99,7 +99,7 @@ export class PathActivityMonitor {
     return { groups, bridge, probePort }
   }
 
-  #applied(desired: TrafficActivityTableState | undefined, error: string | undefined): void {
+  #applied(desired: TrafficActivityTableConfig | undefined, error: string | undefined): void {
     if (desired && error === undefined) this.#timer.dueIn(readMs)
     if (desired) return
     this.#timer.dueAt(Number.POSITIVE_INFINITY)

@@ -9,10 +9,10 @@ import type { Prefix } from '../ip/prefix.ts'
 import type { HostInterfaces } from '../kernel/networks.ts'
 import type { BridgeState, ResourceFailure, ResourceReconcileResult } from '../kernel/resources.ts'
 import {
+  disabledNeighbourProxyConfig,
   type KernelChange,
   type LinkAddress,
   type NeighbourProxyConfig,
-  noNeighbourProxy,
 } from '../kernel/route.ts'
 import type { Problem } from '../note.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
@@ -54,7 +54,7 @@ export class BridgeResource implements KernelResource<BridgeState> {
   readonly #context: Context
   readonly #deps: BridgeResourceDeps
   #wanted: readonly LinkAddress[] = []
-  #answers = noNeighbourProxy
+  #answers = disabledNeighbourProxyConfig
   /** The proxy ARP and NDP state last applied to the bridge. Undefined if unknown. */
   #appliedProxyConfig: NeighbourProxyConfig | undefined
   /**
@@ -76,7 +76,8 @@ export class BridgeResource implements KernelResource<BridgeState> {
     this.#context = context
     this.#deps = deps
     this.gateways = gateways
-    this.#appliedProxyConfig = kept.length + awarded.length > 0 ? undefined : noNeighbourProxy
+    this.#appliedProxyConfig =
+      kept.length + awarded.length > 0 ? undefined : disabledNeighbourProxyConfig
   }
 
   /**

@@ -4,7 +4,7 @@ import type { Family } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import { outermostPrefixes, type Prefix } from '../ip/prefix.ts'
 import type { DesiredResources } from '../kernel/resources.ts'
-import { type TunnelGuardRuleInputs, tunnelGuardTable } from '../kernel/tables/guard.ts'
+import { type TunnelGuardConfig, tunnelGuardTable } from '../kernel/tables/guard.ts'
 import { type MasqueradeState, masqueradeTable } from '../kernel/tables/masquerade.ts'
 import type { NftTableDefinition } from '../kernel/tables/table.ts'
 import type { Context } from '../step/context.ts'
@@ -94,7 +94,7 @@ export function tunnelGuardResource(
 ): KernelResource {
   const { tunnel, bridge, port: probePort } = context.config
   const { paths } = router
-  const follow = createThrottledCache<TunnelGuardRuleInputs>(context, recheck)
+  const follow = createThrottledCache<TunnelGuardConfig>(context, recheck)
   return nftTableResource(context, tunnelGuardTable, () => {
     if (!tunnel || !paths.needsDevice || router.mode === 'purged') return undefined
     if (!router.knowsPaths) return 'undecided'
@@ -104,7 +104,7 @@ export function tunnelGuardResource(
     // Translate source addresses only if starling manages a bridge. Without a bridge, a container with a spoofed
     // address cannot be told apart from a sender outside the cluster.
     const gateways = bridge === '' ? [] : served().map(gatewayOf)
-    const compute = (): TunnelGuardRuleInputs => {
+    const compute = (): TunnelGuardConfig => {
       const { senders } = paths
       return {
         port: tunnel.port,

@@ -25,7 +25,7 @@ import { killSwitchResource } from './kill-switch.ts'
 import { checkProbeReadiness } from './probe-readiness.ts'
 import { Reconciler } from './reconciler.ts'
 import type { Router, RouterDeps } from './router.ts'
-import type { StaleKernelCacheTracker } from './staleness.ts'
+import type { KernelCacheInvalidator } from './staleness.ts'
 import { forwardPolicyResource } from './transit.ts'
 import { tunnelResource } from './tunnel-device.ts'
 import { wireguardResource } from './wireguard-device.ts'
@@ -35,7 +35,7 @@ export interface HostResourcesDeps extends RouterDeps {
   readonly store: OwnStateStore
   readonly claimant: SubnetClaimant
   readonly router: Router
-  readonly staleness: StaleKernelCacheTracker
+  readonly staleness: KernelCacheInvalidator
   /** Schedules an update of every component that depends on kernel state. */
   wake(): void
   requestDump(): void

@@ -8,21 +8,21 @@ import type { Prefix } from '../ip/prefix.ts'
 import type { KernelChange, KernelDump, Link, NextHopAnswer, RouteResult } from '../kernel/route.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
-import { isDependentOnRoutesOrPeers } from './rib.ts'
+import { dependsOnOtherRoutesOrPeers } from './rib.ts'
 import type { RouteDrift } from './route-writer.ts'
 import type { Router } from './router.ts'
 import {
   canAddressAffectRouting,
   classifyKernelChange,
+  type KernelCacheInvalidator,
   type KernelCacheName,
   type KernelChangeContext,
-  type StaleKernelCacheTracker,
 } from './staleness.ts'
 
 export class KernelEventHandler {
   readonly #context: Context
   readonly #router: Router
-  readonly #staleness: StaleKernelCacheTracker
+  readonly #staleness: KernelCacheInvalidator
   readonly #situation: KernelChangeContext = {
     link: (ifindex) => this.#router.host.link(ifindex),
     matters: (link) => this.#matters(link),
@@ -32,7 +32,7 @@ export class KernelEventHandler {
   /** True if a link or an address has changed since all prefixes were last evaluated. */
   #isOutdated = false
 
-  constructor(context: Context, router: Router, staleness: StaleKernelCacheTracker) {
+  constructor(context: Context, router: Router, staleness: KernelCacheInvalidator) {
     this.#context = context
     this.#router = router
     this.#staleness = staleness
@@ -80,7 +80,7 @@ export class KernelEventHandler {
     else if (this.#isOutdated || hasOtherAliens) this.#reselectAll()
     else
       this.#router.reselectSoon(
-        rib.prefixes((selected) => isDependentOnRoutesOrPeers(selected, paths.here)),
+        rib.prefixes((selected) => dependsOnOtherRoutesOrPeers(selected, paths.here)),
       )
     kernel.giveUpBlocked((key) => wanted.isSelected(key))
   }

@@ -13,7 +13,7 @@ import { PoolExclusionUpdater } from './exclusion-updates.ts'
 import { HostResources, type HostResourcesDeps } from './host-resources.ts'
 import { KernelEventHandler } from './kernel-event-handler.ts'
 import { Router } from './router.ts'
-import { StaleKernelCacheTracker } from './staleness.ts'
+import { KernelCacheInvalidator } from './staleness.ts'
 
 const writeBackoff: Backoff = { minMs: 1_000, maxMs: 60_000 }
 /**
@@ -30,7 +30,7 @@ export class HostKernel {
   readonly exclusions: PoolExclusionUpdater
   readonly #context: Context
   readonly #deps: HostKernelDeps
-  readonly #staleness: StaleKernelCacheTracker
+  readonly #staleness: KernelCacheInvalidator
   readonly #follower: KernelEventHandler
   readonly #resyncTimer: Timer
   /** The revision of `router.reachable` for which the firewall was last updated. */
@@ -40,7 +40,7 @@ export class HostKernel {
   constructor(context: Context, deps: HostKernelDeps) {
     this.#context = context
     this.#deps = deps
-    this.#staleness = new StaleKernelCacheTracker(context)
+    this.#staleness = new KernelCacheInvalidator(context)
     this.router = new Router(context, deps, this.#staleness, () => [
       ...this.resources.served,
       ...deps.own.extras,

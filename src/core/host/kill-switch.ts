@@ -6,7 +6,7 @@
 import { gatewayOf } from '../ip/pool.ts'
 import { contains, outermostPrefixes, type Prefix } from '../ip/prefix.ts'
 import { type KillSwitchState, killSwitchTable } from '../kernel/tables/kill-switch.ts'
-import { containsHostEndpoint, tunnelEndpointsOf } from '../paths/candidates.ts'
+import { prefixContainsHostAddress, tunnelEndpointsOf } from '../paths/candidates.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import { areSeparatedByNat } from '../records/sites.ts'
@@ -77,7 +77,7 @@ export function killSwitchResource(context: Context, deps: KillSwitchDeps): Kern
           !record ||
           !isRoutePermitted(selected) ||
           'onBridge' in outcome ||
-          containsHostEndpoint(prefix, record)
+          prefixContainsHostAddress(prefix, record)
         )
           return []
         return isRequired || record.wireguard ? { prefix, record } : []

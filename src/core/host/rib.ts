@@ -141,7 +141,7 @@ export const isRoutePermitted = (selected: SelectedRoute | undefined): boolean =
  * True if the route can change even though no node record or interface has. That applies to a refused route, which
  * depends on other routes, and to a route across NAT, which depends on which peers are connected.
  */
-export const isDependentOnRoutesOrPeers = (
+export const dependsOnOtherRoutesOrPeers = (
   { outcome }: SelectedRoute,
   here: UnderlayInfo | undefined,
 ): boolean => !('record' in outcome) || !!(here?.nat ?? outcome.record.nat)

@@ -17,7 +17,7 @@ import { isEqual } from '../step/equal.ts'
 import { isRoutePermitted, Rib, type RouteWritingMode, WantedFib } from './rib.ts'
 import { type NodeLookupDeps, RouteStateTracker } from './route-states.ts'
 import { RouteChangePlanner } from './route-writer.ts'
-import type { StaleKernelCacheTracker } from './staleness.ts'
+import type { KernelCacheInvalidator } from './staleness.ts'
 import { EffectiveRouteChecker } from './usage-checks.ts'
 
 export interface RouterDeps extends NodeLookupDeps {
@@ -51,7 +51,7 @@ export class Router {
   constructor(
     context: Context,
     deps: RouterDeps,
-    staleness: StaleKernelCacheTracker,
+    staleness: KernelCacheInvalidator,
     ownPrefixes: () => readonly Prefix[],
   ) {
     const { config } = context

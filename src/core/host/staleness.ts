@@ -95,7 +95,7 @@ interface StaleBelief {
   since: Millis
 }
 
-export class StaleKernelCacheTracker {
+export class KernelCacheInvalidator {
   readonly #context: Context
   readonly #timer: Timer
   readonly #stale = new Map<KernelCacheName, StaleBelief>()

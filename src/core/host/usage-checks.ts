@@ -11,7 +11,7 @@ import { kernelRequestBatchSize } from '../step/backlog.ts'
 import type { Context } from '../step/context.ts'
 import { LocalRouteChecker } from './local-route-checks.ts'
 import type { Rib, WantedFib } from './rib.ts'
-import type { StaleKernelCacheTracker } from './staleness.ts'
+import type { KernelCacheInvalidator } from './staleness.ts'
 import { EffectiveRouteCache, isRouteMissing } from './usage.ts'
 
 interface RouteUsageChecksDeps {
@@ -21,7 +21,7 @@ interface RouteUsageChecksDeps {
   readonly rib: Rib
   readonly wanted: WantedFib
   readonly kernel: KernelRoutes
-  readonly staleness: StaleKernelCacheTracker
+  readonly staleness: KernelCacheInvalidator
   /** This host's subnets and announced prefixes. */
   ownPrefixes(): readonly Prefix[]
   /** Called when route lookups show a change in whether the kernel uses our route to the prefix. */

@@ -243,4 +243,4 @@ export interface NeighbourProxyConfig {
   readonly afresh?: boolean
 }
 
-export const noNeighbourProxy: NeighbourProxyConfig = { arp: false, neighbours: [] }
+export const disabledNeighbourProxyConfig: NeighbourProxyConfig = { arp: false, neighbours: [] }

@@ -3,8 +3,8 @@
 import {
   type LegacyListField,
   type ListVersionHeader,
-  legacyListTextOf,
   type NodeRecord,
+  readLegacyListField,
 } from '../records/record.ts'
 import { splitPageIntoLines, truncateLinesToLimit } from './pages.ts'
 
@@ -43,7 +43,7 @@ export const defineLineBasedList = (field: LegacyListField): ReplicatedListDefin
  */
 export const hasPublishedList = (record: NodeRecord | undefined, list: LegacyListField): boolean =>
   record?.lists?.some(({ name }) => name === list.name) ||
-  legacyListTextOf(record, list) !== undefined
+  readLegacyListField(record, list) !== undefined
 
 export const withoutInlineDiff = (head: ListVersionHeader): ListVersionHeader => ({
   ...head,

@@ -3,9 +3,9 @@
 import type { StoredState } from '../effect.ts'
 import {
   type Entry,
-  legacyListTextOf,
   type NodeId,
   type NodeRecord,
+  readLegacyListField,
   recordLimits,
   recordOfEntry,
 } from '../records/record.ts'
@@ -22,7 +22,7 @@ import {
   replaceLines,
   splitPageIntoLines,
 } from './pages.ts'
-import { listVersionHeaderOf } from './replicas.ts'
+import { findListVersionHeader } from './replicas.ts'
 
 /** Changes are batched for this long, because one container often causes several in a row. */
 const gatherMs = 10
@@ -139,7 +139,7 @@ export class ListPublisher {
   #restored(kind: ReplicatedListDefinition): PagedList {
     const { hash } = this.#context.config
     const { record, lists } = this.#former
-    const head = listVersionHeaderOf(record, kind.name)
+    const head = findListVersionHeader(record, kind.name)
     const stored = lists.get(kind.name) ?? emptyList
     if (head?.root === stored.root) return stored
     const change = head && {
@@ -147,7 +147,7 @@ export class ListPublisher {
       removed: splitPageIntoLines(head.removed),
     }
     const changed = change ? applyLineDiff(stored, change, hash) : emptyList
-    const text = legacyListTextOf(record, kind)
+    const text = readLegacyListField(record, kind)
     const isTextBetter = text !== undefined && changed.root !== head?.root
     return isTextBetter ? replaceLines(emptyList, kind.fromText(text), hash) : changed
   }

@@ -8,9 +8,9 @@
 
 import {
   type ListVersionHeader,
-  legacyListTextOf,
   type NodeId,
   type NodeRecord,
+  readLegacyListField,
 } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import { TokenBucket } from '../step/bucket.ts'
@@ -113,7 +113,7 @@ export class ListReplicas {
   /** Returns the list only if it matches the root hash in the node's record. */
   whole(node: NodeId, name: string): PagedList | undefined {
     const list = this.of(node).get(name)?.list
-    return list && list.root === listVersionHeaderOf(this.#deps.records.record(node), name)?.root
+    return list && list.root === findListVersionHeader(this.#deps.records.record(node), name)?.root
       ? list
       : undefined
   }
@@ -139,7 +139,7 @@ export class ListReplicas {
   review(node: NodeId, source?: NodeId): void {
     const record = this.#deps.records.record(node)
     const withText = [...this.#deps.kinds.values()].filter(
-      (kind) => legacyListTextOf(record, kind) !== undefined,
+      (kind) => readLegacyListField(record, kind) !== undefined,
     )
     const names = new Set([...(record?.lists ?? []), ...withText].map(({ name }) => name))
     const known = this.#byNode.get(node)
@@ -171,7 +171,7 @@ export class ListReplicas {
     this.#drafts.set(missing, draft)
     const [oldest] = this.#drafts.keys()
     if (oldest && this.#drafts.size > draftsMax) this.#drafts.delete(oldest)
-    const head = listVersionHeaderOf(this.#deps.records.record(missing.node), missing.name)
+    const head = findListVersionHeader(this.#deps.records.record(missing.node), missing.name)
     if (head) this.#completeDraft(missing, head)
   }
 
@@ -186,13 +186,13 @@ export class ListReplicas {
     if (!kind || text === undefined || text === replica?.text) return
     const lines = kind.fromText(text)
     const list = replaceLines(replica?.list ?? emptyList, lines, this.#context.config.hash)
-    const isWhole = list.root === listVersionHeaderOf(this.#deps.records.record(node), name)?.root
+    const isWhole = list.root === findListVersionHeader(this.#deps.records.record(node), name)?.root
     if (isWhole) this.#take(node, name, list)
     else if (this.#hasRoom(node, name, list)) this.#replace(node, name, { list, text })
   }
 
   #reviewList(node: NodeId, name: string, source: NodeId | undefined): void {
-    const head = listVersionHeaderOf(this.#deps.records.record(node), name)
+    const head = findListVersionHeader(this.#deps.records.record(node), name)
     if (!head) {
       this.#found(node, name)
       return this.useLegacyText({ node, name })
@@ -318,13 +318,13 @@ export class ListReplicas {
 
   #textOf(node: NodeId, name: string): string | undefined {
     const kind = this.#deps.kinds.get(name)
-    return kind && legacyListTextOf(this.#deps.records.record(node), kind)
+    return kind && readLegacyListField(this.#deps.records.record(node), kind)
   }
 }
 
 const none: ReadonlyMap<string, ListReplica> = new Map()
 
-export const listVersionHeaderOf = (
+export const findListVersionHeader = (
   record: NodeRecord | undefined,
   name: string,
 ): ListVersionHeader | undefined => record?.lists?.find((head) => head.name === name)

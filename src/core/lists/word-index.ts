@@ -10,7 +10,7 @@ import { changedPageIndexes, emptyList, listLimits, type PagedList } from './pag
 /** Identifies a page. Packs the node's slot and the page index into one integer, which V8 stores unboxed. */
 export type PageId = number
 
-export interface ListPageWithOwner {
+export interface PublishedListPage {
   readonly node: NodeId
   readonly text: string
 }
@@ -74,7 +74,7 @@ export class ListPageSearchIndex {
     return this.listOf(node).pages.flatMap((text, index) => (text === '' ? [] : first + index))
   }
 
-  at(place: PageId): ListPageWithOwner | undefined {
+  at(place: PageId): PublishedListPage | undefined {
     const found = this.#lists[Math.floor(place / listLimits.pages)]
     return found && { node: found.node, text: found.list.pages[place % listLimits.pages] ?? '' }
   }

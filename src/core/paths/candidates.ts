@@ -218,7 +218,7 @@ export function tunnelEndpointsOf({
  * True if the prefix contains the address at which the host is reached. Blocking such a prefix would cut off the host's
  * agent.
  */
-export const containsHostEndpoint = (prefix: Prefix, host: UnderlayInfo): boolean =>
+export const prefixContainsHostAddress = (prefix: Prefix, host: UnderlayInfo): boolean =>
   (host.nat ? [host.nat.outside] : tunnelEndpointsOf(host).slice(0, 1)).some((one) =>
     containsAddress(prefix, one),
   )

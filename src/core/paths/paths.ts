@@ -13,7 +13,7 @@ import { containsAddress, hostPrefix, outermostPrefixes, type Prefix } from '../
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { HostInterfaces } from '../kernel/networks.ts'
 import type { Link, RouteTarget } from '../kernel/route.ts'
-import type { TunnelGuardRuleInputs } from '../kernel/tables/guard.ts'
+import type { TunnelGuardConfig } from '../kernel/tables/guard.ts'
 import type { ConnectedPeers } from '../records/peers.ts'
 import {
   hasSameUnderlay,
@@ -24,9 +24,9 @@ import {
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import {
-  containsHostEndpoint,
   hasCommonIpFamily,
   isEncrypted,
+  prefixContainsHostAddress,
   tunnelEndpointsOf,
   tunnelOverhead,
 } from './candidates.ts'
@@ -174,7 +174,7 @@ export class PathTable {
   }
 
   /** The endpoints that may send into the tunnel, each with its host's prefixes. */
-  get senders(): TunnelGuardRuleInputs['senders'] {
+  get senders(): TunnelGuardConfig['senders'] {
     const admitted = [...this.#tunnelled].flatMap((path) =>
       admittedBy(path).map((far) => ({ far, prefixes: [...path.prefixes.values()] })),
     )
@@ -286,7 +286,7 @@ export class PathTable {
     const isBarred =
       routed?.refusal || (candidate && 'ifindex' in candidate && candidate.ifindex === 0)
     if (path && isBarred)
-      return this.#context.isInSync && !containsHostEndpoint(prefix, path.record)
+      return this.#context.isInSync && !prefixContainsHostAddress(prefix, path.record)
         ? { type: 'unreachable' }
         : undefined
     if (!path || !candidate) return undefined

@@ -13,12 +13,12 @@ import type { Millis } from '../step/rng.ts'
 import {
   type AdvertisedTunnel,
   type AdvertisedWireguard,
-  type ClusterKeyPossessionProofs,
   type Entry,
   type EntryBody,
   multiaddrOf,
   type NatLocation,
   type NodeRecord,
+  type ProofsOfHoldingClusterKeys,
   recordLimits,
   recordOfEntry,
   type StagedSetting,
@@ -67,7 +67,7 @@ export class OwnRecord {
   nat: NatLocation | undefined
   /** The published WireGuard settings that can change while the agent runs. */
   wireguard: Pick<AdvertisedWireguard, 'relays' | 'isUserspace' | 'isRequired'>
-  keys: ClusterKeyPossessionProofs | undefined
+  keys: ProofsOfHoldingClusterKeys | undefined
   staged: readonly StagedSetting[] = []
   #uplink: Uplink = { ifindex: 0, name: '', nextHops: [] }
   /**

@@ -55,7 +55,7 @@ export interface FailureReport {
  * A decision by a subnet's owner that certain addresses in it belong to `node`. This is needed after a subnet changes
  * hands, while the previous owner's containers still use addresses in it.
  */
-export interface AddressOwnershipAward extends PackedAddressList {
+export interface AddressOwnershipDecision extends PackedAddressList {
   /** The node that gets the addresses. This is the subnet's owner itself if its own containers use them. */
   readonly node: NodeId
 }
@@ -132,7 +132,7 @@ export interface AdvertisedWireguard extends PublicKeyWithProof {
 }
 
 /** Shows which cluster keys a node has. */
-export interface ClusterKeyPossessionProofs {
+export interface ProofsOfHoldingClusterKeys {
   /** The serial number of the node's last cluster key rotation, or 0. */
   readonly serial: number
   /** One MAC of the node's id for each key that the node accepts, newest first. */
@@ -188,7 +188,7 @@ export interface NodeRecord {
    * If containers on other nodes still use addresses in this node's subnet, says which node gets each address. At most
    * one list per prefix and node; usually empty.
    */
-  readonly awarded: readonly AddressOwnershipAward[]
+  readonly awarded: readonly AddressOwnershipDecision[]
   readonly draining: boolean
   readonly software: string
   /** How many times the node's addresses have changed. Absent in records of older agents. */
@@ -212,7 +212,7 @@ export interface NodeRecord {
    * Proofs of which cluster keys the node has. Absent without a cluster key, and in records of agents that cannot
    * rotate it.
    */
-  readonly keys?: ClusterKeyPossessionProofs
+  readonly keys?: ProofsOfHoldingClusterKeys
   /** The settings that are waiting for other nodes before they take full effect, if any. */
   readonly staged?: readonly StagedSetting[]
   /**
@@ -293,7 +293,7 @@ export type LegacyListValue = readonly [name: string, text: string]
  * Returns the copy of a container list that the record embeds for older agents. An oversized copy is treated as absent.
  * The size is checked here, because older versions forward values unchecked.
  */
-export function legacyListTextOf(
+export function readLegacyListField(
   record: NodeRecord | undefined,
   { name, bytesMax }: LegacyListField,
 ): string | undefined {

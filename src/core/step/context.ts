@@ -14,7 +14,7 @@ import type { Millis, Rng } from './rng.ts'
 import { Timer, type TimerDeadlines } from './timer.ts'
 
 /** The agent's components, in the order in which they run after each event. Only those scheduled with `wake` run. */
-export const partsInRunOrder = [
+export const agentPartsInRunOrder = [
   'record',
   'cluster',
   'claims',
@@ -31,7 +31,7 @@ export const partsInRunOrder = [
   'own-state',
 ] as const
 
-export type AgentPartName = (typeof partsInRunOrder)[number]
+export type AgentPartName = (typeof agentPartsInRunOrder)[number]
 
 export type AgentPrecondition =
   /** The other nodes' records have been received, or there are known to be none. */
@@ -133,7 +133,7 @@ export class Context {
   /** Dequeues the next component that is scheduled to run. */
   takeWoken(): AgentPartName | undefined {
     if (this.#woken.size === 0) return undefined
-    const next = partsInRunOrder.find((part) => this.#woken.has(part))
+    const next = agentPartsInRunOrder.find((part) => this.#woken.has(part))
     if (next) this.#woken.delete(next)
     return next
   }

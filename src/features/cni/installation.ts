@@ -16,19 +16,19 @@ import {
 } from './installed-file.ts'
 import {
   addMissingPlugins,
-  isSymlinkOutOfContainer,
+  isSymlinkDanglingInContainer,
   listPluginFilesWeInstalled,
 } from './standard-plugins.ts'
 import {
+  bandwidthPluginCrashesOnCheck,
   commonCniVersions,
   conflistFileName,
   formatConflist,
-  hasBandwidthPluginCheckBug,
   ipamPluginName,
   type OptionalPlugin,
   optionalPlugins,
+  parseStarlingNetworkName,
   parseSupportedVersions,
-  starlingNetworkNameIn,
   whyConflistIsUnreadable,
 } from './wire/conflist.ts'
 import type { CniVersion } from './wire/netconf.ts'
@@ -148,7 +148,7 @@ export async function installedFiles({
 }: CniDirectories): Promise<readonly string[]> {
   const ours: string[] = []
   for (const path of await networkFiles(confDir)) {
-    const name = starlingNetworkNameIn(decodeText(await readFile(path)))
+    const name = parseStarlingNetworkName(decodeText(await readFile(path)))
     // If the file name does not match the network's name, someone has edited the file, so it no longer counts as ours.
     if (name !== undefined && path.endsWith(`/${conflistFileName(name)}`)) ours.push(path)
   }
@@ -198,7 +198,7 @@ export async function inspectCniInstallation({
     const file = await readFile(path)
     const why = whyConflistIsUnreadable(file)
     if (why !== undefined) unread.push({ path, why })
-    else if (starlingNetworkNameIn(decodeText(file)) !== undefined) ours.push(path)
+    else if (parseStarlingNetworkName(decodeText(file)) !== undefined) ours.push(path)
   }
   try {
     const { directory, versions } = await findStandardPlugins(binDir)
@@ -214,12 +214,12 @@ export async function inspectCniInstallation({
  * Returns the network's name if nobody has edited its file, or else undefined. The file is compared with what `install`
  * writes when `dns` is off.
  */
-export async function readNameOfUneditedNetwork(
+export async function readNetworkNameIfFileUnmodified(
   path: string,
   bridge: string,
 ): Promise<string | undefined> {
   const text = decodeText(await readFile(path))
-  const name = starlingNetworkNameIn(text)
+  const name = parseStarlingNetworkName(text)
   if (name === undefined || basename(path) !== conflistFileName(name)) return undefined
   const mtu = Number(/"mtu": ([0-9]+)/.exec(text)?.[1]) || undefined
   return text === formatConflist({ ...(await findStandardPlugins(undefined)), name, bridge, mtu })
@@ -277,7 +277,8 @@ export async function findStandardPlugins(binDir: string | undefined): Promise<S
     further.push(name)
     known.push(plugin.versions)
     failsAtCheck ||=
-      name === 'bandwidth' && hasBandwidthPluginCheckBug(await printed(plugin.path, '', 'stderr'))
+      name === 'bandwidth' &&
+      bandwidthPluginCrashesOnCheck(await printed(plugin.path, '', 'stderr'))
   }
   const versions = commonCniVersions(known)
   if (versions.length === 0) {
@@ -298,7 +299,7 @@ async function findPlugin(
 > {
   for (const directory of directories) {
     const path = join(directory, name)
-    const versions = isSymlinkOutOfContainer(path)
+    const versions = isSymlinkDanglingInContainer(path)
       ? safeVersions
       : parseSupportedVersions(await printed(path, 'VERSION', 'stdout'))
     if (versions.length > 0) return { directory, path, versions }
@@ -331,7 +332,7 @@ const pluginFile = (): string => {
 async function refuseForeign(path: string): Promise<void> {
   if (!existsSync(path)) return
   const text = decodeText(await readFile(path))
-  if (starlingNetworkNameIn(text) !== undefined) return
+  if (parseStarlingNetworkName(text) !== undefined) return
   const parsed = parseJson(text)
   const fault =
     'faultAt' in parsed ? `is not JSON (${parsed.faultAt})` : "is not a network of starling's"

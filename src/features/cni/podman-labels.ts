@@ -6,7 +6,7 @@
 import { containerDnsNames } from '../../core/addresses/naming.ts'
 import { createWorkload, starlingLabels, type Workload } from '../../core/addresses/workload.ts'
 import { asStrings, type JsonObject, objectOrEmpty } from '../../wire/files/foreign-json.ts'
-import { isPossibleServiceBackend } from '../offers.ts'
+import { mayBeServiceBackend } from '../offers.ts'
 import { PodmanReadFailure, readPodmanRows } from './podman-database.ts'
 import type { ContainerDescription } from './wire/description.ts'
 import { CniFailure } from './wire/failure.ts'
@@ -42,7 +42,7 @@ export async function withPodmanLabels<T extends ContainerDescription>(
 /** Like `containerDetailsFromPodman`, but returns undefined for a container that belongs to no service. */
 export function serviceDetailsFromPodman(config: JsonObject, given: Workload): Details | undefined {
   const details = containerDetailsFromPodman(config, given)
-  return isPossibleServiceBackend(details.workload) ? details : undefined
+  return mayBeServiceBackend(details.workload) ? details : undefined
 }
 
 /**
@@ -65,7 +65,7 @@ export function containerDetailsFromPodman(config: JsonObject, given: Workload):
     labels: [...new Map([...(given.labels ?? []), ...starlingLabels(own)])],
     imageLabels: starlingLabels(all.filter(([key]) => !own.has(key))),
   })
-  const state = 'id' in config && isPossibleServiceBackend(workload) ? 'starting' : undefined
+  const state = 'id' in config && mayBeServiceBackend(workload) ? 'starting' : undefined
   return {
     workload: createWorkload({ ...workload, state }),
     naming: containerDnsNames(workload),

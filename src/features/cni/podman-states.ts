@@ -21,7 +21,7 @@ import {
   objectOrEmpty,
   parseObjectOrEmpty,
 } from '../../wire/files/foreign-json.ts'
-import { isPossibleServiceBackend } from '../offers.ts'
+import { mayBeServiceBackend } from '../offers.ts'
 import { PodmanReadFailure, readPodmanRows } from './podman-database.ts'
 import { containerDetailsFromPodman, serviceDetailsFromPodman } from './podman-labels.ts'
 
@@ -116,7 +116,7 @@ export function pollPodmanStates({
 }
 
 const isFollowed = ({ attachment, workload }: Lease): boolean =>
-  attachment.door === 'cni' && (isPossibleServiceBackend(workload) || workload?.state === 'unread')
+  attachment.door === 'cni' && (mayBeServiceBackend(workload) || workload?.state === 'unread')
 
 function changeOf(workload: Workload, config: JsonObject, found: Found): LeaseDetails | undefined {
   const state = found === 'running' ? undefined : found

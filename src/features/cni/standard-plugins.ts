@@ -44,7 +44,7 @@ export async function listPluginFilesWeInstalled(binDir: string): Promise<readon
 }
 
 /** True for a symbolic link that is dangling inside this container but may resolve on the node. */
-export const isSymlinkOutOfContainer = (path: string): boolean =>
+export const isSymlinkDanglingInContainer = (path: string): boolean =>
   existsSync(imagePlugins) && entryAt(path) !== undefined && !existsSync(path)
 
 async function addedPlugins(binDir: string): Promise<readonly string[]> {

@@ -6,7 +6,7 @@
 import { type Backoff, backoffMs } from '../../core/step/backoff.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { Discovery, DiscoveryEvent, DiscoveryOptions } from '../../ports/discovery.ts'
-import { isLinkLocalAddressString, type MulticastLink, multicastLinkOn } from './link.ts'
+import { findMulticastLink, isLinkLocalAddressString, type MulticastLink } from './link.ts'
 import { DiscoveredNeighbours } from './neighbours.ts'
 import {
   decodePacket,
@@ -20,7 +20,7 @@ import { type MulticastSocket, openSocket } from './socket.ts'
 
 export interface MdnsOptions extends DiscoveryOptions {
   readonly open?: typeof openSocket
-  readonly findLink?: typeof multicastLinkOn
+  readonly findLink?: typeof findMulticastLink
 }
 
 /** The intervals between queries, as in RFC 6762, 5.2. */
@@ -98,7 +98,7 @@ export class MdnsDiscovery implements Discovery {
   /** Reopens the socket if the uplink or its addresses have changed. */
   #settle(): void {
     const { link, nextHops } = this.#uplink
-    const { findLink: find = multicastLinkOn, clock } = this.#options
+    const { findLink: find = findMulticastLink, clock } = this.#options
     const place = link === '' ? undefined : find(link, nextHops)
     if (this.#socket && placeText(place) === placeText(this.#place)) return
     void this.#close()

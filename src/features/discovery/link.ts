@@ -18,7 +18,7 @@ export interface MulticastLink {
  * Chooses IPv4, or IPv6 if the link has no IPv4 address. One family is enough, because hosts that can route to each
  * other share one. Returns undefined if the link is missing or has no address.
  */
-export function multicastLinkOn(
+export function findMulticastLink(
   link: string,
   nextHops: readonly Address[],
   interfaces = networkInterfaces(),

@@ -6,7 +6,7 @@ import { createWorkload, type Label, type Workload } from '../../core/addresses/
 import { parseAddress } from '../../core/ip/address.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
-import { isPossibleServiceBackend } from '../offers.ts'
+import { mayBeServiceBackend } from '../offers.ts'
 import { ContainerIndex } from './container-index.ts'
 import { labelProvenanceFile } from './dockerd.ts'
 import {
@@ -137,7 +137,7 @@ export class ContainerMetadataSync {
     Object.assign(this.#news.get(id) ?? {}, state)
     const before = this.index.of(id)
     const labelled = before && this.#storedFor(before)
-    if (!labelled || !isPossibleServiceBackend(labelled)) return
+    if (!labelled || !mayBeServiceBackend(labelled)) return
     const container = { ...before, ...state }
     this.index.set(container)
     await this.#describe(container, labelled)
@@ -223,9 +223,7 @@ export class ContainerMetadataSync {
         state: notReadyReasonOf(container, { isStopping }),
         startedAt: container.startedAt,
       }
-      const workload = isPossibleServiceBackend(facts)
-        ? createWorkload({ ...facts, ...run })
-        : facts
+      const workload = mayBeServiceBackend(facts) ? createWorkload({ ...facts, ...run }) : facts
       const details = { workload, naming: containerDnsNames(workload) }
       for (const { attachment, address } of this.#leasesOf(endpoint)) {
         await operator.command({ type: 'describe', attachment, address, details })
@@ -255,9 +253,9 @@ export class ContainerMetadataSync {
     return addresses
       .flatMap((text) => parseAddress(text) ?? [])
       .flatMap((address) => ipam.at(address) ?? [])
-      .filter((lease) => isPossibleDockerLease(lease) && (lease.mac === '' || lease.mac === mac))
+      .filter((lease) => mayBeDockerLease(lease) && (lease.mac === '' || lease.mac === mac))
   }
 }
 
-export const isPossibleDockerLease = (lease: Pick<Lease, 'attachment'>): boolean =>
+export const mayBeDockerLease = (lease: Pick<Lease, 'attachment'>): boolean =>
   lease.attachment.door === 'docker' || isPlaceholderLease(lease)

@@ -13,7 +13,7 @@ import type { ClosableListener } from '../../ports/listener.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
 import type { DockerContainer, DockerContainers } from '../offers.ts'
 import type { ContainerIndex } from './container-index.ts'
-import { ContainerMetadataSync, isPossibleDockerLease } from './descriptions.ts'
+import { ContainerMetadataSync, mayBeDockerLease } from './descriptions.ts'
 import type { UnresponsiveAddressFinder } from './driver.ts'
 import type { DockerEngine, DockerEvent } from './engine.ts'
 import { DockerHealthMonitor } from './health.ts'
@@ -95,7 +95,7 @@ export class DockerEventWatcher implements ClosableListener, DockerContainers {
       'lease-released': ({ lease }) => this.#unnamed.delete(lease.address.text),
       'bridge-configured': () => this.#health.checkNetwork(),
     })
-    const leases = operator.view().ipam.leases().filter(isPossibleDockerLease)
+    const leases = operator.view().ipam.leases().filter(mayBeDockerLease)
     for (const lease of leases) if (!lease.naming) this.#expect(lease)
     this.#checking = runRepeatedly(clock, () => this.#check().then(() => pollMs))
   }
@@ -136,7 +136,7 @@ export class DockerEventWatcher implements ClosableListener, DockerContainers {
   }
 
   #granted({ address, attachment }: Lease): void {
-    if (!isPossibleDockerLease({ attachment })) return
+    if (!mayBeDockerLease({ attachment })) return
     const lease = this.#deps.operator.view().ipam.at(address)
     if (lease) this.#expect(lease)
     if (attachment.door === 'docker') this.#isExpected ||= !this.#isConnected

@@ -1,7 +1,7 @@
 /** Lets containers find each other by name, on all hosts. */
 
 import { defineBooleanSetting, defineListSetting, withSettingGroup } from '../../config/field.ts'
-import { makeParseError, orNoneParser, type SettingParser } from '../../config/parsers.ts'
+import { makeParseError, parserAllowingNone, type SettingParser } from '../../config/parsers.ts'
 import { type Address, isLoopback, isUnroutable, parseAddress } from '../../core/ip/address.ts'
 import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'
@@ -26,7 +26,7 @@ const settings = withSettingGroup('Host network', {
     bounds: 'true or false; not with kubernetes or bridge none',
     suggested: 'true',
   }),
-  dnsResolver: defineListSetting(orNoneParser(serverAddress), 3, {
+  dnsResolver: defineListSetting(parserAllowingNone(serverAddress), 3, {
     value: 'address',
     defaultText: 'those of /etc/resolv.conf',
     about: 'Resolver for names outside the cluster. `none`: this host has no resolver.',

@@ -19,7 +19,7 @@ import {
   rcode,
   truncateIfTooLong,
 } from './message.ts'
-import { answerQuestion, isPossibleClusterName } from './zone.ts'
+import { answerQuestion, mayBeClusterName } from './zone.ts'
 
 export interface NameResponderDeps {
   readonly view: Pick<AgentView, 'self' | 'ipam' | 'services'>
@@ -84,7 +84,7 @@ export class NameResponder implements DnsResponder {
     const isEarly = this.#isEarly(client)
     const query = decodeQuery(bytes)
     if (Buffer.isBuffer(query)) return query
-    if (known ? isEarly && isPossibleClusterName(query.question) : this.#isPending(client))
+    if (known ? isEarly && mayBeClusterName(query.question) : this.#isPending(client))
       return this.#waiting.during(client, () => this.#respondLater(bytes, client, transport))
     if (!known) return encodeFailure(query, rcode.refused)
     if (query.question.class !== 'IN') return encodeFailure(query, rcode.notImp)

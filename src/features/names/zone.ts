@@ -47,7 +47,7 @@ export const soa: NonAddressRecordData = {
 const deadEndAddresses = ['255.255.255.255', 'ff01::1'].flatMap((text) => parseAddress(text) ?? [])
 
 /** Whether the answer to a question may depend on the cluster's names. */
-export function isPossibleClusterName({ name, type }: Question): boolean {
+export function mayBeClusterName({ name, type }: Question): boolean {
   return type === 'PTR' || relativeOf(name.toLowerCase()) !== undefined || isBare(name, type)
 }
 

@@ -4,7 +4,7 @@
  */
 
 import { explainPrefix } from '../../api/explain-node.ts'
-import { leaseMessages } from '../../api/lease-views.ts'
+import { toLeaseMessages } from '../../api/lease-views.ts'
 import { readLinkNames } from '../../api/link-names.ts'
 import {
   type LinkNamesByIndex,
@@ -145,7 +145,10 @@ export function createSnapshotBuilder(
           },
         ),
         leases: new Map(
-          leaseMessages(leases.slice(0, tableRowsMax), view).map((lease) => [lease.address, lease]),
+          toLeaseMessages(leases.slice(0, tableRowsMax), view).map((lease) => [
+            lease.address,
+            lease,
+          ]),
         ),
         names: named.rows,
         services: served.rows,

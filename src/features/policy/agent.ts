@@ -15,7 +15,7 @@ import { policyTable } from './core/table.ts'
 import type { PolicySettings } from './feature.ts'
 import { watchBridgeLinks } from './links.ts'
 import { createContainerPolicyLister } from './list.ts'
-import { PolicyContainerStartGate } from './start-gate.ts'
+import { PolicyStartGate } from './start-gate.ts'
 
 const conntrackCheckMs = 10_000
 
@@ -29,7 +29,7 @@ export async function start(context: DaemonContext<PolicySettings>): Promise<Run
     warn: (message) => log.warn(message),
     idle: () => gate.recheck(),
   })
-  const gate: PolicyContainerStartGate = new PolicyContainerStartGate({ policy, conntrack, clock })
+  const gate: PolicyStartGate = new PolicyStartGate({ policy, conntrack, clock })
   let lastLack: string | undefined
   const checking = runRepeatedly(clock, async () => {
     const lack = await conntrack.lack()

@@ -24,7 +24,7 @@ interface StartGateDeps {
   readonly clock: Clock
 }
 
-export class PolicyContainerStartGate {
+export class PolicyStartGate {
   readonly #deps: StartGateDeps
   readonly #waiting = new Set<() => void>()
 

@@ -11,7 +11,7 @@ import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
 import { ServiceBridgePorts } from './bridge.ts'
 import type { ConntrackCleanupRequest } from './core/effects.ts'
-import { servicesPartFactory } from './core/services.ts'
+import { servicesFeatureFactory } from './core/services.ts'
 import { startLanReachabilityChecks } from './lan/answers.ts'
 import { runLanAddressElections } from './lan/elections.ts'
 import { LanAddressKernelAdapter } from './lan/kernel.ts'
@@ -80,7 +80,7 @@ export async function startServiceAdapters(context: DaemonContext): Promise<Runn
   })
   deliver({
     type: 'services-loaded',
-    createFeatureCore: servicesPartFactory({ ...facts, isolates: view.isolate !== undefined }),
+    createFeatureCore: servicesFeatureFactory({ ...facts, isolates: view.isolate !== undefined }),
   })
   const routine = runRepeatedly(clock, async () => {
     void sweep()

@@ -7,7 +7,7 @@
 import { connect } from 'node:net'
 import type { Address } from '../../core/ip/address.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
-import { tcpReadinessCheckDscp } from './core/rules.ts'
+import { dscpOfReadinessChecks } from './core/rules.ts'
 
 interface Target {
   readonly address: Address
@@ -61,7 +61,7 @@ export function probeTcpPort(
     const abort = (): void => end(undefined)
     closing.addEventListener('abort', abort)
     // The call is optional because Node versions before 24.15 lack `setTypeOfService`.
-    socket.on('connectionAttempt', () => socket.setTypeOfService?.(tcpReadinessCheckDscp << 2))
+    socket.on('connectionAttempt', () => socket.setTypeOfService?.(dscpOfReadinessChecks << 2))
     socket.on('connect', () => end('accepted'))
     // Allow one more round of I/O before giving up. If the process was paused, the timeout fires before a reply that
     // has already arrived is read.

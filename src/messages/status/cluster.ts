@@ -12,7 +12,7 @@ const states: ReadonlyMap<string, State> = new Map([
   ['not-converged', { tone: 'bad', word: 'not converged' }],
 ])
 
-export const toneAndLabelForHostState = (state: string): State =>
+export const displayStyleForHostState = (state: string): State =>
   states.get(state) ?? { tone: 'bad', word: 'unknown' }
 
 export function summarizeClusterHealth({ well, hosts }: ClusterHealthResponse): StatusSummary {
@@ -23,9 +23,9 @@ export function summarizeClusterHealth({ well, hosts }: ClusterHealthResponse): 
   }
   const counts = [...Map.groupBy(hosts, ({ state }) => state)].map(
     ([state, { length }]) =>
-      `${length} ${state === 'problems' ? 'with problems' : toneAndLabelForHostState(state).word}`,
+      `${length} ${state === 'problems' ? 'with problems' : displayStyleForHostState(state).word}`,
   )
-  const isBad = hosts.some(({ state }) => toneAndLabelForHostState(state).tone === 'bad')
+  const isBad = hosts.some(({ state }) => displayStyleForHostState(state).tone === 'bad')
   return {
     tone: isBad ? 'bad' : 'warn',
     word: 'Not all well',

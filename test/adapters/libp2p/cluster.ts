@@ -126,7 +126,7 @@ export class TestNode {
   }
 
   entry(seqno: number, name = 'node'): Entry {
-    return createEntrySigner(this.keys)(makeSignedRecord(this.id, seqno, name))
+    return createEntrySigner(this.keys)(makeNodeRecord(this.id, seqno, name))
   }
 }
 
@@ -166,7 +166,7 @@ export async function waitForGossip(from: TestNode, ...others: TestNode[]): Prom
   }
 }
 
-export function makeSignedRecord(origin: NodeId, seqno: number, name: string): NodeRecord {
+export function makeNodeRecord(origin: NodeId, seqno: number, name: string): NodeRecord {
   return {
     kind: 'record',
     origin,

@@ -9,7 +9,7 @@ import { createEntrySigner, keyPairFromSeed } from '../../../src/wire/signature.
 import {
   type EventOf,
   keyPairsInIdOrder,
-  makeSignedRecord,
+  makeNodeRecord,
   startTestNode,
   type TestNode,
   testKeyPair,
@@ -74,7 +74,7 @@ test('a joining node hears of all nodes of a large cluster at once, later only o
   const many = peerRateLimits.identities.burst + 200
   const entries = Array.from({ length: many }, (_, n) => {
     const keys = keyPairFromSeed(Buffer.alloc(32, `seed ${n}`))
-    return createEntrySigner(keys)(makeSignedRecord(keys.id, 1, `h${n}`))
+    return createEntrySigner(keys)(makeNodeRecord(keys.id, 1, `h${n}`))
   })
   for (const joins of [true, false]) {
     const [a, b] = await pair(t, { joins: () => joins })

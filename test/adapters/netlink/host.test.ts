@@ -8,9 +8,9 @@ import { fileURLToPath } from 'node:url'
 import type { UplinkOptions } from '../../../src/adapters/netlink/uplink.ts'
 import { type Address, isLinkLocal } from '../../../src/core/ip/address.ts'
 import {
+  disabledNeighbourProxyConfig,
   type KernelChange,
   type NeighbourProxyConfig,
-  noNeighbourProxy,
 } from '../../../src/core/kernel/route.ts'
 import { EventLog } from '../../conformance/event-log.ts'
 import type { ConformanceHost } from '../../conformance/kernel.ts'
@@ -42,7 +42,7 @@ function bridges(): void {
         { address: addressOf('fd00:10:0:4::1'), length: 64 },
       ],
       former: [],
-      answers: noNeighbourProxy,
+      answers: disabledNeighbourProxyConfig,
     })
 
   test('an address on a bridge without ports works at once, also in IPv6', async () => {
@@ -64,7 +64,7 @@ function bridges(): void {
         name: 'starling0',
         addresses: addresses.map(([text, length]) => ({ address: addressOf(text), length })),
         former: [],
-        answers: noNeighbourProxy,
+        answers: disabledNeighbourProxyConfig,
       })
     assert.equal(await gateways(['172.16.4.1', 22]), undefined)
     await ip('route add 172.16.4.9/32 dev starling0')
@@ -95,7 +95,7 @@ function bridges(): void {
         .filter((line) => line !== '')
         .sort()
     const [one, two] = ['fd00:10:0:4::5', 'fd00:10:0:4::6'].map(addressOf) as [Address, Address]
-    assert.equal(await answering(noNeighbourProxy), undefined)
+    assert.equal(await answering(disabledNeighbourProxyConfig), undefined)
     assert.equal(setting('ipv4/conf/IF/proxy_arp'), '0')
     assert.equal(await answering({ arp: true, neighbours: [one] }), undefined)
     assert.deepEqual(
@@ -122,7 +122,7 @@ function bridges(): void {
       (await proxies()).map((line) => line.split(' ')[0]),
       ['fd00:10:0:4::6', 'fd00:10:0:4::9'],
     )
-    assert.equal(await answering(noNeighbourProxy), undefined)
+    assert.equal(await answering(disabledNeighbourProxyConfig), undefined)
     assert.equal(setting('ipv4/conf/IF/proxy_arp'), '0')
     assert.deepEqual(
       (await proxies()).map((line) => line.split(' ')[0]),
@@ -397,7 +397,7 @@ function uplinks(): void {
       name: 'starling0',
       addresses: [{ address: addressOf('172.16.0.1'), length: 22 }],
       former: [],
-      answers: noNeighbourProxy,
+      answers: disabledNeighbourProxyConfig,
     })
     assert.equal((await kernel.locateUplink([])).name, host.link)
     await ip('address add 172.16.0.8/22 dev other0')

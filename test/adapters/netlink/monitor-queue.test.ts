@@ -18,9 +18,9 @@ import {
 import { encodeRouteChange } from '../../../src/adapters/netlink/route-message.ts'
 import { messageType } from '../../../src/adapters/netlink/rtnetlink.ts'
 import {
+  prefixToMapKey,
   RouteScopeFilter,
   serializeKernelScope,
-  watchedPrefixKey,
 } from '../../../src/adapters/netlink/scope.ts'
 import { addressOf, prefixOf, testRouteScope } from './host.ts'
 
@@ -176,12 +176,12 @@ test('a route equal to or inside the interest is kept, and an owned one anywhere
 
 test('a watched prefix is kept even outside the interest', () => {
   const way = hopsOf()
-  way.watch([watchedPrefixKey(prefixOf('192.168.7.0/24'))])
+  way.watch([prefixToMapKey(prefixOf('192.168.7.0/24'))])
   way.offer(
     route({ type: 'remove', prefix: '192.168.7.0/24' }),
     route({ type: 'remove', prefix: '192.168.7.0/25' }),
   )
-  const key = watchedPrefixKey(prefixOf('192.168.7.0/24'))
+  const key = prefixToMapKey(prefixOf('192.168.7.0/24'))
   assert.deepEqual(textsOf(way.take(), [key]), ['0 route-removed 192.168.7.0/24'])
 })
 

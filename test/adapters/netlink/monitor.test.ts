@@ -16,7 +16,7 @@ import type { MonitorConfig } from '../../../src/adapters/netlink/monitor-config
 import { encodeMonitorConfig } from '../../../src/adapters/netlink/monitor-config.ts'
 import { MonitorProcess } from '../../../src/adapters/netlink/monitor-process.ts'
 import { messageType } from '../../../src/adapters/netlink/rtnetlink.ts'
-import { serializeKernelScope, watchedPrefixKey } from '../../../src/adapters/netlink/scope.ts'
+import { prefixToMapKey, serializeKernelScope } from '../../../src/adapters/netlink/scope.ts'
 import type { KernelChange, RouteChange, RouteKey } from '../../../src/core/kernel/route.ts'
 import type { ConformanceHost } from '../../conformance/kernel.ts'
 import {
@@ -220,7 +220,7 @@ function readers(): void {
       ownPort: 1,
       readsRoutes: true,
       scope: serializeKernelScope(testRouteScope),
-      watched: ['192.168.7.0/24', 'fd00:99::/64'].map((text) => watchedPrefixKey(prefixOf(text))),
+      watched: ['192.168.7.0/24', 'fd00:99::/64'].map((text) => prefixToMapKey(prefixOf(text))),
     }
     const output = [nativeMonitorPath(), ''].map((program) => ({ program, texts: [] as string[] }))
     const processes = output.map(

@@ -5,7 +5,7 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { afterEach, beforeEach, describe, test } from 'node:test'
-import { noNeighbourProxy } from '../../../src/core/kernel/route.ts'
+import { disabledNeighbourProxyConfig } from '../../../src/core/kernel/route.ts'
 import type { ConformanceHost } from '../../conformance/kernel.ts'
 import { addressOf, ip, ipBatch, makeHost } from './host.ts'
 import { rerunInNamespace } from './in-namespace.ts'
@@ -32,7 +32,7 @@ function suite(): void {
       name: bridge,
       addresses,
       former: [],
-      answers: noNeighbourProxy,
+      answers: disabledNeighbourProxyConfig,
     })
     assert.equal(error, undefined)
     // All neighbours answer within a quarter of a second here.

@@ -1,6 +1,6 @@
 /** Prints as JSON what the kernel adapter can do without CAP_NET_ADMIN. */
 
-import { noNeighbourProxy } from '../../../src/core/kernel/route.ts'
+import { disabledNeighbourProxyConfig } from '../../../src/core/kernel/route.ts'
 import { addressOf, makeKernel, prefixOf, uplinkName } from './host.ts'
 
 const kernel = makeKernel()
@@ -17,7 +17,7 @@ const bridge = await kernel.configureBridge({
   name: 'starling0',
   addresses: [{ address: addressOf('172.16.4.1'), length: 22 }],
   former: [],
-  answers: noNeighbourProxy,
+  answers: disabledNeighbourProxyConfig,
 })
 await kernel.stop()
 const outcomes = results.map(({ outcome, error }) => [outcome, error])

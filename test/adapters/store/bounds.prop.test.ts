@@ -25,7 +25,7 @@ import { decodeEntry, decodeMessage, encodeMessage } from '../../../src/wire/cod
 import { anyEntry, anyPrefix } from '../../core/arbitraries.ts'
 import { addressOf, makeClaim, makeRecord, testNode } from '../../core/fixtures.ts'
 import { fc } from '../../seed.ts'
-import { anyEntryBodyBy } from '../../wire/arbitraries.ts'
+import { anyEntryBodyAuthoredBy } from '../../wire/arbitraries.ts'
 
 const self = testNode(1)
 
@@ -40,7 +40,7 @@ function stored(contents: unknown): unknown {
 test('every body within its limits fits an envelope, a message and the state files', () => {
   fc.assert(
     fc.property(
-      anyEntryBodyBy(self.id),
+      anyEntryBodyAuthoredBy(self.id),
       fc.nat(),
       fc.array(anyPrefix),
       (body, incarnation, announced) => {

@@ -17,7 +17,7 @@ export const unreadableFact: HostFact<never> = unknownFact(
   'look at the host',
 )
 
-export const filterTableFacts = (...lines: readonly string[]) => ({
+export const factsWithIptablesRules = (...lines: readonly string[]) => ({
   iptables: knownFact([
     {
       family: 4 as const,

@@ -12,7 +12,7 @@ import { features } from '../../../src/features/features.ts'
 import { prefixOf } from '../fake-agent.ts'
 import {
   type DoctorCase,
-  filterTableFacts,
+  factsWithIptablesRules,
   registerDoctorCheckTests,
   unreadableFact,
 } from './cases.ts'
@@ -404,13 +404,13 @@ const cases: readonly DoctorCase<DoctorFacts>[] = [
     'forward-policy',
     'fail',
     /FORWARD drops.*iptables-nft/,
-    filterTableFacts(':FORWARD DROP [0:0]'),
+    factsWithIptablesRules(':FORWARD DROP [0:0]'),
   ],
   [
     'forward-policy',
     'fail',
     /FORWARD drops/,
-    filterTableFacts(
+    factsWithIptablesRules(
       ':FORWARD ACCEPT [0:0]',
       '-A FORWARD -j REJECT --reject-with icmp-host-prohibited',
     ),
@@ -419,7 +419,7 @@ const cases: readonly DoctorCase<DoctorFacts>[] = [
     'forward-policy',
     'ok',
     /lets/,
-    filterTableFacts(
+    factsWithIptablesRules(
       ':FORWARD DROP [0:0]',
       ':STARLING - [0:0]',
       '-A FORWARD -j DOCKER-USER',
@@ -432,19 +432,19 @@ const cases: readonly DoctorCase<DoctorFacts>[] = [
     'forward-policy',
     'fail',
     /FORWARD drops/,
-    filterTableFacts(':FORWARD DROP [0:0]', '-A FORWARD -p tcp --dport 80 -j ACCEPT'),
+    factsWithIptablesRules(':FORWARD DROP [0:0]', '-A FORWARD -p tcp --dport 80 -j ACCEPT'),
   ],
   [
     'forward-policy',
     'ok',
     /lets/,
-    filterTableFacts(':FORWARD DROP [0:0]', '-A FORWARD -s 172.16.0.0/12 -j ACCEPT'),
+    factsWithIptablesRules(':FORWARD DROP [0:0]', '-A FORWARD -s 172.16.0.0/12 -j ACCEPT'),
   ],
   [
     'forward-policy',
     'ok',
     /lets/,
-    filterTableFacts(':FORWARD ACCEPT [0:0]', '-A FORWARD -p tcp --dport 25 -j DROP'),
+    factsWithIptablesRules(':FORWARD ACCEPT [0:0]', '-A FORWARD -p tcp --dport 25 -j DROP'),
   ],
   ['forward-policy', 'unknown', /not to be seen/, { iptables: unreadableFact }],
   ['forward-chain', 'fail', /chain f of table inet t drops/, forwarding('t', ['pass', 'drop'])],
@@ -466,7 +466,7 @@ const cases: readonly DoctorCase<DoctorFacts>[] = [
     'warn',
     /do not reach each other/,
     {
-      ...filterTableFacts(':FORWARD DROP [0:0]'),
+      ...factsWithIptablesRules(':FORWARD DROP [0:0]'),
       ...sysctls(['bridge/bridge-nf-call-iptables', '1']),
     },
   ],
@@ -646,7 +646,7 @@ test('suggests no setting that is already on, and never opens the host to the LA
   assert.match(fixOf({ setup: { ...doctorSettings, wraps: true } }) ?? '', /--add-port=4790\/udp/)
   const opens = { setup: { ...doctorSettings, opens: true } }
   for (const change of [
-    filterTableFacts(':FORWARD DROP [0:0]'),
+    factsWithIptablesRules(':FORWARD DROP [0:0]'),
     forwarding('t', ['drop', 'drop']),
   ]) {
     const fixes = diagnose({ ...healthyFacts(), ...change, ...opens }).map(({ mend: fix }) => fix)

@@ -4,7 +4,7 @@
  */
 
 import { knownFact } from '../../../src/adapters/doctor/fact.ts'
-import { buildModuleAvailabilityMap } from '../../../src/adapters/doctor/modules.ts'
+import { availabilityByModule } from '../../../src/adapters/doctor/modules.ts'
 import type { HostRoute } from '../../../src/adapters/doctor/routes.ts'
 import { statusMessage, toClaimMessage, toPeerMessage } from '../../../src/api/views.ts'
 import type { AgentFacts, DoctorFacts, DoctorSettings } from '../../../src/cli/doctor/check.ts'
@@ -61,7 +61,7 @@ export function healthyFacts(): DoctorFacts {
     absence: undefined,
     ownSoftware: healthyView().own.software,
     netAdmin: knownFact(true),
-    kernel: { release: '6.8.0-1010-aws', modules: buildModuleAvailabilityMap(() => 'there') },
+    kernel: { release: '6.8.0-1010-aws', modules: availabilityByModule(() => 'there') },
     featureNeeds: [],
     state: knownFact({ path: '/var/lib/starling', freeBytes: 2 ** 33, freeFiles: 1_000 }),
     write: { ms: 1 },

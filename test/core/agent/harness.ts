@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import {
+  handleEventAsLegacyAgent,
   legacyEntrySigner,
-  stepAsLegacyAgent,
   toLegacyState,
 } from '../../../simulations/sim/earlier-version.ts'
 import type { AdapterCallKind, AdapterCallWrapper } from '../../../simulations/sim/host-ports.ts'
@@ -12,7 +12,7 @@ import { FakeKernel } from '../../../simulations/sim/kernel.ts'
 import { LeaseTable } from '../../../simulations/sim/lease-table.ts'
 import { FakeProbeSender } from '../../../simulations/sim/probes.ts'
 import { Random } from '../../../simulations/sim/random.ts'
-import { replaceStoredListsOfNode } from '../../../simulations/sim/store.ts'
+import { replaceContainerListsOfNode } from '../../../simulations/sim/store.ts'
 import { VirtualTimePromise } from '../../../simulations/sim/virtual-promise.ts'
 import type { LeaseChange } from '../../../src/core/addresses/lease.ts'
 import { Agent } from '../../../src/core/agent.ts'
@@ -300,7 +300,7 @@ export class TestHost {
 
   #step(event: Event, now: Millis): Effect[] {
     const step = (each: Event) => this.#agent.step(each, now)
-    const effects = this.#isEarlier ? stepAsLegacyAgent(event, step) : step(event)
+    const effects = this.#isEarlier ? handleEventAsLegacyAgent(event, step) : step(event)
     this.#contract.observe(event, effects)
     this.steps.push({ at: now, event, effects })
     this.effects.push(...effects)
@@ -347,7 +347,7 @@ export class TestHost {
         persistLists: (lists) =>
           this.#written(() => ({
             ...this.stored,
-            lists: replaceStoredListsOfNode(this.stored.lists ?? [], lists),
+            lists: replaceContainerListsOfNode(this.stored.lists ?? [], lists),
           })),
       },
       leases: {

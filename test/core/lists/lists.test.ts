@@ -10,7 +10,7 @@ import { type NodeId, recordOfEntry } from '../../../src/core/records/record.ts'
 import { encodeMessage } from '../../../src/wire/codec.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from '../agent/harness.ts'
 import { makeRecord, type NodeFixture, nodesInIdOrder, testNode } from '../fixtures.ts'
-import { storedListLines } from './stored-lines.ts'
+import { readStoredListLines } from './stored-lines.ts'
 
 const kind = defineLineBasedList({ name: 'test', bytesMax: 1_000 })
 
@@ -189,10 +189,10 @@ describe('a list', () => {
   it("ends with its node's record, also on the disk", () => {
     const [cluster, a, b] = chain({}, {})
     set(cluster, a, linesFrom(0, 3), 5_000)
-    assert.deepEqual(storedListLines(b, a, 'test'), linesFrom(0, 3))
+    assert.deepEqual(readStoredListLines(b, a, 'test'), linesFrom(0, 3))
     a.command({ type: 'leave' })
     cluster.pass(5_000)
-    assert.deepEqual([known(b, a), storedListLines(b, a, 'test')], [[], []])
+    assert.deepEqual([known(b, a), readStoredListLines(b, a, 'test')], [[], []])
   })
 
   it('outlasts a crash of every host, although its own stays down', () => {

@@ -4,7 +4,7 @@ import { allLinesOfList, emptyList } from '../../../src/core/lists/pages.ts'
 import type { TestHost } from '../agent/harness.ts'
 
 /** Returns the lines of the list `name` that `origin` published, from the copy that `host` has stored. */
-export function storedListLines(host: TestHost, origin: TestHost, name: string): string[] {
+export function readStoredListLines(host: TestHost, origin: TestHost, name: string): string[] {
   const stored = host.stored.lists?.find(({ node }) => node === origin.node.id)
   return allLinesOfList(new Map(stored?.lists).get(name) ?? emptyList).sort()
 }

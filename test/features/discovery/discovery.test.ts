@@ -4,7 +4,7 @@ import { describe, it } from 'node:test'
 import { Random } from '../../../simulations/sim/random.ts'
 import { defaultTiming } from '../../../src/core/config.ts'
 import { MdnsDiscovery, type MdnsOptions } from '../../../src/features/discovery/discovery.ts'
-import { isOnLink, multicastLinkOn } from '../../../src/features/discovery/link.ts'
+import { findMulticastLink, isOnLink } from '../../../src/features/discovery/link.ts'
 import {
   decodePacket,
   encodeQuery,
@@ -276,18 +276,18 @@ describe('an uplink', () => {
       eth2: [held('IPv6', 'fe80::1', 64), held('IPv6', 'fd00::1', 64), held('IPv6', 'fd00::2', 64)],
       br0: [],
     }
-    const v4 = multicastLinkOn('eth0', [addressOf('10.0.1.1')], interfaces)
+    const v4 = findMulticastLink('eth0', [addressOf('10.0.1.1')], interfaces)
     assert.equal(v4?.interface, '10.0.1.1')
     assert.ok(v4 && isOnLink(v4, '192.168.1.9') && isOnLink(v4, '10.0.1.9'))
     assert.ok(!isOnLink(v4, '10.0.2.9') && !isOnLink(v4, 'fe80::9%eth1'))
-    const v6 = multicastLinkOn('eth1', [], interfaces)
+    const v6 = findMulticastLink('eth1', [], interfaces)
     assert.equal(v6?.interface, '::%eth1')
     assert.equal(v6?.source, undefined)
-    assert.equal(multicastLinkOn('eth1', [addressOf('fe80::1')], interfaces)?.source, undefined)
-    assert.equal(multicastLinkOn('eth2', [addressOf('fd00::2')], interfaces)?.source, 'fd00::2')
-    assert.equal(multicastLinkOn('eth2', [], interfaces)?.source, 'fd00::1')
+    assert.equal(findMulticastLink('eth1', [addressOf('fe80::1')], interfaces)?.source, undefined)
+    assert.equal(findMulticastLink('eth2', [addressOf('fd00::2')], interfaces)?.source, 'fd00::2')
+    assert.equal(findMulticastLink('eth2', [], interfaces)?.source, 'fd00::1')
     assert.ok(v6 && isOnLink(v6, 'fe80::9%eth1') && !isOnLink(v6, 'fe80::9%br0'))
-    assert.equal(multicastLinkOn('br0', [], interfaces), undefined)
-    assert.equal(multicastLinkOn('gone', [], interfaces), undefined)
+    assert.equal(findMulticastLink('br0', [], interfaces), undefined)
+    assert.equal(findMulticastLink('gone', [], interfaces), undefined)
   })
 })

@@ -10,8 +10,8 @@ import type { FeaturePartFactory } from '../../../src/core/feature-part.ts'
 import { features } from '../../../src/features/features.ts'
 import { createFeatureCore as createNames } from '../../../src/features/names/core/names.ts'
 import { createFeatureCore as createProjects } from '../../../src/features/policy/core/projects.ts'
-import { servicesPartFactory } from '../../../src/features/services/core/services.ts'
-import { bridgeLinkSnapshotEvent } from '../policy/links.ts'
+import { servicesFeatureFactory } from '../../../src/features/services/core/services.ts'
+import { makeLinksReadEvent } from '../policy/links.ts'
 
 /**
  * Creates the isolation module and sends it a fake `links-read` event. On a real host, an adapter sends this event
@@ -19,13 +19,13 @@ import { bridgeLinkSnapshotEvent } from '../policy/links.ts'
  */
 const withLinks: FeaturePartFactory = (context, base) => {
   const part = createProjects(context, base)
-  context.timer('links', () => part.handle(bridgeLinkSnapshotEvent())).dueIn(1)
+  context.timer('links', () => part.handle(makeLinksReadEvent())).dueIn(1)
   return part
 }
 
 export const featureParts = [
   withLinks,
-  servicesPartFactory({ mac: '', absent: [], isolates: true }),
+  servicesFeatureFactory({ mac: '', absent: [], isolates: true }),
   createNames,
 ]
 

@@ -4,17 +4,14 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '../../../simulations/sim/random.ts'
 import { scriptToApplyTableDiff } from '../../../src/adapters/firewall/table-script.ts'
-import {
-  flattenChangedTableParts,
-  flattenTableParts,
-} from '../../../src/core/kernel/tables/parts.ts'
+import { flattenTableParts, flattenTablesForDiff } from '../../../src/core/kernel/tables/parts.ts'
 import type { NftTableContents, NftTableObjects } from '../../../src/core/kernel/tables/table.ts'
 import { policyTable } from '../../../src/features/policy/core/table.ts'
 import { servicesTable } from '../../../src/features/services/core/table.ts'
 import { makeLeaseRequest } from '../../core/addresses/allocator-fixture.ts'
 import { TestCluster } from '../../core/agent/harness.ts'
 import { testNode } from '../../core/fixtures.ts'
-import { bridgeLinkSnapshotEvent } from '../policy/links.ts'
+import { makeLinksReadEvent } from '../policy/links.ts'
 import { featureParts, featureTables, serviceBackendFixture } from './parts.ts'
 
 /** Returns the commands of a script, one for each element, in any order. */
@@ -34,7 +31,7 @@ function assertSameChanges(before: NftTableObjects, after: NftTableObjects): voi
     assert.equal(new Set(elements).size, elements.length, `${name} has no element twice`)
   assert.equal(new Set(whole.chains.map(({ name }) => name)).size, whole.chains.length)
   assert.deepEqual(
-    commandsIn(scriptToApplyTableDiff('t', ...flattenChangedTableParts(before, after))),
+    commandsIn(scriptToApplyTableDiff('t', ...flattenTablesForDiff(before, after))),
     commandsIn(scriptToApplyTableDiff('t', flattenTableParts(before), whole)),
   )
 }
@@ -69,7 +66,7 @@ test('while containers come and go, the changed parts give all changes, and most
       isVeth: true,
       siblings: [],
     }))
-    host.push(bridgeLinkSnapshotEvent({ ports }))
+    host.push(makeLinksReadEvent({ ports }))
     cluster.pass(50)
   }
   for (const kept of [policyTable, servicesTable]) {

@@ -9,9 +9,9 @@ import {
   c,
   isConnectionAllowed,
   makeNomadWorkload,
+  makeRecordWithProjectMembers,
   policyHostOptions,
   runContainer,
-  signedRecordWithMembers,
   startHost,
   startHostPair,
   stopContainer,
@@ -169,7 +169,7 @@ test('the list of 2a62183 counts for every project that it may mean', () => {
     runContainer([cluster, host], 'db', allowing('Billing')),
   ]
   const stranger = runContainer([cluster, host], 'db.shop')
-  host.receive(signedRecordWithMembers(c, '172.20.0.0/22', 'projects 172.20.0.2\n@billing 0'))
+  host.receive(makeRecordWithProjectMembers(c, '172.20.0.0/22', 'projects 172.20.0.2\n@billing 0'))
   cluster.pass(100)
   assert.deepEqual(
     [...servers, stranger].map((server) => isConnectionAllowed(host, server, '172.20.0.2')),
@@ -182,7 +182,12 @@ test('a project that 2a62183 cannot name admits its containers without a project
   const db = runContainer([cluster, host], 'db', makeNomadWorkload('касса'))
   const verdicts = ['projects', 'workloads'].map((format, at) => {
     host.receive(
-      signedRecordWithMembers(c, '172.20.0.0/22', `${format} 172.20.0.2\n@blog 1\nweb 0`, at + 1),
+      makeRecordWithProjectMembers(
+        c,
+        '172.20.0.0/22',
+        `${format} 172.20.0.2\n@blog 1\nweb 0`,
+        at + 1,
+      ),
     )
     cluster.pass(100)
     return ['172.20.0.2', '172.20.0.3'].map((from) => isConnectionAllowed(host, db, from))

@@ -9,7 +9,7 @@ import {
   problemsOf,
   runContainer,
   runWorkload,
-  serviceAddressOn,
+  serviceAddressSeenBy,
 } from '../services/core/hosts.ts'
 
 const full = (name: string): string => `${name}.starling.internal`
@@ -26,7 +26,7 @@ test("a service's name gives its address, in its project even before the asker's
     [createFeatureCore],
   )
   const own = runContainer(table, host, 'api.shop')
-  const address = serviceAddressOn(host, 'api.shop') ?? ''
+  const address = serviceAddressSeenBy(host, 'api.shop') ?? ''
   const shop = { from: containerOf('shop') }
   const blog = { from: containerOf('blog') }
   for (const name of ['api', full('api'), full('API.shop')])
@@ -50,7 +50,7 @@ test('running containers win over an empty service', async () => {
   )
   const shop = { from: containerOf('shop') }
   runContainer(table, host, 'api.shop').stop()
-  assert.deepEqual(await ask('api', 'A', shop), [serviceAddressOn(host, 'api.shop')])
+  assert.deepEqual(await ask('api', 'A', shop), [serviceAddressSeenBy(host, 'api.shop')])
   hear('172.20.0.2 shop-api-1 api.shop')
   for (const name of ['api', full('api.shop')])
     assert.deepEqual(await ask(name, 'A', shop), ['172.20.0.2'])
@@ -66,7 +66,7 @@ test("a container that is called like a project's service does not get that name
   runWorkload(table, host, { name: 'db.shop', labels: [['starling.address', 'auto']] })
   assert.deepEqual(
     [await ask(full('db.shop')), problemsOf(host)],
-    [[serviceAddressOn(host, 'db.shop')], []],
+    [[serviceAddressSeenBy(host, 'db.shop')], []],
   )
   hear('172.20.0.2 shop-db-1 db.shop')
   table.pass(100)

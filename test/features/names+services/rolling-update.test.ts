@@ -11,7 +11,7 @@ import { startSettledCluster } from '../../../simulations/sim/propagation.ts'
 import type { Lease } from '../../../src/core/addresses/lease.ts'
 import { containerDnsNames } from '../../../src/core/addresses/naming.ts'
 import { createFeatureCore as createNames } from '../../../src/features/names/core/names.ts'
-import { servicesPartFactory } from '../../../src/features/services/core/services.ts'
+import { servicesFeatureFactory } from '../../../src/features/services/core/services.ts'
 
 const hosts = Number(process.env.HOSTS ?? 48)
 const services = 12
@@ -20,7 +20,7 @@ const stepMs = 5
 const timeoutMs = 60_000
 
 test(`each stop of a rolling update reaches the last of ${hosts} hosts within 500 ms`, (t) => {
-  const parts = [servicesPartFactory({ mac: '', absent: [], isolates: false }), createNames]
+  const parts = [servicesFeatureFactory({ mac: '', absent: [], isolates: false }), createNames]
   const swarm = startSettledCluster({ nodes: hosts, parts })
   const { world } = swarm
   const host = swarm.host(hosts - 1)

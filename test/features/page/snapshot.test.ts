@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { explainPrefix } from '../../../src/api/explain-node.ts'
 import {
+  buildPoolMapCells,
   describeCell,
   ipPrefixOfCell,
-  poolMapCellsOf,
 } from '../../../src/features/page/browser/cells.ts'
 import {
   applySnapshotChange,
@@ -42,7 +42,7 @@ const pageOf = (view: View): ClientSnapshot =>
   applySnapshotChange(emptySnapshot, parsed(formatFullSnapshot(textOf(view))))
 /** The cells of the first pool. */
 const cellsIn = (page: ClientSnapshot) =>
-  poolMapCellsOf(0, { ...page, pools: page.head?.pools ?? [] })
+  buildPoolMapCells(0, { ...page, pools: page.head?.pools ?? [] })
 
 describe('names', () => {
   const view = clusterView({ nodes: 3 })

@@ -7,7 +7,7 @@ import { measurePropagation } from '../../../simulations/sim/propagation.ts'
 import { median } from '../../../simulations/statistics.ts'
 import type { FeaturePartFactory } from '../../../src/core/feature-part.ts'
 import { createFeatureCore } from '../../../src/features/policy/core/projects.ts'
-import { bridgeLinkSnapshotEvent } from './links.ts'
+import { makeLinksReadEvent } from './links.ts'
 
 const nodes = Number(process.argv[2] ?? 64)
 
@@ -17,7 +17,7 @@ const nodes = Number(process.argv[2] ?? 64)
  */
 const withLinks: FeaturePartFactory = (context, base) => {
   const part = createFeatureCore(context, base)
-  part.handle(bridgeLinkSnapshotEvent())
+  part.handle(makeLinksReadEvent())
   return part
 }
 const takenMs = measurePropagation({

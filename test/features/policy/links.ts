@@ -12,9 +12,7 @@ export const fakeBridgeLinks = (changed: Partial<BridgeLinkSnapshot> = {}): Brid
   ...changed,
 })
 
-export const bridgeLinkSnapshotEvent = (
-  changed: Partial<BridgeLinkSnapshot> = {},
-): FeatureEvent => ({
+export const makeLinksReadEvent = (changed: Partial<BridgeLinkSnapshot> = {}): FeatureEvent => ({
   type: 'links-read',
   links: fakeBridgeLinks(changed),
 })

@@ -2,11 +2,10 @@
 
 import type * as core from 'kubernetes-types/core/v1.d.ts'
 import type { NetworkPolicy } from 'kubernetes-types/networking/v1.d.ts'
-import type { BridgePort } from '../../../src/core/addresses/lease.ts'
+import type { BridgePort, ContainerLeases } from '../../../src/core/addresses/lease.ts'
 import { isEqual } from '../../../src/core/step/equal.ts'
 import {
   type ContainerIsolation,
-  type LeasesOfContainer,
   type Protocol,
   rulesAllowing,
 } from '../../../src/features/policy/core/isolation.ts'
@@ -152,7 +151,7 @@ function objectOf({ name: key, labels, addresses, ports, node }: TestPod): core.
   }
 }
 
-const leasesOf = ({ name, addresses }: TestPod): LeasesOfContainer =>
+const leasesOf = ({ name, addresses }: TestPod): ContainerLeases =>
   addresses.map((text) => ({
     attachment: { door: 'cni', network: 'starling', id: name, ifname: 'eth0' },
     address: addressOf(text),
@@ -163,4 +162,4 @@ const leasesOf = ({ name, addresses }: TestPod): LeasesOfContainer =>
     mac: '',
     workload: { podUid: name },
     witness: { bootId: '', path: '', inode: '' },
-  })) as unknown as LeasesOfContainer
+  })) as unknown as ContainerLeases

@@ -149,7 +149,7 @@ export class ForwardPolicyInstaller {
  * Records that starling enabled forwarding, after an upgrade from 0.2.0. That version enabled forwarding without
  * recording it.
  */
-export function markForwardingEnabledByOldAgent(): void {
+export function recordThatOldAgentEnabledForwarding(): void {
   for (const family of hasAgentEnabledIpv6Forwarding() ? families : ([4] as const)) {
     const isUnexplained =
       readForwardingChangeMarker(family) === 'none' &&
@@ -160,7 +160,7 @@ export function markForwardingEnabledByOldAgent(): void {
 }
 
 /** Returns the address families for which forwarding is enabled only because of starling. */
-export const ipFamiliesForwardingDueToAgent = (): Family[] =>
+export const familiesWhereAgentEnabledForwarding = (): Family[] =>
   families.filter(
     (family) =>
       (readForwardingChangeMarker(family) !== 'none' || isForwardingSetByOurSysctlFile(family)) &&

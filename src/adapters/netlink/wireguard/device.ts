@@ -2,7 +2,7 @@
 
 import type { ResourceReconcileResult, WireguardState } from '../../../core/kernel/resources.ts'
 import {
-  rxBytesOfKeepalivePeers,
+  bytesReceivedFromKeepalivePeers,
   WireguardPeerPlanner,
 } from '../../../core/paths/encryption/wireguard-peers.ts'
 import { wireguardDeviceNameFor } from '../../../core/text/device-names.ts'
@@ -59,7 +59,7 @@ export class WireguardDevice {
     await bringUpTunnelDevice(this.#editor, link, wanted)
     return {
       isUserspace: link.kind === 'tun',
-      counters: rxBytesOfKeepalivePeers(wanted.peers, found.peers),
+      counters: bytesReceivedFromKeepalivePeers(wanted.peers, found.peers),
     }
   }
 

@@ -9,7 +9,7 @@ import {
   nftFamilyKeyword,
 } from './table.ts'
 
-export interface TrafficActivityTableState {
+export interface TrafficActivityTableConfig {
   /**
    * The address ranges to track. Traffic inside `within` is recorded per prefix of `length` bits. Each group has a
    * single address family.
@@ -21,13 +21,13 @@ export interface TrafficActivityTableState {
 }
 
 /** The network addresses of the prefixes that had traffic in the last `activityWindowSeconds`. */
-export type RecentlyActivePrefixes = Readonly<Record<'sent' | 'heard', readonly Address[]>>
+export type PrefixesWithRecentTraffic = Readonly<Record<'sent' | 'heard', readonly Address[]>>
 
 export const activityWindowSeconds = 5
 /** The size limit of each set. When a set is full, the kernel adds no prefix until an entry expires. */
 const prefixesMax = 16_384
 
-export const trafficActivityTable: NftTableDefinition<TrafficActivityTableState> = {
+export const trafficActivityTable: NftTableDefinition<TrafficActivityTableConfig> = {
   name: 'activity',
   suffix: '-paths',
   part: 'paths',
@@ -39,7 +39,7 @@ const directions = [
   { name: 'heard', hook: 'prerouting', link: 'iifname', port: 'dport', address: 'saddr' },
 ] as const
 
-function contentsOf({ groups, bridge, probePort }: TrafficActivityTableState): NftTableContents {
+function contentsOf({ groups, bridge, probePort }: TrafficActivityTableConfig): NftTableContents {
   return {
     sets: directions.flatMap(({ name }) =>
       families.map((v) => ({

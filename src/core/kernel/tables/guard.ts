@@ -13,27 +13,27 @@ import {
   type NftTableDefinition,
   nftFamilyKeyword,
 } from './table.ts'
-import { type TunnelSnatConfig, tunnelSnatChains, tunnelSnatSets } from './tunnel-snat.ts'
+import { buildTunnelSnatChains, buildTunnelSnatSets, type TunnelSnatConfig } from './tunnel-snat.ts'
 
 /**
  * The tunnel's filter. A packet is decapsulated only if it comes from one of `senders` and its inner source is in that
  * sender's prefix.
  */
-export interface TunnelGuardRuleInputs extends TunnelSnatConfig {
+export interface TunnelGuardConfig extends TunnelSnatConfig {
   readonly port: number
   readonly senders: readonly { readonly address: Address; readonly prefix: Prefix }[]
   /** False if the tunnel's outer UDP packets bypass connection tracking. */
   readonly isTracked: boolean
 }
 
-export const tunnelGuardTable: NftTableDefinition<TunnelGuardRuleInputs> = {
+export const tunnelGuardTable: NftTableDefinition<TunnelGuardConfig> = {
   name: 'guard',
   suffix: '-tunnel',
   part: 'tunnel',
   contents: contentsOf,
 }
 
-function contentsOf(wanted: TunnelGuardRuleInputs): NftTableContents {
+function contentsOf(wanted: TunnelGuardConfig): NftTableContents {
   // If nft cannot express the bridge's name, omit the SNAT rules, which are the only rules that need the name. The
   // tunnel works without them.
   const guard = isInterfaceNameUsableInRules(wanted.bridge) ? wanted : { ...wanted, gateways: [] }
@@ -42,7 +42,7 @@ function contentsOf(wanted: TunnelGuardRuleInputs): NftTableContents {
   const addresses = senders.map(({ address }) => address)
   return {
     sets: [
-      ...tunnelSnatSets(guard),
+      ...buildTunnelSnatSets(guard),
       ...families.map((v) => ({
         name: `senders${v}`,
         type: `type ipv${v}_addr : verdict`,
@@ -57,7 +57,7 @@ function contentsOf(wanted: TunnelGuardRuleInputs): NftTableContents {
     ],
     chains: [
       ...filterChains(guard),
-      ...tunnelSnatChains(guard),
+      ...buildTunnelSnatChains(guard),
       // Each sender gets its own chain to check the inner source address. A single set lookup will not do, because nft
       // 1.0.2 cannot combine an address and raw payload bits in one key.
       ...[...bySender].map(([name, own]) => ({
@@ -71,7 +71,7 @@ function contentsOf(wanted: TunnelGuardRuleInputs): NftTableContents {
 
 const chainOf = ({ text }: Address): string => `from_${text.replaceAll(/[.:]/g, '_')}`
 
-function filterChains({ port, isTracked }: TunnelGuardRuleInputs): NftTableChain[] {
+function filterChains({ port, isTracked }: TunnelGuardConfig): NftTableChain[] {
   const atPort = (rules: readonly string[]) => [
     // Skip unrelated packets first, because every packet of the host traverses these chains. This comparison is the
     // cheapest test available.

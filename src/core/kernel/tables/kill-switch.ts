@@ -8,7 +8,7 @@ import {
   type NftTableDefinition,
   nftFamilyKeyword,
 } from './table.ts'
-import { type TunnelSnatConfig, tunnelSnatChains, tunnelSnatSets } from './tunnel-snat.ts'
+import { buildTunnelSnatChains, buildTunnelSnatSets, type TunnelSnatConfig } from './tunnel-snat.ts'
 
 /**
  * The inputs of the rules that block plaintext. Two kinds of traffic must use the WireGuard device: packets from or to
@@ -57,7 +57,7 @@ function contentsOf(killSwitch: KillSwitchState): NftTableContents {
     )
   return {
     sets: [
-      ...tunnelSnatSets(killSwitch),
+      ...buildTunnelSnatSets(killSwitch),
       ...buildNftPrefixSets({ covered, spared, pools, aliens, own }),
     ],
     chains: [
@@ -98,7 +98,7 @@ function contentsOf(killSwitch: KillSwitchState): NftTableContents {
           ...(pools.length > 0 ? unclaimedRules(bridge) : []),
         ],
       },
-      ...tunnelSnatChains(killSwitch),
+      ...buildTunnelSnatChains(killSwitch),
     ],
     marker: /daddr @covered4 .* drop$/m,
     bridge,

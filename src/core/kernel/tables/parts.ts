@@ -28,7 +28,7 @@ export function flattenTableParts(objects: NftTableObjects): NftTableObjects {
 }
 
 /** Flattens two versions of a table for comparison, omitting the parts that they share. */
-export function flattenChangedTableParts(
+export function flattenTablesForDiff(
   before: NftTableObjects,
   after: NftTableObjects,
 ): [before: NftTableObjects, after: NftTableObjects] {
@@ -44,7 +44,7 @@ export function flattenChangedTableParts(
  * per block. A block is recomputed only if its items or the `inputs` have changed. Items are compared by identity, so
  * they must be immutable.
  */
-export function memoizePerHashBucket<Item extends object, Inputs, Result>(
+export function memoizeInShards<Item extends object, Inputs, Result>(
   keyOf: (item: Item) => string,
   derive: (items: readonly Item[], inputs: Inputs, block: number) => Result,
 ): (items: readonly Item[], inputs: Inputs) => Result[] {

@@ -1,7 +1,7 @@
 /** The nftables tables of the agent itself, without those of features. */
 
 import { trafficActivityTable } from './activity.ts'
-import { type TunnelGuardRuleInputs, tunnelGuardTable } from './guard.ts'
+import { type TunnelGuardConfig, tunnelGuardTable } from './guard.ts'
 import { type KillSwitchState, killSwitchTable } from './kill-switch.ts'
 import { type MasqueradeState, masqueradeTable } from './masquerade.ts'
 import type { NftTableDefinition } from './table.ts'
@@ -16,6 +16,6 @@ export const baseNftTables: readonly NftTableDefinition[] = [
 /** The tables that `starling explain` reads, as they were last written. */
 export interface OwnNftTableStates {
   readonly masquerade?: MasqueradeState | undefined
-  readonly guard?: TunnelGuardRuleInputs | undefined
+  readonly guard?: TunnelGuardConfig | undefined
   readonly killSwitch?: KillSwitchState | undefined
 }

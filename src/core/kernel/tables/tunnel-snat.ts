@@ -32,7 +32,7 @@ export interface TunnelSnatConfig {
   readonly probePort: number
 }
 
-export const tunnelSnatSets = ({
+export const buildTunnelSnatSets = ({
   sources,
   inside,
   hosts,
@@ -45,7 +45,7 @@ export const tunnelSnatSets = ({
   })),
 ]
 
-export const tunnelSnatChains = (translation: TunnelSnatConfig): NftTableChain[] => [
+export const buildTunnelSnatChains = (translation: TunnelSnatConfig): NftTableChain[] => [
   probeChain(translation),
   natChain(translation),
 ]

@@ -80,7 +80,7 @@ export class WireguardPeerPlanner {
   }
 }
 
-export function rxBytesOfKeepalivePeers(
+export function bytesReceivedFromKeepalivePeers(
   desired: readonly WireguardPeer[],
   found: readonly WireguardDevicePeer[],
 ): WireguardPeerRxBytes[] {

@@ -13,7 +13,7 @@ import type { Timer } from '../../step/timer.ts'
 import type { SyncMessage } from '../../sync-message.ts'
 import { tunnelEndpointsOf } from '../candidates.ts'
 import { DialBackProber } from './dial-backs.ts'
-import { type ExternalAddress, type NatDetectorDeps, NatSiteIdChooser } from './site-number.ts'
+import { type ExternalAddress, type NatDetectorDeps, NatSiteIdAllocator } from './site-number.ts'
 
 /**
  * How long this host must appear reachable before it concludes that it is not behind NAT. The wait gives peers that
@@ -32,7 +32,7 @@ const reviewMs = 20_000
 
 export class NatDetector {
   readonly dialBacks: DialBackProber
-  readonly site: NatSiteIdChooser
+  readonly site: NatSiteIdAllocator
   readonly #context: Context
   readonly #deps: NatDetectorDeps
   readonly #timer: Timer
@@ -43,7 +43,7 @@ export class NatDetector {
 
   constructor(context: Context, deps: NatDetectorDeps) {
     this.dialBacks = new DialBackProber(context, deps)
-    this.site = new NatSiteIdChooser(context, deps)
+    this.site = new NatSiteIdAllocator(context, deps)
     this.#context = context
     this.#deps = deps
     this.#timer = context.timer('nat', () => this.#review())

@@ -38,7 +38,7 @@ const abandonedNumbersMax = 16
  */
 const numbers = { min: 2 ** 30, max: 2 ** 52, count: 2 ** 31, step: 2 ** 16 }
 
-export class NatSiteIdChooser {
+export class NatSiteIdAllocator {
   readonly #context: Context
   readonly #deps: NatDetectorDeps
   readonly #timer: Timer

@@ -13,7 +13,7 @@ import type { CniSettings } from '../feature.ts'
 import {
   inspectCniInstallation,
   installedFiles,
-  readNameOfUneditedNetwork,
+  readNetworkNameIfFileUnmodified,
   socketsOfInstalledPlugins,
   uninstall,
 } from '../installation.ts'
@@ -68,7 +68,7 @@ async function refresh(
   const hasDns = 'dns' in config && config.dns === true
   if (network && hasDns && !(await readFile(network, 'utf8')).includes('addsDns')) {
     const names = await Promise.all(
-      found.ours.map((path) => readNameOfUneditedNetwork(path, config.bridge)),
+      found.ours.map((path) => readNetworkNameIfFileUnmodified(path, config.bridge)),
     )
     if (names.every((name) => name !== undefined))
       return { command: ['cni', 'install', ...names.flatMap((name) => ['--network', name])] }

@@ -70,7 +70,7 @@ export function whyConflistIsUnreadable(file: Uint8Array): string | undefined {
 }
 
 /** Returns the network's name if `text` is a conflist that uses starling's IPAM plugin, or else undefined. */
-export function starlingNetworkNameIn(text: string): string | undefined {
+export function parseStarlingNetworkName(text: string): string | undefined {
   const { name, plugins } = parseObjectOrEmpty(text)
   const isOurs = (plugin: unknown) =>
     objectOrEmpty(objectOrEmpty(plugin).ipam).type === ipamPluginName
@@ -102,7 +102,7 @@ function versionsOf(common: readonly CniVersion[]): object {
  * True if the bandwidth plugin is older than 1.9.1, and so crashes on CHECK. `about` is the plugin's version banner.
  * Debian's build prints no version, and counts as affected.
  */
-export function hasBandwidthPluginCheckBug(about: string): boolean {
+export function bandwidthPluginCrashesOnCheck(about: string): boolean {
   const [, major = 0, minor = 0, patch = 0] = (
     /plugin v?(\d+)\.(\d+)\.(\d+)/.exec(about) ?? []
   ).map(Number)

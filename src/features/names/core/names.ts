@@ -18,11 +18,11 @@ import { isLocalClient } from './local-networks.ts'
 import {
   addressesInLine,
   dnsNameListDefinition,
+  extractNameIndexKeys,
   formatNameLines,
   indexKeyForSubdomains,
   isNameInLine,
   linesContainingWord,
-  nameIndexKeysIn,
   parseNameLine,
 } from './name-list.ts'
 import { DnsRedirector } from './redirect.ts'
@@ -44,7 +44,7 @@ class Names implements FeaturePart, ContainerNamesView {
   readonly #base: Base
   readonly #redirect: DnsRedirector
   readonly #list: PublishedList
-  readonly #index = new ListPageSearchIndex(nameIndexKeysIn)
+  readonly #index = new ListPageSearchIndex(extractNameIndexKeys)
   /** Caches the node that holds each subnet, by the subnet's index in the pool. */
   readonly #holders = { 4: new Map<bigint, NodeId>(), 6: new Map<bigint, NodeId>() }
   #revision = 0

@@ -30,7 +30,7 @@ export interface PoolCell {
   readonly former: string
 }
 
-export function poolMapCellsOf(
+export function buildPoolMapCells(
   pool: number,
   {
     pools,

@@ -2,8 +2,8 @@
 
 import { signal } from '@preact/signals'
 import {
+  displayStyleForHostState,
   summarizeClusterHealth,
-  toneAndLabelForHostState,
 } from '../../../messages/status/cluster.ts'
 import type { ClusterHealthResponse, HostHealthMessage } from '../../../wire/proto/starling.ts'
 import { ExplainLink } from './lists.tsx'
@@ -59,7 +59,7 @@ const columns: readonly WebPageTableColumn<HostHealthMessage>[] = [
   {
     title: 'State',
     cell: ({ state }) => {
-      const { tone, word } = toneAndLabelForHostState(state)
+      const { tone, word } = displayStyleForHostState(state)
       return <span class={`state ${tone === 'good' ? 'quiet' : tone}`}>{word}</span>
     },
   },

@@ -4,13 +4,13 @@ import { useComputed, useSignal } from '@preact/signals'
 import { useEffect, useRef } from 'preact/hooks'
 import type { PoolMapLayout } from '../pool-map.ts'
 import {
+  buildPoolMapCells,
   type CellState,
   cellStateLabels,
   cellStates,
   describeCell,
   ipPrefixOfCell,
   type PoolCell,
-  poolMapCellsOf,
 } from './cells.ts'
 import { showExplanation } from './explained.ts'
 import { claims, excludedPrefixes, formerSubnetHolders, nodes, pools } from './follow.ts'
@@ -20,7 +20,7 @@ import { colourIndexForNode, paintCell, readColourPalette } from './paint.ts'
 
 export function PoolMap({ index, pool }: { readonly index: number; readonly pool: PoolMapLayout }) {
   const cells = useComputed(() =>
-    poolMapCellsOf(index, {
+    buildPoolMapCells(index, {
       pools: pools.value,
       lists: { nodes: nodes.value, claims: claims.value, excluded: excludedPrefixes.value },
       former: formerSubnetHolders.value,

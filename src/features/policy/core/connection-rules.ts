@@ -7,7 +7,7 @@
 
 import type { Family } from '../../../core/ip/address.ts'
 import { contains, outermostPrefixes } from '../../../core/ip/prefix.ts'
-import { memoizePerHashBucket } from '../../../core/kernel/tables/parts.ts'
+import { memoizeInShards } from '../../../core/kernel/tables/parts.ts'
 import {
   buildNftPrefixSets,
   families,
@@ -31,8 +31,8 @@ import {
   addressStringsOfFamily,
   type ContainerWithPolicy,
   mapSecondaryAddressesToPrimary,
-  ndpAndMldMatch,
-  neighbourDiscoveryMatch,
+  nftMatchForNdpAndMld,
+  nftMatchForNeighbourDiscovery,
   type PolicyRuleInputs,
   verifiedSourceFwmark,
 } from './layout.ts'
@@ -106,7 +106,7 @@ const servedIn = ({ pools }: PolicyRuleInputs): Family[] =>
  * Builds and caches the rules per hash bucket of containers. Containers on the same bridge port share nftables set
  * elements, so hashing by port keeps them in one bucket.
  */
-const blocksOfContainers = memoizePerHashBucket(
+const blocksOfContainers = memoizeInShards(
   ({ port, addresses }: ContainerWithPolicy) => port?.name ?? addresses[0]?.text ?? '',
   containerParts,
 )
@@ -165,7 +165,7 @@ function sourceCheck(layout: PolicyRuleInputs): NftTableChain[] {
       name: 'from_bridge',
       rules: [
         `meta mark & ${verifiedSourceFwmark} != 0 meta mark set meta mark & ${~verifiedSourceFwmark >>> 0} accept`,
-        `${ndpAndMldMatch} accept`,
+        `${nftMatchForNdpAndMld} accept`,
         // Accept the host's own multicast, which loops back as if it came from the bridge.
         'meta pkttype != host fib saddr type local accept',
         'drop',
@@ -255,7 +255,7 @@ function filter(layout: PolicyRuleInputs, direction: PolicyDirection): NftTableC
   const untracked = {
     name: `${direction}_untracked`,
     rules: [
-      `${neighbourDiscoveryMatch} accept`,
+      `${nftMatchForNeighbourDiscovery} accept`,
       ...served.map(
         (v) => `${nftFamilyKeyword[v]} ${header} @${isolatedAddressSetName(direction, v)} drop`,
       ),

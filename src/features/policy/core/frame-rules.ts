@@ -16,7 +16,7 @@ import {
 } from '../../../core/kernel/tables/table.ts'
 import {
   addressStringsOfFamily,
-  ndpAndMldMatch,
+  nftMatchForNdpAndMld,
   type PolicyRuleInputs,
   verifiedSourceFwmark,
 } from './layout.ts'
@@ -179,7 +179,7 @@ function sending(layout: PolicyRuleInputs): NftTableChain[] {
         'iifname . ether saddr != @senders drop',
         'iifname . ether saddr . arp saddr ip @sources4 accept',
         'arp saddr ip 0.0.0.0 accept',
-        `ip6 saddr { ::, fe80::/10 } ${ndpAndMldMatch} accept`,
+        `ip6 saddr { ::, fe80::/10 } ${nftMatchForNdpAndMld} accept`,
         ...routes.flatMap((route) => {
           const { port, prefix } = route
           return [
@@ -241,7 +241,7 @@ function delivering(layout: PolicyRuleInputs): NftTableChain[] {
       name: 'other_target',
       rules: [
         'ether type arp accept',
-        `${ndpAndMldMatch} accept`,
+        `${nftMatchForNdpAndMld} accept`,
         ...routesOf(layout).map(
           (route) =>
             `oifname "${route.port}" ${within(route, `${nftFamilyKeyword[route.prefix.family]} daddr`)} accept`,
@@ -274,7 +274,7 @@ function delivering(layout: PolicyRuleInputs): NftTableChain[] {
         'oifname @pinned goto other_target',
         'oifname @trusted accept',
         ...toExpected.map((match) => `${match} accept`),
-        `${ndpAndMldMatch} accept`,
+        `${nftMatchForNdpAndMld} accept`,
         ...families.map((v) => `${nftFamilyKeyword[v]} daddr @leased${v} drop`),
       ],
     },

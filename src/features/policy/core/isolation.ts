@@ -8,15 +8,11 @@ import {
   type PortRange,
   type Protocol,
 } from '../../../core/addresses/label-text.ts'
-import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import { formatCountedNoun } from '../../../core/text/listed.ts'
 import { formatIpBlock, type IpBlock, isAllowedByIpBlocks } from './blocks.ts'
 import type { AddressGroup } from './groups.ts'
-
-/** The leases of one container. */
-export type LeasesOfContainer = ContainerLeases
 
 export interface ContainerIsolation {
   readonly name: string
@@ -81,7 +77,7 @@ export const unrestrictedPolicy = (reason: string): IngressOrEgressPolicy => ({
   reason,
 })
 
-export const formatAddressPortSetElement = (server: string, port: number | string): string =>
+export const formatNftAddressPortPair = (server: string, port: number | string): string =>
   `${server} . ${port}`
 
 /** Returns the rules that let a connection between two addresses pass. */
@@ -118,7 +114,7 @@ function isPort(allowed: PolicyPort, { server, port }: ConnectionToEvaluate): bo
   if (port && port.protocol !== allowed.protocol) return false
   if (allowed.kind === 'range')
     return !port || (allowed.first <= port.number && port.number <= allowed.last)
-  const element = formatAddressPortSetElement(server.text, port?.number ?? '')
+  const element = formatNftAddressPortPair(server.text, port?.number ?? '')
   return port
     ? allowed.group.has(element)
     : allowed.group.elements(server.family).some((each) => each.startsWith(element))

@@ -1,11 +1,11 @@
 /** The complete input from which a host's policy rules are generated. */
 
-import type { BridgePort } from '../../../core/addresses/lease.ts'
+import type { BridgePort, ContainerLeases } from '../../../core/addresses/lease.ts'
 import { type Address, type Family, parseAddress } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { NodeGateway } from './gateways.ts'
 import type { AddressGroup } from './groups.ts'
-import type { ContainerIsolation, LeasesOfContainer } from './isolation.ts'
+import type { ContainerIsolation } from './isolation.ts'
 
 export interface PolicyRuleInputs {
   readonly mode: 'projects' | 'policies'
@@ -69,12 +69,12 @@ export const mapSecondaryAddressesToPrimary = ({
   )
 
 export interface LocalContainer extends ContainerWithPolicy {
-  readonly leases: LeasesOfContainer
+  readonly leases: ContainerLeases
 }
 
 /** Combines a container's leases, policy and bridge port into one object. `siblings` are its ports on other bridges. */
 export function buildLocalContainer(
-  leases: LeasesOfContainer,
+  leases: ContainerLeases,
   isolation: ContainerIsolation,
   found: Pick<ContainerWithPolicy, 'port' | 'isHeld'> & { readonly siblings: readonly string[] },
 ): LocalContainer {
@@ -101,10 +101,11 @@ export function buildLocalContainer(
 /** The packet mark bit with which the bridge table tells the `inet` table that it has verified the source. */
 export const verifiedSourceFwmark = 0x1000
 
-export const neighbourDiscoveryMatch = 'icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert }'
+export const nftMatchForNeighbourDiscovery =
+  'icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert }'
 
 /** Matches neighbour discovery and MLD, which may also come from link-local addresses. */
-export const ndpAndMldMatch =
+export const nftMatchForNdpAndMld =
   'icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert, mld-listener-query, mld-listener-report, mld-listener-done, mld2-listener-report }'
 
 /** Returns the texts of the addresses or prefixes of one family. */

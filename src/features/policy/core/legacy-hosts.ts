@@ -6,7 +6,7 @@
 
 import { hostPrefix } from '../../../core/ip/prefix.ts'
 import type { NodeId, NodeRecord } from '../../../core/records/record.ts'
-import { legacyListTextOf } from '../../../core/records/record.ts'
+import { readLegacyListField } from '../../../core/records/record.ts'
 import type { IpBlock } from './blocks.ts'
 import { legacyProjectMembersField } from './fields.ts'
 import type { AllowRule } from './isolation.ts'
@@ -19,7 +19,7 @@ export class LegacyAgentHosts {
 
   /** Notes whether a node runs the legacy build. Returns true if this invalidates rules that a container uses. */
   update(node: NodeId, record: NodeRecord | undefined): boolean {
-    const members = legacyListTextOf(record, legacyProjectMembersField)
+    const members = readLegacyListField(record, legacyProjectMembersField)
     if (record && members !== undefined && !hasExactProjectNames(members))
       this.#records.set(node, record)
     else if (!this.#records.delete(node)) return false
@@ -40,7 +40,7 @@ export class LegacyAgentHosts {
 }
 
 function blocksOf(record: NodeRecord): IpBlock[] {
-  const members = legacyListTextOf(record, legacyProjectMembersField) ?? ''
+  const members = readLegacyListField(record, legacyProjectMembersField) ?? ''
   const inProjects = parseLegacyProjectMembers(members, (word) => word.startsWith('@')).flatMap(
     ([, all]) => all,
   )

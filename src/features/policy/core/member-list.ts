@@ -18,7 +18,7 @@ import {
 } from './member-tokens.ts'
 
 /** Marks a line from an older agent, which publishes names only in their DNS spelling. */
-export const legacyMemberLineMarker = '~'
+export const legacyLinePrefix = '~'
 
 export interface ProjectMember {
   /** The addresses, which are parsed only when needed. */
@@ -37,20 +37,20 @@ export interface ProjectMember {
 /** Formats the lines for one container, given its leases. */
 export const formatProjectMemberLines = memoized((leases: readonly Lease[]): string[] => {
   const named = leases.filter(({ naming, workload }) => naming ?? workload?.name)
-  return [...Map.groupBy(named, (lease) => encodedProjectAndNamesOf(lease).join(' '))].map(
+  return [...Map.groupBy(named, (lease) => encodeProjectAndContainerNames(lease).join(' '))].map(
     ([words, all]) => `${all.map(({ address }) => address.text).join()} ${words}`,
   )
 })
 
 export function parseProjectMemberLine(line: string): ProjectMember {
   const [addresses = '', ...all] = line.split(' ')
-  const plain = all.filter((word) => !word.startsWith('=') && word !== legacyMemberLineMarker)
+  const plain = all.filter((word) => !word.startsWith('=') && word !== legacyLinePrefix)
   const exact = all.flatMap((word) => (word.startsWith('=') ? word.slice(1) : []))
   const isReplaced = (word: string) =>
     exact.some((each) => isEncodedProjectName(each) === isEncodedProjectName(word))
   return {
     addresses: addresses.split(','),
-    isExact: all[0] !== legacyMemberLineMarker,
+    isExact: all[0] !== legacyLinePrefix,
     words: exact.length === 0 ? plain : [...exact, ...plain.filter((word) => !isReplaced(word))],
     plain,
   }
@@ -62,27 +62,27 @@ export const isEncodedProjectName = (word: string): boolean => word.startsWith('
  * Returns the index key of a project. Projects that are known only by their DNS spelling get separate keys, because
  * several projects may share that spelling.
  */
-export const projectIndexKey = (
+export const indexKeyForProject = (
   word: string,
   { isExact }: Pick<ProjectMember, 'isExact'>,
-): string => (isExact ? word : `${legacyMemberLineMarker}${word}`)
+): string => (isExact ? word : `${legacyLinePrefix}${word}`)
 
 /**
  * Returns the case-insensitive index key of a container or project name, for looking up the names in `starling.allow`
  * labels.
  */
-export const nameIndexKey = (word: string): string => decodeNameForAllowLabel(word).toLowerCase()
+export const indexKeyForName = (word: string): string => decodeNameForAllowLabel(word).toLowerCase()
 
 /** Returns the index keys of all projects and names on a page (one chunk of a node's member list). */
-export function memberIndexKeysIn(page: string): string[] {
+export function extractMemberIndexKeys(page: string): string[] {
   const keys: string[] = []
   for (const line of page.split('\n')) {
     const [, ...words] = line.split(' ')
-    const isExact = words[0] !== legacyMemberLineMarker
+    const isExact = words[0] !== legacyLinePrefix
     for (const each of words) {
       const word = each.startsWith('=') ? each.slice(1) : each
-      if (isEncodedProjectName(word)) keys.push(projectIndexKey(word, { isExact }))
-      keys.push(nameIndexKey(word))
+      if (isEncodedProjectName(word)) keys.push(indexKeyForProject(word, { isExact }))
+      keys.push(indexKeyForName(word))
     }
   }
   return keys
@@ -92,7 +92,7 @@ export function memberIndexKeysIn(page: string): string[] {
 export const formatLegacyProjectTag = ({ naming }: Lease): string | undefined =>
   naming?.project ? `@${naming.project}` : undefined
 
-export const encodedProjectAndNamesOf = memoized((lease: Lease): readonly string[] => [
+export const encodeProjectAndContainerNames = memoized((lease: Lease): readonly string[] => [
   ...projectWords(lease),
   ...namesOf(lease),
 ])

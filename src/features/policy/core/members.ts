@@ -19,11 +19,11 @@ import type { NodeId } from '../../../core/records/record.ts'
 import { nodeOwningAddress } from './address-owner.ts'
 import { type AddressGroup, AddressGroups } from './groups.ts'
 import {
+  extractMemberIndexKeys,
+  indexKeyForName,
+  indexKeyForProject,
   isEncodedProjectName,
-  memberIndexKeysIn,
-  nameIndexKey,
   parseProjectMemberLine,
-  projectIndexKey,
 } from './member-list.ts'
 import { decodeNameForAllowLabel, formatProject, isExactNameMatch } from './member-tokens.ts'
 
@@ -44,7 +44,7 @@ export interface AddressGroupReference {
 
 export class ProjectAddressGroups {
   readonly groups = new AddressGroups()
-  readonly index = new ListPageSearchIndex(memberIndexKeysIn)
+  readonly index = new ListPageSearchIndex(extractMemberIndexKeys)
   readonly #base: Base
   /** For each page of a member list, the addresses that it has added to each group. */
   readonly #added = new Map<PageId, ReadonlyMap<AddressGroup, ReadonlySet<string>>>()
@@ -68,7 +68,10 @@ export class ProjectAddressGroups {
   useProject(word: string, dnsWord: string | undefined): AddressGroupReference {
     const group = this.groups.hold(`project ${word.slice(1)}`)
     group.title = `project ${formatProject(word)}`
-    return this.#use(group, dnsWord ? [word, projectIndexKey(dnsWord, { isExact: false })] : [word])
+    return this.#use(
+      group,
+      dnsWord ? [word, indexKeyForProject(dnsWord, { isExact: false })] : [word],
+    )
   }
 
   /**
@@ -122,7 +125,7 @@ export class ProjectAddressGroups {
     const found = new Map<string, string[]>()
     const lower = name.toLowerCase()
     const fits = (word: string) =>
-      !isEncodedProjectName(word) && `${nameIndexKey(word)}.`.startsWith(`${lower}.`)
+      !isEncodedProjectName(word) && `${indexKeyForName(word)}.`.startsWith(`${lower}.`)
     for (const node of this.index.nodes) {
       for (const member of this.index
         .listOf(node)
@@ -201,9 +204,9 @@ export class ProjectAddressGroups {
     for (const member of splitPageIntoLines(page.text).map(parseProjectMemberLine)) {
       for (const word of member.words) {
         const projects = isEncodedProjectName(word)
-          ? this.#wanted.get(projectIndexKey(word, member))
+          ? this.#wanted.get(indexKeyForProject(word, member))
           : undefined
-        const names = this.#wanted.get(nameIndexKey(word))
+        const names = this.#wanted.get(indexKeyForName(word))
         const texts = projects || names ? this.#routedTo(page.node, member.addresses) : []
         if (texts.length === 0) continue
         for (const group of [...(projects?.keys() ?? []), ...(names?.keys() ?? [])]) {

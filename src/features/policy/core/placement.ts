@@ -5,6 +5,7 @@
  * A settled container is re-evaluated only if its leases, policy or port change.
  */
 
+import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import {
   commonHeadAndTailLengths,
   type Difference,
@@ -13,7 +14,7 @@ import {
 import { isEqual } from '../../../core/step/equal.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import type { Timer } from '../../../core/step/timer.ts'
-import type { AllowRule, ContainerIsolation, LeasesOfContainer } from './isolation.ts'
+import type { AllowRule, ContainerIsolation } from './isolation.ts'
 import { buildLocalContainer, type LocalContainer } from './layout.ts'
 import type { ObservedBridgePort } from './ports.ts'
 import type { AddressReuseGuard } from './reuse.ts'
@@ -39,7 +40,7 @@ export class ContainerToBridgePortMatcher {
   readonly #leasesOnPort = new Map<string, number>()
   /** The containers whose rules contain IP blocks. */
   readonly #withBlocks = new Set<LocalContainer>()
-  #attached: readonly LeasesOfContainer[] = []
+  #attached: readonly ContainerLeases[] = []
   #isolations: readonly ContainerIsolation[] = []
   #ports: readonly ObservedBridgePort[] = []
   /** True if the port of some container has changed since the last update. */
@@ -73,7 +74,7 @@ export class ContainerToBridgePortMatcher {
   }
 
   /** True if any of these containers may not have been matched with a bridge port yet. */
-  mayLackPorts(attached: readonly LeasesOfContainer[]): boolean {
+  mayLackPorts(attached: readonly ContainerLeases[]): boolean {
     if (this.#isOutdated) return true
     const { added } = difference(this.#attached, attached)
     const unsettled = [...this.unsettled].map(({ leases }) => leases)
@@ -84,7 +85,7 @@ export class ContainerToBridgePortMatcher {
    * Matches all local containers with their bridge ports. `attached` has each container's leases, and `isolations` its
    * policy, in the same order.
    */
-  update(attached: readonly LeasesOfContainer[], isolations: readonly ContainerIsolation[]): void {
+  update(attached: readonly ContainerLeases[], isolations: readonly ContainerIsolation[]): void {
     const before = this.containers
     const ofLeases = commonHeadAndTailLengths(this.#attached, attached)
     const ofIsolations = commonHeadAndTailLengths(this.#isolations, isolations)
@@ -95,7 +96,7 @@ export class ContainerToBridgePortMatcher {
       const fromEnd = at - isolations.length
       const known = at < head ? before[at] : -fromEnd <= tail ? before.at(fromEnd) : undefined
       if (known && !this.#isOutdated && !this.unsettled.has(known)) return known
-      const container = this.#place(attached[at] as LeasesOfContainer, isolation)
+      const container = this.#place(attached[at] as ContainerLeases, isolation)
       if (!this.#isSettled(container)) unsettled.add(container)
       return container
     })
@@ -112,7 +113,7 @@ export class ContainerToBridgePortMatcher {
     this.#isOutdated = false
   }
 
-  #place(leases: LeasesOfContainer, isolation: ContainerIsolation): LocalContainer {
+  #place(leases: ContainerLeases, isolation: ContainerIsolation): LocalContainer {
     const waitsUntil = this.#reuse.waitsUntil(leases, isolation)
     if (waitsUntil !== undefined) this.#recheck.dueBy(waitsUntil)
     const isHeld = waitsUntil !== undefined
@@ -127,7 +128,7 @@ export class ContainerToBridgePortMatcher {
     return container
   }
 
-  #havePorts(leases: LeasesOfContainer): boolean {
+  #havePorts(leases: ContainerLeases): boolean {
     return leases.every(({ port }) => port !== undefined && this.#portsByName.has(port.name))
   }
 

@@ -3,7 +3,7 @@
  */
 
 import { type AddressGroup, AddressGroups } from './groups.ts'
-import { formatAddressPortSetElement } from './isolation.ts'
+import { formatNftAddressPortPair } from './isolation.ts'
 import {
   describePodSelection,
   matchesSelector,
@@ -145,7 +145,7 @@ export class PodAddressGroups {
 
   #elements(group: AddressGroup, address: string, { ports }: SharedPodAttributes): string[] {
     if (!group.hasPorts) return [address]
-    return valuesForKey(ports, group.text).map((port) => formatAddressPortSetElement(address, port))
+    return valuesForKey(ports, group.text).map((port) => formatNftAddressPortPair(address, port))
   }
 }
 

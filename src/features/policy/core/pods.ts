@@ -1,6 +1,10 @@
 /** Isolates this node's Pods by Kubernetes' NetworkPolicies. */
 
-import { isPlaceholderLease, type Lease } from '../../../core/addresses/lease.ts'
+import {
+  type ContainerLeases,
+  isPlaceholderLease,
+  type Lease,
+} from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
 import type { FeaturePartFactory } from '../../../core/feature-part.ts'
 import type { Problem } from '../../../core/note.ts'
@@ -12,7 +16,6 @@ import {
   type AllowRule,
   type ContainerIsolation,
   type IngressOrEgressPolicy,
-  type LeasesOfContainer,
   type PolicyPeer,
   type PolicyPort,
   unrestrictedPolicy,
@@ -120,7 +123,7 @@ export class PodPolicySource implements PolicySource {
     this.#list?.touched()
   }
 
-  classify(containers: readonly LeasesOfContainer[]): ContainerIsolation[] {
+  classify(containers: readonly ContainerLeases[]): ContainerIsolation[] {
     const pods = containers.map(([lease]) => this.#podOf(lease))
     const leased = containers.flatMap((leases, at) =>
       leases.map(({ address }) => [address.text, pods[at]] as const),

@@ -6,7 +6,7 @@
  * loaded and the bridge ports have been read.
  */
 
-import type { Lease } from '../../../core/addresses/lease.ts'
+import type { ContainerLeases, Lease } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
 import type { Base, FeaturePart } from '../../../core/feature-part.ts'
 import { nftTableResource } from '../../../core/host/firewall.ts'
@@ -30,7 +30,7 @@ import { ContainerProblemReporter } from './container-problems.ts'
 import { legacyProjectMembersField } from './fields.ts'
 import { gatewaysOfOtherNodes, type NodeGateway } from './gateways.ts'
 import type { AddressGroups } from './groups.ts'
-import { allowedPorts, type ContainerIsolation, type LeasesOfContainer } from './isolation.ts'
+import { allowedPorts, type ContainerIsolation } from './isolation.ts'
 import type { LocalContainer } from './layout.ts'
 import type { EnforcementObstacle } from './obstacles.ts'
 import { ContainerToBridgePortMatcher } from './placement.ts'
@@ -79,7 +79,7 @@ export interface PolicySource extends Pick<FeaturePart, 'touched'> {
   /** Handles a changed node record. Returns true if the containers must be classified again. */
   changed(change: RecordChange): boolean
   /** Takes the full list of local containers, and returns the isolation of each. */
-  classify(containers: readonly LeasesOfContainer[]): ContainerIsolation[]
+  classify(containers: readonly ContainerLeases[]): ContainerIsolation[]
   /**
    * Derives a container's policy identity, a key shared by containers that all policies treat alike. Uses only the
    * lease, which may come from an earlier run.
@@ -139,7 +139,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
   #failure: PolicyView['obstacle']
   #conntrackLack: string | undefined
   /** The leases from which `containers` was computed. Undefined forces a new classification. */
-  #classified: readonly LeasesOfContainer[] | undefined
+  #classified: readonly ContainerLeases[] | undefined
   #state: { readonly value: PolicyTableState; readonly inputs: readonly unknown[] } | undefined
 
   constructor(context: Context, base: Base, source: PolicySource) {

@@ -1,6 +1,10 @@
 /** Isolates containers by their projects and labels, and publishes the project and names of each local container. */
 
-import { isPlaceholderLease, type Lease } from '../../../core/addresses/lease.ts'
+import {
+  type ContainerLeases,
+  isPlaceholderLease,
+  type Lease,
+} from '../../../core/addresses/lease.ts'
 import type { Base, FeaturePartFactory } from '../../../core/feature-part.ts'
 import { hasPublishedList } from '../../../core/lists/list-kind.ts'
 import type { PublishedList } from '../../../core/lists/own-list.ts'
@@ -16,14 +20,13 @@ import type { AddressGroups } from './groups.ts'
 import {
   type AllowRule,
   type ContainerIsolation,
-  type LeasesOfContainer,
   type PolicyPeer,
   unrestrictedPolicy,
 } from './isolation.ts'
 import { type AllowedClient, parseLabels, withoutClusterDomain } from './labels.ts'
 import { LegacyAgentHosts } from './legacy-hosts.ts'
 import {
-  encodedProjectAndNamesOf,
+  encodeProjectAndContainerNames,
   formatLegacyProjectTag,
   formatProjectMemberLines,
 } from './member-list.ts'
@@ -58,8 +61,8 @@ class Projects implements PolicySource {
   /**
    * Each container's isolation policy, as last computed. It is recomputed only if the container's leases have changed.
    */
-  readonly #classified = new Map<LeasesOfContainer, Classified>()
-  #containers: readonly LeasesOfContainer[] | undefined
+  readonly #classified = new Map<ContainerLeases, Classified>()
+  #containers: readonly ContainerLeases[] | undefined
   #areEarlierHostsChanged = false
   /** The names of the nodes that do not isolate projects. */
   readonly #differing = new Map<NodeId, string>()
@@ -110,7 +113,7 @@ class Projects implements PolicySource {
     this.#members.touched()
   }
 
-  classify(containers: readonly LeasesOfContainer[]): ContainerIsolation[] {
+  classify(containers: readonly ContainerLeases[]): ContainerIsolation[] {
     if (containers !== this.#containers) this.#listMembers(containers)
     const before = this.#containers ?? []
     const outdated = this.#areEarlierHostsChanged ? before : difference(before, containers).removed
@@ -154,7 +157,7 @@ class Projects implements PolicySource {
     return this.#members.find(withoutClusterDomain(name))
   }
 
-  #classifyOne(leases: LeasesOfContainer): Classified {
+  #classifyOne(leases: ContainerLeases): Classified {
     const uses: AddressGroupReference[] = []
     const peerOf = (use: AddressGroupReference): PolicyPeer => {
       uses.push(use)
@@ -169,7 +172,7 @@ class Projects implements PolicySource {
     return classified
   }
 
-  #listMembers(containers: readonly LeasesOfContainer[]): void {
+  #listMembers(containers: readonly ContainerLeases[]): void {
     if (this.#firstLeases && this.#firstLeases !== leasesText(this.#base.ipam.view().leases()))
       this.#firstLeases = undefined
     const change = this.#list.set(fastFlatMap(containers, formatProjectMemberLines))
@@ -192,7 +195,7 @@ const published: AllowRule = { peers: [{ kind: 'published' }], ports: 'all', by:
 const egress = unrestrictedPolicy('projects limit only who calls a container')
 
 function isolationOf(
-  leases: LeasesOfContainer,
+  leases: ContainerLeases,
   earlier: LegacyAgentHosts,
   groups: GroupPeers,
 ): ContainerIsolation {
@@ -236,13 +239,13 @@ function isolationOf(
   return { ...facts, routes, ingress: { rules, reason } }
 }
 
-const identityOf = (lease: Lease): string => encodedProjectAndNamesOf(lease).join(' ')
+const identityOf = (lease: Lease): string => encodeProjectAndContainerNames(lease).join(' ')
 
 /**
  * Whether the runtime has supplied the container's metadata (`workload`), or none is expected. A name is not enough,
  * because Docker may send it before the labels.
  */
-function isDescribed(lease: LeasesOfContainer[0]): boolean {
+function isDescribed(lease: ContainerLeases[0]): boolean {
   const { door } = lease.attachment
   return (
     lease.workload !== undefined ||

@@ -5,6 +5,7 @@
  */
 
 import type {
+  ContainerLeases,
   Lease,
   PreviousAddressHolder,
   ReleasedAddress,
@@ -15,7 +16,7 @@ import { fullMeshNodeLimit } from '../../../core/records/peers.ts'
 import type { Context } from '../../../core/step/context.ts'
 import type { Difference } from '../../../core/step/difference.ts'
 import type { Millis } from '../../../core/step/rng.ts'
-import type { ContainerIsolation, LeasesOfContainer } from './isolation.ts'
+import type { ContainerIsolation } from './isolation.ts'
 import type { LocalContainer } from './layout.ts'
 
 interface Holder {
@@ -101,7 +102,7 @@ export class AddressReuseGuard {
    * Returns when to check a blocked container again, or undefined if it may use its addresses. When the block ends,
    * this clears the lease's record of the previous container (`former`).
    */
-  waitsUntil(leases: LeasesOfContainer, { identity }: ContainerIsolation): Millis | undefined {
+  waitsUntil(leases: ContainerLeases, { identity }: ContainerIsolation): Millis | undefined {
     if (leases.every(({ former }) => !former)) return undefined
     const untils = leases.flatMap(({ attachment, address, former }) => {
       if (!former) return []

@@ -6,7 +6,7 @@
  */
 
 import type { Address, Family } from '../../../core/ip/address.ts'
-import { memoizePerHashBucket } from '../../../core/kernel/tables/parts.ts'
+import { memoizeInShards } from '../../../core/kernel/tables/parts.ts'
 import {
   type NftTableChain,
   type NftTableObjects,
@@ -67,7 +67,7 @@ export function buildBackendNftObjects(
   }
 }
 
-const blocksOfBackendSets = memoizePerHashBucket(
+const blocksOfBackendSets = memoizeInShards(
   ({ address }: BackendSet) => address.text,
   (backendSets, v: Family) => {
     const counts = [...new Set(backendSets.map(({ elements }) => elements.length).filter(Boolean))]

@@ -7,7 +7,7 @@ import { type Address, compareAddresses } from '../../../core/ip/address.ts'
 import { keyOfListLine, type LineDiff } from '../../../core/lists/pages.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 import { compareStrings } from '../../../core/text/order.ts'
-import { serviceIdFromLineKey } from './list.ts'
+import { parseServiceIdFromKey } from './list.ts'
 import {
   parseContainerLine,
   parseServiceLine,
@@ -111,14 +111,14 @@ export class ServiceDirectory {
     const byService = this.#byNode.get(node) ?? new Map<string, Lines>()
     const changed = new Map<string, Lines>()
     const linesFor = (key: string): Lines => {
-      const service = serviceIdFromLineKey(key)
+      const service = parseServiceIdFromKey(key)
       const lines = changed.get(service) ?? byService.get(service) ?? { containers: new Map() }
       changed.set(service, lines)
       return lines
     }
     for (const key of removed.map(keyOfListLine)) {
       const lines = linesFor(key)
-      if (key === serviceIdFromLineKey(key)) lines.service = undefined
+      if (key === parseServiceIdFromKey(key)) lines.service = undefined
       else lines.containers.delete(key)
     }
     for (const slice of added) {
@@ -126,7 +126,7 @@ export class ServiceDirectory {
       // outdated page of the list in memory.
       const line = ` ${slice}`.slice(1)
       const key = keyOfListLine(line)
-      if (key === serviceIdFromLineKey(key)) linesFor(key).service = parseServiceLine(line)
+      if (key === parseServiceIdFromKey(key)) linesFor(key).service = parseServiceLine(line)
       else linesFor(key).containers.set(key, parseContainerLine(line))
     }
     for (const [name, lines] of changed) {

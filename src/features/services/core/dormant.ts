@@ -7,12 +7,12 @@ import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
 import type { Base, FeaturePart, FeaturePartFactory } from '../../../core/feature-part.ts'
 import { nftTableResource } from '../../../core/host/firewall.ts'
-import { listVersionHeaderOf } from '../../../core/lists/replicas.ts'
-import { legacyListTextOf, recordOfEntry } from '../../../core/records/record.ts'
+import { findListVersionHeader } from '../../../core/lists/replicas.ts'
+import { readLegacyListField, recordOfEntry } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { difference } from '../../../core/step/difference.ts'
-import { isPossibleServiceBackend } from '../../offers.ts'
+import { mayBeServiceBackend } from '../../offers.ts'
 import { servicesListDefinition } from './list.ts'
 import { lanAddressTable, servicesTable } from './table.ts'
 
@@ -90,8 +90,8 @@ class Dormant implements FeaturePart {
   changed(change: RecordChange): void {
     const record = recordOfEntry(change.after)
     if (
-      listVersionHeaderOf(record, servicesListDefinition.name)?.root ||
-      legacyListTextOf(record, servicesListDefinition)
+      findListVersionHeader(record, servicesListDefinition.name)?.root ||
+      readLegacyListField(record, servicesListDefinition)
     )
       this.#need()
     this.#part?.changed(change)
@@ -115,7 +115,7 @@ class Dormant implements FeaturePart {
     if (this.#isNeeded) return
     const leases = difference(this.#checked, ipam.containers).added.flat()
     this.#checked = ipam.containers
-    if (leases.some(({ workload }) => isPossibleServiceBackend(workload))) this.#need()
+    if (leases.some(({ workload }) => mayBeServiceBackend(workload))) this.#need()
   }
 
   #need(): void {

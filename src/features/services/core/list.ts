@@ -28,7 +28,7 @@ export const servicesListDefinition: ReplicatedListDefinition = {
 }
 
 /** Extracts the service's id from the key of a service line or a container line. */
-export const serviceIdFromLineKey = (key: string): string => key.split(',', 1)[0] ?? ''
+export const parseServiceIdFromKey = (key: string): string => key.split(',', 1)[0] ?? ''
 
 interface Service {
   readonly line: string
@@ -41,7 +41,7 @@ interface Service {
  * number of containers, so that a large service cannot crowd out the rest.
  */
 function toText(lines: readonly string[]): LegacyListText {
-  const byService = Map.groupBy(lines, (line) => serviceIdFromLineKey(keyOfListLine(line)))
+  const byService = Map.groupBy(lines, (line) => parseServiceIdFromKey(keyOfListLine(line)))
   const all = [...byService].map(([name, own]): Service => {
     const containers = own.flatMap((line) =>
       keyOfListLine(line) === name ? [] : line.slice(keyOfListLine(line).length + 1),
@@ -92,7 +92,7 @@ function containersMaxOf(services: readonly Service[]): number {
 function fromText(text: string): string[] {
   const byService = Map.groupBy(splitPageIntoLines(text), keyOfListLine)
   return [...byService].flatMap(([service, [line = '']]) => {
-    if (serviceIdFromLineKey(service) !== service) return []
+    if (parseServiceIdFromKey(service) !== service) return []
     const others: string[] = []
     const containers: string[][] = []
     for (const word of line.split(' ').slice(1)) {
@@ -101,7 +101,7 @@ function fromText(text: string): string[] {
       else others.push(word)
     }
     const keyFor = ([, first = '']: readonly string[]) =>
-      `${service},${serviceIdFromLineKey(first.slice(1))}`
+      `${service},${parseServiceIdFromKey(first.slice(1))}`
     return [
       [service, ...others].join(' '),
       ...containers.map((words) => [keyFor(words), ...words].join(' ')),

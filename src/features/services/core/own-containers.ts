@@ -10,7 +10,7 @@ import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { Problem } from '../../../core/note.ts'
 import { isEqual } from '../../../core/step/equal.ts'
 import { fastFlatMap, memoized } from '../../../core/step/memoized.ts'
-import { isPossibleServiceBackend } from '../../offers.ts'
+import { mayBeServiceBackend } from '../../offers.ts'
 import {
   describeUnknownLabel,
   parseServiceLabels,
@@ -119,7 +119,7 @@ export class LocalServiceContainers {
 function evaluated(all: ContainerLeases, settings: HostNetworkSettings): Evaluated {
   const otherAddresses = otherAddressesOf(all, settings)
   const leases = all.filter(
-    ({ workload }) => isPossibleServiceBackend(workload) && workload?.state !== 'one-off',
+    ({ workload }) => mayBeServiceBackend(workload) && workload?.state !== 'one-off',
   )
   const [first] = leases
   if (!first) return { otherAddresses }

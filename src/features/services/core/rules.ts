@@ -3,7 +3,7 @@
 import { formatPortRange, type PortRange } from '../../../core/addresses/label-text.ts'
 import type { Address, Family } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
-import { memoizePerHashBucket } from '../../../core/kernel/tables/parts.ts'
+import { memoizeInShards } from '../../../core/kernel/tables/parts.ts'
 import {
   type NftTableChain,
   type NftTableContents,
@@ -37,7 +37,7 @@ interface LanLayout {
 }
 
 /** The DSCP value that marks the packets of the agent's TCP readiness checks. RFC 2474 reserves it for local use. */
-export const tcpReadinessCheckDscp = 0x37
+export const dscpOfReadinessChecks = 0x37
 
 export function buildServiceRules(layout: ServiceRuleInputs): NftTableContents {
   const ofFamilies = layout.families.map((v) => familyOf(layout, v))
@@ -156,7 +156,7 @@ function familyOf(layout: ServiceRuleInputs, v: Family): NftTableObjects & { rul
     leaving: [
       ...(backends.length > 0 ? [`oifname "${layout.bridge}" ${icmp} type ${redirect} drop`] : []),
       // Drop the final ACK of a port check's handshake, so that the application never sees the connection.
-      `${nftFamilyKeyword[v]} dscp ${tcpReadinessCheckDscp} oifname "${layout.bridge}" tcp flags == ack drop`,
+      `${nftFamilyKeyword[v]} dscp ${dscpOfReadinessChecks} oifname "${layout.bridge}" tcp flags == ack drop`,
     ],
   }
   return {
@@ -177,7 +177,7 @@ const hairpinSet = (v: Family, elements: readonly string[]) => ({
   elements,
 })
 
-const blocksOfHairpins = memoizePerHashBucket(
+const blocksOfHairpins = memoizeInShards(
   ({ text }: Address) => text,
   (backends, v: Family): NftTableObjects => ({
     sets: [
@@ -200,7 +200,7 @@ const hostCallMap = (v: Family, calls: readonly LocalBackendRule[]) => ({
  * Builds the rules that keep connections on a local backend. In the common case the host is the caller and there is one
  * backend. That case uses a map element instead of a rule, so that the lookup takes constant time.
  */
-const blocksOfCalls = memoizePerHashBucket(
+const blocksOfCalls = memoizeInShards(
   ({ address }: LocalBackendRule) => address.text,
   (calls, v: Family) => {
     const isUsual = ({ caller, except, targets }: LocalBackendRule) =>

@@ -27,7 +27,7 @@ import type { ServiceListing } from './listing.ts'
 import { LocalBackendRules } from './local-calls.ts'
 import { ServiceLookup } from './lookup.ts'
 import { ServiceNameResolver } from './names.ts'
-import { NodeServiceSupportTracker } from './node-support.ts'
+import { ServiceCapabilityTracker } from './node-support.ts'
 import {
   backendAddressesOf,
   type LocalServiceContainer,
@@ -63,7 +63,7 @@ interface LocalServices {
   readonly lanAddresses: readonly Address[]
 }
 
-export const servicesPartFactory =
+export const servicesFeatureFactory =
   (facts: ObservedBridgeState & { readonly isolates: boolean }): FeaturePartFactory =>
   (context, base) =>
     new Services(context, base, facts)
@@ -96,7 +96,7 @@ class Services implements FeaturePart {
   readonly #timer: Timer
   readonly #lookup: ServiceLookup
   readonly #effects: ServiceEffectEmitter
-  readonly #support: NodeServiceSupportTracker
+  readonly #support: ServiceCapabilityTracker
   readonly #observations: ContainerObservations
   #containers: readonly LocalServiceContainer[] = []
   #otherAddresses: readonly SecondaryAddressMapping[] = []
@@ -110,7 +110,7 @@ class Services implements FeaturePart {
   #ownDueAt: Millis = 0
   #expiryAt: Millis = Number.POSITIVE_INFINITY
 
-  constructor(context: Context, base: Base, facts: Parameters<typeof servicesPartFactory>[0]) {
+  constructor(context: Context, base: Base, facts: Parameters<typeof servicesFeatureFactory>[0]) {
     const { self } = context.config
     this.#context = context
     this.#base = base
@@ -123,7 +123,7 @@ class Services implements FeaturePart {
     list.isShownEmpty = true
     directory.update(self, { added: allLinesOfList(list.current), removed: [] })
     this.#observations = new ContainerObservations(context, facts, directory.listingsOf(self))
-    this.#support = new NodeServiceSupportTracker(context, base)
+    this.#support = new ServiceCapabilityTracker(context, base)
     this.#list = list
     this.#ranges = ranges
     this.#directory = directory

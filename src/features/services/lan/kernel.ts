@@ -35,7 +35,7 @@ import {
   type MacAddressSetKind,
   macSetName,
   macSetTimeoutMs,
-  probePlaceholderAddressOf,
+  placeholderAddressForProbe,
 } from '../core/lan/probe-rules.ts'
 import { lanAddressTable } from '../core/table.ts'
 
@@ -121,7 +121,7 @@ export class LanAddressKernelAdapter {
   async perform(move: LanAddressElectionAction, { address, ifindex }: Neighbour): Promise<void> {
     const { socket, protocol } = this.#deps
     if (move === 'probe' || move === 'announce')
-      return this.#solicit({ address: probePlaceholderAddressOf(address, move), ifindex })
+      return this.#solicit({ address: placeholderAddressForProbe(address, move), ifindex })
     const length = addressBits(address.family)
     const own = {
       ...address,

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { until, unusedSlash24In } from '../../../e2e/lab.ts'
+import { findUnusedSlash24, until } from '../../../e2e/lab.ts'
 import { startDockerd } from '../../../runtimes/dockerd.ts'
 import { guideCodeBlock } from '../../../runtimes/guide.ts'
 import { webImage } from '../../../runtimes/images.ts'
@@ -11,7 +11,7 @@ import {
   containerIpv4Address,
   observedSourceAddress,
   runOnBothMachines,
-  runThenStartSuggestedAgent,
+  runSetupAndStartAgent,
   withTwoMachines,
 } from '../../../runtimes/pair.ts'
 import { configurePodman } from '../../../runtimes/podman.ts'
@@ -56,14 +56,14 @@ test('projects', (t) =>
       await each.sh('sysctl -w net.bridge.bridge-nf-call-ip{,6}tables=0')
     })
     const [first = '', second = ''] = guide('Projects').replace(/h\d# /g, '').split('\n')
-    const printed = await runThenStartSuggestedAgent(h1, `${first} --dns=false`)
+    const printed = await runSetupAndStartAgent(h1, `${first} --dns=false`)
     const invitation = /starling-invitation:\S+/.exec(printed)?.[0] ?? ''
-    await runThenStartSuggestedAgent(h2, `${second.replace('INVITATION', invitation)} --dns=false`)
+    await runSetupAndStartAgent(h2, `${second.replace('INVITATION', invitation)} --dns=false`)
     await runOnBothMachines(pair, (each) => each.sh('starling up; starling cni install'))
     const addressOf = async (machine: IsolatedMachine, name: string): Promise<string> =>
       /\d+\.\d+\.\d+\.\d+/.exec(await eventually(machine, `starling explain ${name}`))?.[0] ?? ''
     const { claims } = JSON.parse(await h2.sh('starling status --json'))
-    const block = unusedSlash24In(claims[0].prefix, '')
+    const block = findUnusedSlash24(claims[0].prefix, '')
     const db = `${block}.200`
     const podmanDb = `${block}.201`
 

@@ -20,11 +20,11 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { after, afterEach, before, beforeEach, describe, it } from 'node:test'
 import {
+  bandwidthPluginCrashesOnCheck,
   commonCniVersions,
   formatConflist,
-  hasBandwidthPluginCheckBug,
+  parseStarlingNetworkName,
   parseSupportedVersions,
-  starlingNetworkNameIn,
   whyConflistIsUnreadable,
 } from '../../../../src/features/cni/wire/conflist.ts'
 import { cniVersions } from '../../../../src/features/cni/wire/netconf.ts'
@@ -259,9 +259,9 @@ describe('the format of a network', () => {
 
   it('recognises a crashing bandwidth plugin by its own description', () => {
     for (const about of ['', 'CNI bandwidth plugin version unknown', 'CNI bandwidth plugin v1.9.0'])
-      assert.equal(hasBandwidthPluginCheckBug(about), true, about)
+      assert.equal(bandwidthPluginCrashesOnCheck(about), true, about)
     for (const about of ['CNI bandwidth plugin v1.9.1', 'CNI bandwidth plugin v2.0.0\nCNI x'])
-      assert.equal(hasBandwidthPluginCheckBug(about), false, about)
+      assert.equal(bandwidthPluginCrashesOnCheck(about), false, about)
   })
 
   it('is explained if runtimes cannot read it', () => {
@@ -282,9 +282,9 @@ describe('the format of a network', () => {
     })
     assert.doesNotMatch(text, /mtu/)
     assert.match(text, /"cniVersion": "1\.1\.0"/)
-    assert.equal(starlingNetworkNameIn(text), 'pods')
+    assert.equal(parseStarlingNetworkName(text), 'pods')
     for (const other of ['', '[]', 'null', '{"plugins":[null]}', '{"name":"x","plugins":[{}]}']) {
-      assert.equal(starlingNetworkNameIn(other), undefined, other)
+      assert.equal(parseStarlingNetworkName(other), undefined, other)
     }
   })
 })

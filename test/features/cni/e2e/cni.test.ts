@@ -28,12 +28,12 @@ import {
   addressesLeasedTo,
   fetchLeases,
   fetchOwnSubnets,
+  findUnusedSlash24,
   shell,
   startHosts,
   statusOf,
   subnetOf,
   until,
-  unusedSlash24In,
   waitForConvergence,
   waitUntilReady,
   withLab,
@@ -399,7 +399,10 @@ async function everyVersion(context: TestContext, runtime: CniRuntime): Promise<
 /** Tests every way to ask for static addresses, and names. */
 async function askedFor(context: TestContext, runtime: CniRuntime): Promise<void> {
   const { host } = runtime
-  const base = unusedSlash24In(await subnetOf(host), (await addressesLeasedTo(host, 'ping')).join())
+  const base = findUnusedSlash24(
+    await subnetOf(host),
+    (await addressesLeasedTo(host, 'ping')).join(),
+  )
   const annotation = 'io.kubernetes.cri.pod-annotations'
   const ways: readonly (readonly [string, string, Partial<CniAttachment>])[] = [
     ['capability', `${base}.201`, { capabilities: { ips: [`${base}.201/22`] } }],

@@ -6,7 +6,7 @@ import type { DoctorFacts } from '../../../../src/cli/doctor/check.ts'
 import { checks, type DockerCheckFacts } from '../../../../src/features/docker/cli/checks.ts'
 import {
   type DoctorCase,
-  filterTableFacts,
+  factsWithIptablesRules,
   registerDoctorCheckTests,
   unreadableFact,
 } from '../../../cli/doctor/cases.ts'
@@ -68,13 +68,13 @@ const cases: readonly DoctorCase<DockerCheckFacts>[] = [
     'docker-filter',
     'fail',
     /-o starling0 -j DROP/,
-    filterTableFacts('-A DOCKER ! -i starling0 -o starling0 -j DROP'),
+    factsWithIptablesRules('-A DOCKER ! -i starling0 -o starling0 -j DROP'),
   ],
   [
     'docker-filter',
     'ok',
     /no packets/,
-    filterTableFacts('-A DOCKER ! -i docker0 -o docker0 -j DROP'),
+    factsWithIptablesRules('-A DOCKER ! -i docker0 -o docker0 -j DROP'),
   ],
   [
     'docker-nft',

@@ -19,11 +19,11 @@ import {
   fetchLeases,
   fetchOwnSubnets,
   fetchProblems,
+  findUnusedSlash24,
   isHealthy,
   shell,
   subnetOf,
   until,
-  unusedSlash24In,
   waitForConvergence,
   withLab,
 } from '../../../e2e/lab.ts'
@@ -121,7 +121,7 @@ test('containers of two hosts get addresses and reach each other, even after res
     const nat = await shell(h1, 'iptables -t nat -S POSTROUTING')
     assert.doesNotMatch(nat, /MASQUERADE/, 'others see the own addresses of containers')
 
-    const chosen = `${unusedSlash24In(subnets[0], here.address)}.77`
+    const chosen = `${findUnusedSlash24(subnets[0], here.address)}.77`
     const fixed = await d1.run('fixed', ...onPods, '--ip', chosen, ...sleeps)
     assert.equal(fixed.address, chosen)
     const twice = await d1.docker.attempt(['run', ...onPods, '--ip', chosen, ...sleeps])

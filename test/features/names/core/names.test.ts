@@ -5,14 +5,14 @@ import { describe, it } from 'node:test'
 import { toDnsNames } from '../../../../src/core/addresses/naming.ts'
 import type { ResourceReconcileResult } from '../../../../src/core/kernel/resources.ts'
 import {
-  legacyListTextOf,
   type NodeRecord,
+  readLegacyListField,
   recordLimits,
   recordOfEntry,
 } from '../../../../src/core/records/record.ts'
 import {
   dnsNameListDefinition,
-  nameIndexKeysIn,
+  extractNameIndexKeys,
 } from '../../../../src/features/names/core/name-list.ts'
 import { createFeatureCore } from '../../../../src/features/names/core/names.ts'
 import { dnsRedirectTable } from '../../../../src/features/names/core/table.ts'
@@ -73,7 +73,7 @@ const named = (list: string): Partial<NodeRecord> => ({
 })
 
 const listOf = (host: Parameters<typeof published>[0]) =>
-  legacyListTextOf(published(host), dnsNameListDefinition)
+  readLegacyListField(published(host), dnsNameListDefinition)
 
 /** Lets the host receive a record of b or c. */
 function publish(
@@ -405,5 +405,5 @@ it('knows each parent of a long name, and looks one up as a name without reading
     host.agent.view().names?.hasBelow({ name: parent, project: '' })
   const parents = ['shop', 'e.f.shop', 'd.e.f.shop', 'b.c.d.e.f.shop']
   assert.deepEqual([...parents, name, 'x.c.d.e.f.shop', 'f'].filter(hasBelow), parents)
-  assert.ok(!nameIndexKeysIn(`10.0.0.1 ${name}`).includes('shop'))
+  assert.ok(!extractNameIndexKeys(`10.0.0.1 ${name}`).includes('shop'))
 })

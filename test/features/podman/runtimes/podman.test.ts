@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { basename } from 'node:path'
 import { test } from 'node:test'
-import { unusedSlash24In } from '../../../e2e/lab.ts'
+import { findUnusedSlash24 } from '../../../e2e/lab.ts'
 import { startDockerd } from '../../../runtimes/dockerd.ts'
 import { guideCodeBlock } from '../../../runtimes/guide.ts'
 import { webImage } from '../../../runtimes/images.ts'
@@ -80,7 +80,7 @@ test('podman', (t) =>
         await containerIpv4Address(h1, exec),
         await containerIpv4Address(h1, 'docker exec web'),
       ]
-      const four = `${unusedSlash24In('172.16.0.0/22', taken.join())}.99`
+      const four = `${findUnusedSlash24('172.16.0.0/22', taken.join())}.99`
       const wishes = `--ip ${four} --ip6 fd00:10::99 --mac-address 02:00:00:00:00:99`
       await h1.sh(`${run} -d --name fixed ${wishes} -p 8079-8080:79-80 -p 53:53/udp ${webImage}`)
       assert.match(

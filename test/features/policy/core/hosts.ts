@@ -20,14 +20,14 @@ import {
   type NodeFixture,
   nodesInIdOrder,
 } from '../../../core/fixtures.ts'
-import { bridgeLinkSnapshotEvent } from '../links.ts'
+import { makeLinksReadEvent } from '../links.ts'
 
 export const [a, b, c] = nodesInIdOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
 export const policyHostOptions = { parts: [createFeatureCore], tables: [policyTable] }
 
 export function startHost(more: TestHostOptions = {}): [TestCluster, TestHost] {
   const cluster = new TestCluster()
-  const host = cluster.running(a, { ...policyHostOptions, ...more }).push(bridgeLinkSnapshotEvent())
+  const host = cluster.running(a, { ...policyHostOptions, ...more }).push(makeLinksReadEvent())
   cluster.pass(5_000)
   return [cluster, host]
 }
@@ -36,7 +36,7 @@ export function startHostPair(more: TestHostOptions = {}): [TestCluster, TestHos
   const [cluster, host] = startHost(more)
   const other = cluster
     .running(b, { ...policyHostOptions, ...more, seeded: true })
-    .push(bridgeLinkSnapshotEvent())
+    .push(makeLinksReadEvent())
   cluster.connectAll()
   cluster.pass(5_000)
   return [cluster, host, other]
@@ -96,7 +96,7 @@ export function isConnectionAllowed(host: TestHost, name: string, from: string):
   return !ingress.rules || rulesAllowing(ingress.rules, connection).length > 0
 }
 
-export const signedRecordWithMembers = (
+export const makeRecordWithProjectMembers = (
   node: NodeFixture,
   subnet: string,
   members: string,

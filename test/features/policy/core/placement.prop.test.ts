@@ -2,10 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Lease } from '../../../../src/core/addresses/lease.ts'
+import type { ContainerLeases, Lease } from '../../../../src/core/addresses/lease.ts'
 import {
   type ContainerIsolation,
-  type LeasesOfContainer,
   unrestrictedPolicy,
 } from '../../../../src/features/policy/core/isolation.ts'
 import { ContainerToBridgePortMatcher } from '../../../../src/features/policy/core/placement.ts'
@@ -69,7 +68,7 @@ const resultOf = (placement: ContainerToBridgePortMatcher) => ({
 test('the placement equals the one made afresh, whatever changes between two updates', () => {
   fc.assert(
     fc.property(fc.array(fc.array(change, { maxLength: 3 }), { size: 'medium' }), (rounds) => {
-      const containers = new Map<number, readonly [LeasesOfContainer, ContainerIsolation]>()
+      const containers = new Map<number, readonly [ContainerLeases, ContainerIsolation]>()
       const ports = new Map<number, ObservedBridgePort>()
       let hasSpread = false
       const create = () =>

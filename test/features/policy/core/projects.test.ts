@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { toDnsNames } from '../../../../src/core/addresses/naming.ts'
-import { legacyListTextOf, recordOfEntry } from '../../../../src/core/records/record.ts'
+import { readLegacyListField, recordOfEntry } from '../../../../src/core/records/record.ts'
 import { legacyProjectMembersField } from '../../../../src/features/policy/core/fields.ts'
 import { decideContainerStart } from '../../../../src/features/policy/core/start.ts'
 import { policyTable } from '../../../../src/features/policy/core/table.ts'
@@ -20,16 +20,16 @@ import {
   makeTombstone,
   poolOf,
 } from '../../../core/fixtures.ts'
-import { bridgeLinkSnapshotEvent } from '../links.ts'
+import { makeLinksReadEvent } from '../links.ts'
 import {
   a,
   b,
   c,
   installedPolicyOf,
   isConnectionAllowed,
+  makeRecordWithProjectMembers,
   policyHostOptions,
   runContainer,
-  signedRecordWithMembers,
   startHost,
   startHostPair,
   stopContainer,
@@ -46,7 +46,7 @@ test('another host admits a container from its lease to its release, also after 
     [isConnectionAllowed(other, 'db.shop', web), isConnectionAllowed(other, 'db.shop', namesake)],
     [true, false],
   )
-  other.restart().push(bridgeLinkSnapshotEvent())
+  other.restart().push(makeLinksReadEvent())
   cluster.connectAll()
   cluster.pass(5_000)
   assert.ok(isConnectionAllowed(other, 'db.shop', web))
@@ -59,8 +59,8 @@ test('a node lists only addresses that are routed to it, and none once it has go
   const [cluster, host] = startHost()
   runContainer([cluster, host], 'db.shop')
   const list = 'projects 172.20.0.2 172.21.0.2 junk\n@shop 0,10000,x 0 0\nlater\n\n@shop'
-  const entry = signedRecordWithMembers(b, '172.20.0.0/22', list)
-  host.receive(entry, signedRecordWithMembers(c, '172.21.0.0/22', 'projects'))
+  const entry = makeRecordWithProjectMembers(b, '172.20.0.0/22', list)
+  host.receive(entry, makeRecordWithProjectMembers(c, '172.21.0.0/22', 'projects'))
   cluster.pass(100)
   assert.deepEqual(
     [
@@ -76,7 +76,7 @@ test('a node lists only addresses that are routed to it, and none once it has go
 
 test('a full subnet fits into the record by project, and a flood is published within a second', () => {
   const [cluster, host] = startHost()
-  host.receive(signedRecordWithMembers(b, '172.20.0.0/22', 'workloads'))
+  host.receive(makeRecordWithProjectMembers(b, '172.20.0.0/22', 'workloads'))
   for (let at = 0; at < 1_000; at += 1) {
     const described = withContainerDnsNames({
       name: `a-long-name-for-container-${at}`,
@@ -87,7 +87,7 @@ test('a full subnet fits into the record by project, and a flood is published wi
   }
   cluster.pass(1_000)
   const lines =
-    legacyListTextOf(
+    readLegacyListField(
       recordOfEntry(host.of('publish').at(-1)?.entry),
       legacyProjectMembersField,
     )?.split('\n') ?? []
@@ -120,7 +120,7 @@ test('the rules of the last run stay until the agent has read the links, and a p
   const before = host.desired(policyTable).length
   cluster.pass(5_000)
   assert.equal(host.desired(policyTable).length, before)
-  host.push(bridgeLinkSnapshotEvent())
+  host.push(makeLinksReadEvent())
   cluster.pass(100)
   assert.ok(installedPolicyOf(host, 'db.shop'))
   host.command({ type: 'purge' })
@@ -131,7 +131,7 @@ test('the rules of the last run stay until the agent has read the links, and a p
 test('the rules of the last run stay until the agent has joined, even if a runtime describes a container anew', () => {
   const [cluster, , host] = startHostPair()
   const address = addressOf(runContainer([cluster, host], 'db.shop'))
-  host.restart().push(bridgeLinkSnapshotEvent())
+  host.restart().push(makeLinksReadEvent())
   const before = host.desired(policyTable).length
   const { attachment } = makeLeaseRequest('db.shop', {})
   host.command({
@@ -165,7 +165,7 @@ test('the rules of the last run stay while the leases are unreadable', () => {
   const [cluster, host] = startHost()
   runContainer([cluster, host], 'db.shop')
   host.stored = { ...host.stored, leases: 'the file is damaged' }
-  host.restart().push(bridgeLinkSnapshotEvent())
+  host.restart().push(makeLinksReadEvent())
   const before = host.desired(policyTable).length
   cluster.pass(60_000)
   assert.equal(host.desired(policyTable).length, before)
@@ -176,7 +176,7 @@ test('the agent has not converged until its first rules are written', () => {
   const host = cluster.running(a, policyHostOptions)
   cluster.pass(5_000)
   host.kernelIsSlow = true
-  host.push(bridgeLinkSnapshotEvent())
+  host.push(makeLinksReadEvent())
   cluster.pass(100)
   assert.equal(host.agent.view().convergence.converged, false)
   host.kernelIsSlow = false
@@ -193,7 +193,7 @@ test('a port without a lease, or with another hardware address, is a problem whi
       isVeth: name !== 'tap',
       siblings: [],
     }))
-    host.push(bridgeLinkSnapshotEvent({ ports }))
+    host.push(makeLinksReadEvent({ ports }))
     cluster.pass(afterMs)
     return host.problems('container-cut-off').map(({ code: _, ...facts }) => facts)
   }

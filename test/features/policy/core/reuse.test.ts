@@ -6,7 +6,7 @@ import type { LeaseRequest } from '../../../../src/core/addresses/lease.ts'
 import { parseReservedRange } from '../../../../src/core/addresses/reserve.ts'
 import type { TestHostOptions } from '../../../core/agent/harness.ts'
 import { addressOf } from '../../../core/fixtures.ts'
-import { bridgeLinkSnapshotEvent } from '../links.ts'
+import { makeLinksReadEvent } from '../links.ts'
 import { installedPolicyOf, runContainer, startHostPair, stopContainer } from './hosts.ts'
 
 /** `web.shop` has the address at first. */
@@ -17,7 +17,7 @@ function reusing(more: TestHostOptions = {}) {
   const start = (name: string, request: Partial<LeaseRequest> = {}) => {
     runContainer([cluster, host], name, { addresses: [addressOf(address)], ...request })
     host.push(
-      bridgeLinkSnapshotEvent({ ports: [{ name: 'port', mac: 'm', isVeth: true, siblings: [] }] }),
+      makeLinksReadEvent({ ports: [{ name: 'port', mac: 'm', isVeth: true, siblings: [] }] }),
     )
   }
   start('web.shop')
@@ -32,7 +32,7 @@ function reusing(more: TestHostOptions = {}) {
     restart(downMs = 0) {
       host.end()
       cluster.pass(downMs)
-      host.restart().push(bridgeLinkSnapshotEvent())
+      host.restart().push(makeLinksReadEvent())
       cluster.connectAll()
       cluster.pass(600)
     },

@@ -13,7 +13,7 @@ import type { Address } from '../../../../src/core/ip/address.ts'
 import { rulesAllowing } from '../../../../src/features/policy/core/isolation.ts'
 import { createFeatureCore } from '../../../../src/features/policy/core/projects.ts'
 import { seed as first } from '../../../seed.ts'
-import { bridgeLinkSnapshotEvent } from '../links.ts'
+import { makeLinksReadEvent } from '../links.ts'
 import { makeNomadWorkload } from './hosts.ts'
 
 const rolloutMs = 60_000
@@ -21,7 +21,7 @@ const rolloutMs = 60_000
 /** The simulator has no adapter that reads the bridge's ports. */
 const withLinks: FeaturePartFactory = (context, base) => {
   const part = createFeatureCore(context, base)
-  context.timer('links', () => part.handle(bridgeLinkSnapshotEvent())).dueIn(1)
+  context.timer('links', () => part.handle(makeLinksReadEvent())).dueIn(1)
   return part
 }
 

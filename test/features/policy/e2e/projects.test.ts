@@ -7,10 +7,10 @@ import { addNamespace } from '../../../../simulations/lab/iproute.ts'
 import {
   fetchOwnSubnets,
   fetchProblems,
+  findUnusedSlash24,
   shell,
   subnetOf,
   until,
-  unusedSlash24In,
   waitUntilReady,
   withLab,
 } from '../../../e2e/lab.ts'
@@ -263,7 +263,7 @@ test('projects', (t) =>
 
     await t.test('keep no packet waiting for an address that has no container yet', async () => {
       const taken = (await h1.ask('Leases')).leases.map(({ address }) => address)
-      const block = unusedSlash24In(await subnetOf(h1), taken.join())
+      const block = findUnusedSlash24(await subnetOf(h1), taken.join())
       const unused = [`${block}.128`, six.replace(/[^:]+$/, 'beef')]
       await Promise.all(
         [backup, free].map((from) => assertOpenPorts(from, { addresses: unused }, 'none')),

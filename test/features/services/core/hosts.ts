@@ -5,7 +5,7 @@ import type { Workload } from '../../../../src/core/addresses/workload.ts'
 import { flattenTableParts } from '../../../../src/core/kernel/tables/parts.ts'
 import type { Problem } from '../../../../src/core/note.ts'
 import { fnv1aWithFinalizer } from '../../../../src/core/text/fnv1a.ts'
-import { servicesPartFactory } from '../../../../src/features/services/core/services.ts'
+import { servicesFeatureFactory } from '../../../../src/features/services/core/services.ts'
 import { lanAddressTable, servicesTable } from '../../../../src/features/services/core/table.ts'
 import {
   formatAllocationResult,
@@ -15,7 +15,7 @@ import {
 import { TestCluster, type TestHost, type TestHostOptions } from '../../../core/agent/harness.ts'
 import { addressOf, nodesInIdOrder } from '../../../core/fixtures.ts'
 
-export const createFeatureCore = servicesPartFactory({
+export const createFeatureCore = servicesFeatureFactory({
   mac: '02:00:00:00:00:01',
   absent: [],
   isolates: false,
@@ -102,11 +102,14 @@ export function runWorkload(
   }
 }
 
-export const serviceAddressOn = (host: TestHost, name: string): string | undefined =>
+export const serviceAddressSeenBy = (host: TestHost, name: string): string | undefined =>
   host.agent.view().services?.addressesOf(name)[0]?.text
 
 /** Returns the DNAT targets for the address in the host's latest rules, or undefined if the rules do not contain it. */
-export function dnatTargetsOn(host: TestHost, address: string | undefined): string[] | undefined {
+export function dnatTargetsInRulesOf(
+  host: TestHost,
+  address: string | undefined,
+): string[] | undefined {
   const { contents = { sets: [], chains: [] } } = host.desired(servicesTable).at(-1) ?? {}
   const { sets, chains } = flattenTableParts(contents)
   const valueIn = (map: string) =>

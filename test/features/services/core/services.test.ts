@@ -14,14 +14,14 @@ import {
   prefixOf,
   testNode,
 } from '../../../core/fixtures.ts'
-import { storedListLines } from '../../../core/lists/stored-lines.ts'
+import { readStoredListLines } from '../../../core/lists/stored-lines.ts'
 import {
   collidingServiceNames,
   createFeatureCore,
-  dnatTargetsOn,
+  dnatTargetsInRulesOf,
   problemsOf,
   runContainer,
-  serviceAddressOn,
+  serviceAddressSeenBy,
   startCluster,
 } from './hosts.ts'
 
@@ -55,10 +55,10 @@ describe('the address of a service', () => {
       runContainer(cluster, b, 'api.shop'),
     ].map(({ address }) => address)
     cluster.pass(5_000)
-    const address = serviceAddressOn(a, 'api.shop')
+    const address = serviceAddressSeenBy(a, 'api.shop')
     assert.match(address ?? '', /^172\.31\.(19[2-9]|2\d\d)\./)
     for (const host of [a, b, c]) {
-      assert.deepEqual(dnatTargetsOn(host, address), containers.sort())
+      assert.deepEqual(dnatTargetsInRulesOf(host, address), containers.sort())
       assert.deepEqual(
         host.agent.view().own.exclusions.map(({ text }) => text),
         ['172.31.192.0/18'],
@@ -74,8 +74,8 @@ describe('the address of a service', () => {
     const [first = '', second = ''] = collidingServiceNames(2)
     const earlier = runContainer(cluster, a, first)
     const later = runContainer(cluster, c, second)
-    const address = serviceAddressOn(a, second)
-    assert.notEqual(address, serviceAddressOn(a, first))
+    const address = serviceAddressSeenBy(a, second)
+    assert.notEqual(address, serviceAddressSeenBy(a, first))
     earlier.stop()
     a.push({ type: 'service-forgotten', name: first })
     later.stop()
@@ -84,9 +84,9 @@ describe('the address of a service', () => {
     cluster.pass(5_000)
     c.command({ type: 'leave' })
     cluster.pass(5_000)
-    assert.equal(serviceAddressOn(b, first), undefined)
+    assert.equal(serviceAddressSeenBy(b, first), undefined)
     const moved = runContainer(cluster, b, second)
-    assert.deepEqual(dnatTargetsOn(a, address), [moved.address])
+    assert.deepEqual(dnatTargetsInRulesOf(a, address), [moved.address])
   })
 
   it('stays for a day after the last container, and then leaves nothing', () => {
@@ -95,7 +95,7 @@ describe('the address of a service', () => {
     passHours(cluster, 12)
     a.restart()
     passHours(cluster, 11.75)
-    assert.deepEqual(dnatTargetsOn(a, serviceAddressOn(a, 'api.shop') ?? 'none'), [])
+    assert.deepEqual(dnatTargetsInRulesOf(a, serviceAddressSeenBy(a, 'api.shop') ?? 'none'), [])
     passHours(cluster, 0.5)
     assert.equal(a.desired(servicesTable).at(-1), undefined)
     assert.deepEqual([a.routes, a.agent.view().own.exclusions, problemsOf(a)], [[], [], []])
@@ -112,8 +112,8 @@ describe('the address of a service', () => {
       [a, b].map(({ agent }) => agent.view().services?.size),
       [100, 100],
     )
-    assert.equal(serviceAddressOn(b, 'preview49.shop'), undefined)
-    assert.ok(serviceAddressOn(b, 'preview50.shop'))
+    assert.equal(serviceAddressSeenBy(b, 'preview49.shop'), undefined)
+    assert.ok(serviceAddressSeenBy(b, 'preview50.shop'))
   })
 
   it('is remembered for more if their containers have stopped together, while they may be replaced', () => {
@@ -135,7 +135,7 @@ describe('the address of a service', () => {
     runContainer(cluster, b, 'api.shop')
     runContainer(cluster, a, 'api.shop').stop()
     cluster.pass(2_000)
-    const listed = () => storedListLines(a, a, 'services').join()
+    const listed = () => readStoredListLines(a, a, 'services').join()
     assert.match(listed(), /^api\/shop @/)
     passHours(cluster, 0.25)
     assert.equal(listed(), '')
@@ -151,13 +151,15 @@ describe('the address of a service', () => {
       const first = runContainer(cluster, b, older)
       cluster.pass(10_000)
       const second = runContainer(cluster, a, younger)
-      const address = serviceAddressOn(b, older)
-      assert.equal(serviceAddressOn(a, younger), address)
+      const address = serviceAddressSeenBy(b, older)
+      assert.equal(serviceAddressSeenBy(a, younger), address)
       cluster.connectAll()
       cluster.pass(20_000)
       for (const host of [a, b]) {
-        assert.deepEqual(dnatTargetsOn(host, address), [first.address])
-        assert.deepEqual(dnatTargetsOn(host, serviceAddressOn(host, younger)), [second.address])
+        assert.deepEqual(dnatTargetsInRulesOf(host, address), [first.address])
+        assert.deepEqual(dnatTargetsInRulesOf(host, serviceAddressSeenBy(host, younger)), [
+          second.address,
+        ])
       }
     }
   })
@@ -166,16 +168,16 @@ describe('the address of a service', () => {
     const [cluster, a] = startCluster(1)
     receive(cluster, a, 'db/old =172.24.0.10,99999999999 #db +172.20.0.5')
     const own = runContainer(cluster, a, 'db.new', { address: '172.24.0.10' })
-    assert.deepEqual(dnatTargetsOn(a, '172.24.0.10'), ['172.20.0.5'])
+    assert.deepEqual(dnatTargetsInRulesOf(a, '172.24.0.10'), ['172.20.0.5'])
     assert.match(JSON.stringify(problemsOf(a)), /"container":"new-db-1".*the service db.old has it/)
     receive(cluster, a, 'db/old =172.24.0.10,99999999999 ~1')
-    assert.deepEqual(dnatTargetsOn(a, '172.24.0.10'), [own.address])
+    assert.deepEqual(dnatTargetsInRulesOf(a, '172.24.0.10'), [own.address])
   })
 
   it('stays with its owner through an update, and goes to a refused rival only ten minutes after the last container', () => {
     const [cluster, a, b] = startCluster(2, slow)
     const pinned = { address: '172.24.0.10' }
-    const targets = () => [a, b].map((host) => dnatTargetsOn(host, pinned.address))
+    const targets = () => [a, b].map((host) => dnatTargetsInRulesOf(host, pinned.address))
     const old = runContainer(cluster, a, 'db.shop', pinned)
     const rival = runContainer(cluster, b, 'db.blog', pinned)
     old.stop()
@@ -199,10 +201,10 @@ describe('the address of a service', () => {
     const [cluster, a, b] = startCluster(2)
     runContainer(cluster, a, 'db.old', { address: '172.24.0.10' }).stop()
     const renamed = runContainer(cluster, b, 'db.new', { address: '172.24.0.10' })
-    assert.deepEqual(dnatTargetsOn(a, '172.24.0.10'), [renamed.address])
+    assert.deepEqual(dnatTargetsInRulesOf(a, '172.24.0.10'), [renamed.address])
     renamed.stop()
     const moved = runContainer(cluster, a, 'db.new', { address: '172.24.0.10' })
-    assert.deepEqual(dnatTargetsOn(a, '172.24.0.10'), [moved.address])
+    assert.deepEqual(dnatTargetsInRulesOf(a, '172.24.0.10'), [moved.address])
   })
 
   it('follows a changed label once the containers with the old one have gone', () => {
@@ -211,7 +213,7 @@ describe('the address of a service', () => {
     const old = runContainer(cluster, a, 'db.shop', { address: '172.24.0.10' })
     runContainer(cluster, b, 'db.shop', { address: '172.24.0.11' })
     cluster.pass(1_000)
-    assert.equal(dnatTargetsOn(b, '172.24.0.10')?.length, 3)
+    assert.equal(dnatTargetsInRulesOf(b, '172.24.0.10')?.length, 3)
     assert.match(
       JSON.stringify(problemsOf(b)),
       /an older container of that service asks for 172.24.0.10/,
@@ -219,7 +221,11 @@ describe('the address of a service', () => {
     old.stop()
     cluster.pass(1_000)
     assert.deepEqual(
-      [dnatTargetsOn(a, '172.24.0.10'), dnatTargetsOn(a, '172.24.0.11')?.length, problemsOf(b)],
+      [
+        dnatTargetsInRulesOf(a, '172.24.0.10'),
+        dnatTargetsInRulesOf(a, '172.24.0.11')?.length,
+        problemsOf(b),
+      ],
       [undefined, 2, []],
     )
   })
@@ -227,11 +233,11 @@ describe('the address of a service', () => {
   it('moves out of a subnet that a host has taken, whose containers are then not refused', () => {
     const [cluster, a] = startCluster(1)
     const own = runContainer(cluster, a, 'api.shop')
-    const before = addressOf(serviceAddressOn(a, 'api.shop') ?? '')
+    const before = addressOf(serviceAddressSeenBy(a, 'api.shop') ?? '')
     const subnet = `172.31.${Number((before.value >> 8n) & 0xfcn)}.0/22`
     receive(cluster, a, '', { claims: [makeClaim(subnet)] })
-    assert.equal(dnatTargetsOn(a, before.text), undefined)
-    assert.deepEqual(dnatTargetsOn(a, serviceAddressOn(a, 'api.shop')), [own.address])
+    assert.equal(dnatTargetsInRulesOf(a, before.text), undefined)
+    assert.deepEqual(dnatTargetsInRulesOf(a, serviceAddressSeenBy(a, 'api.shop')), [own.address])
     assert.ok(!a.routes.includes('172.31.192.0/18'))
   })
 
@@ -239,17 +245,17 @@ describe('the address of a service', () => {
     const [cluster, a] = startCluster(1)
     receive(cluster, a, '', { exclusions: [prefixOf('172.31.0.0/16')] })
     runContainer(cluster, a, 'api.shop')
-    assert.match(serviceAddressOn(a, 'api.shop') ?? '', /^172\.30\.(19[2-9]|2\d\d)\./)
+    assert.match(serviceAddressSeenBy(a, 'api.shop') ?? '', /^172\.30\.(19[2-9]|2\d\d)\./)
   })
 
   it('stays when the pool is widened', () => {
     const [cluster, a] = startCluster(1, { pools: [poolOf('10.48.0.0/13', 22)] })
     const own = runContainer(cluster, a, 'api.shop')
-    const address = serviceAddressOn(a, 'api.shop')
+    const address = serviceAddressSeenBy(a, 'api.shop')
     a.restart({ pools: [poolOf('10.48.0.0/12', 22)] })
     cluster.pass(5_000)
     assert.deepEqual(
-      [serviceAddressOn(a, 'api.shop'), dnatTargetsOn(a, address)],
+      [serviceAddressSeenBy(a, 'api.shop'), dnatTargetsInRulesOf(a, address)],
       [address, [own.address]],
     )
   })
@@ -265,7 +271,7 @@ describe('the containers of a service', () => {
   it('get connections only while their runtime and their port say that they are ready', () => {
     const [cluster, a, b] = startCluster(2)
     const own = runContainer(cluster, a, 'api.shop', { check: '8080' })
-    const targets = () => dnatTargetsOn(b, serviceAddressOn(b, 'api.shop'))
+    const targets = () => dnatTargetsInRulesOf(b, serviceAddressSeenBy(b, 'api.shop'))
     assert.deepEqual(targets(), [])
     assert.match(
       JSON.stringify(problemsOf(b)),
@@ -297,13 +303,13 @@ describe('the containers of a service', () => {
     const [cluster, a, b] = startCluster(2)
     const [first] = Array.from({ length: 12 }, () => runContainer(cluster, a, 'api.shop'))
     first?.change({ state: 'stopping' })
-    assert.equal(dnatTargetsOn(b, serviceAddressOn(b, 'api.shop'))?.length, 11)
+    assert.equal(dnatTargetsInRulesOf(b, serviceAddressSeenBy(b, 'api.shop'))?.length, 11)
   })
 
   it('count while only their agent is down, and keep their connections for a while after their host', () => {
     const [cluster, a, b] = startCluster(2)
     const own = runContainer(cluster, b, 'api.shop')
-    const address = addressOf(serviceAddressOn(a, 'api.shop') ?? '')
+    const address = addressOf(serviceAddressSeenBy(a, 'api.shop') ?? '')
     const isStale = (more: object) =>
       a
         .featureEffects('remove-stale-flows')
@@ -319,7 +325,7 @@ describe('the containers of a service', () => {
     b.end()
     cluster.pass(10_000)
     assert.deepEqual(
-      [dnatTargetsOn(a, address.text), stale()],
+      [dnatTargetsInRulesOf(a, address.text), stale()],
       [[own.address], [false, false, false]],
     )
     b.restart()
@@ -327,7 +333,7 @@ describe('the containers of a service', () => {
     cluster.pass(5_000)
     cluster.cut(a, b)
     cluster.pass(10_000)
-    assert.deepEqual([dnatTargetsOn(a, address.text), stale()], [[], [false, true, true]])
+    assert.deepEqual([dnatTargetsInRulesOf(a, address.text), stale()], [[], [false, true, true]])
     cluster.pass(15_000)
     assert.deepEqual(stale(), [true, true, true])
   })
@@ -340,7 +346,7 @@ describe('the containers of a service', () => {
       a,
       `api/shop @172.24.0.10,1 #x +172.20.0.5 +172.20.0.5 #y +${own.address} +10.0.0.1 +172.21.0.5 ?later`,
     )
-    assert.deepEqual(dnatTargetsOn(a, '172.24.0.10'), ['172.20.0.5'])
+    assert.deepEqual(dnatTargetsInRulesOf(a, '172.24.0.10'), ['172.20.0.5'])
   })
 
   it("cannot take a container's address, or one outside the pool, for their service", () => {
@@ -352,7 +358,7 @@ describe('the containers of a service', () => {
       `x =${own.address},1 #x +172.20.0.5\ny =8.8.8.8,1 #y +172.20.0.5\n"; drop =172.24.0.1,1 #z +172.20.0.5`,
     )
     assert.deepEqual(
-      [own.address, '8.8.8.8', '172.24.0.1'].map((each) => dnatTargetsOn(a, each)),
+      [own.address, '8.8.8.8', '172.24.0.1'].map((each) => dnatTargetsInRulesOf(a, each)),
       [undefined, undefined, undefined],
     )
   })
@@ -386,7 +392,7 @@ describe('an agent', () => {
     const [cluster, a, b] = startCluster(2)
     const all = Array.from({ length: 1_021 }, () => runContainer(cluster, a, 'api.shop').address)
     cluster.pass(1_000)
-    assert.deepEqual(dnatTargetsOn(b, serviceAddressOn(b, 'api.shop')), all.sort())
+    assert.deepEqual(dnatTargetsInRulesOf(b, serviceAddressSeenBy(b, 'api.shop')), all.sort())
   })
 
   it('among 1,000 idle nodes, publishes each stop of a rolling update at once', () => {
@@ -416,7 +422,7 @@ describe('an agent', () => {
     const db = runContainer(cluster, a, 'db.shop')
     cluster.pass(5_000)
     const targets = (host: TestHost, name: string) =>
-      dnatTargetsOn(host, serviceAddressOn(host, name)) ?? []
+      dnatTargetsInRulesOf(host, serviceAddressSeenBy(host, name)) ?? []
     assert.deepEqual(targets(b, 'db.shop'), [db.address])
     const { length } = targets(b, 'api.shop')
     assert.ok(length > 400 && length < 500, `${length}`)
@@ -439,7 +445,7 @@ describe('an agent', () => {
     assert.equal(a.featureEffects('load-services').length, 1)
     a.push({ type: 'services-loaded', createFeatureCore })
     cluster.pass(1_000)
-    assert.deepEqual(dnatTargetsOn(a, serviceAddressOn(a, 'api.shop')), [own.address])
+    assert.deepEqual(dnatTargetsInRulesOf(a, serviceAddressSeenBy(a, 'api.shop')), [own.address])
     const written = a.desired(servicesTable).length
     const listed = recordOfEntry(a.stored.own.entry)?.lists?.[0]?.root ?? assert.fail()
     a.restart()
@@ -448,6 +454,6 @@ describe('an agent', () => {
     assert.deepEqual(a.routes, ['172.31.192.0/18'])
     const { record } = a.agent.view().nodes.find(({ self }) => self) ?? {}
     assert.equal(record?.lists?.[0]?.root, listed)
-    assert.match(storedListLines(a, a, 'services').join(), /^api\/shop /)
+    assert.match(readStoredListLines(a, a, 'services').join(), /^api\/shop /)
   })
 })

@@ -20,10 +20,10 @@ import type {
 } from './election.ts'
 import type { LanAddressRequestIndex, PublishedLanAddressRequest } from './requests.ts'
 import {
-  allocateLanAddressPorts,
+  allocateLanPorts,
   compareElectionCandidates,
-  type LanAddressPortAllocation,
   type LanAddressRequester,
+  type LanPortAllocation,
   seniorityOfLanRequest,
 } from './sharing.ts'
 
@@ -134,7 +134,7 @@ export const lanAddressRefusedProblem = (
 function ownRequests(
   { address, containers, published, place, mac, outcome }: LanAddressPlanInput,
   { context, requests: all }: PlanDeps,
-): Pick<LanAddressPlan, 'requests'> & { sharing: LanAddressPortAllocation } {
+): Pick<LanAddressPlan, 'requests'> & { sharing: LanPortAllocation } {
   const { self } = context.config
   const requests = new Map<string, LanAddressRequest>()
   // Treat this node's published requests as not running, because they may be out of date. The loop below adds a current
@@ -161,7 +161,7 @@ function ownRequests(
     requests.set(service, request)
     applicants.push({ ...request, service, isRunning: true })
   }
-  return { requests, sharing: allocateLanAddressPorts(applicants) }
+  return { requests, sharing: allocateLanPorts(applicants) }
 }
 
 function contendersIn(
@@ -183,7 +183,7 @@ function contendersIn(
 function turnOf(
   { self, served }: { self: NodeId; served: readonly string[] },
   contenders: readonly Contender[],
-  sharing: LanAddressPortAllocation,
+  sharing: LanPortAllocation,
 ): Pick<LanAddressCandidacy, 'rank' | 'hasSuccessor'> {
   const waiting = contenders.filter(({ isAlive, tenure }) => isAlive && !tenure)
   const compared = (other: Contender) =>

@@ -38,7 +38,7 @@ export const macSetName = (kind: MacAddressSetKind, { family, value }: Address):
  * Placeholders come from ranges that no neighbour uses. An IPv6 placeholder has the same multicast group and checksum
  * as the real address, because the rule corrects neither.
  */
-export function probePlaceholderAddressOf(
+export function placeholderAddressForProbe(
   { family, value }: Address,
   use: 'probe' | 'announce',
 ): Address {
@@ -93,7 +93,7 @@ function arpInput(probed: ProbedLanAddress): string[] {
 function arpOutput(probed: ProbedLanAddress): string[] {
   const { address, host } = probed
   const rewrite = (use: 'probe' | 'announce', sender: Address) =>
-    `${on('oif', probed)} arp daddr ip ${probePlaceholderAddressOf(address, use).text} arp saddr ip set ${sender.text} arp daddr ip set ${address.text}`
+    `${on('oif', probed)} arp daddr ip ${placeholderAddressForProbe(address, use).text} arp saddr ip set ${sender.text} arp daddr ip set ${address.text}`
   return [rewrite('probe', host), rewrite('announce', address)]
 }
 
@@ -114,7 +114,7 @@ function discoveryInput(probed: ProbedLanAddress): string[] {
 function discoveryOutput(probed: ProbedLanAddress): string[] {
   const { address } = probed
   const rewrite = (use: 'probe' | 'announce') =>
-    `icmpv6 type nd-neighbor-solicit ${on('oif', probed)} ${target} ${hexOf(probePlaceholderAddressOf(address, use))} ${target} set ${hexOf(address)}`
+    `icmpv6 type nd-neighbor-solicit ${on('oif', probed)} ${target} ${hexOf(placeholderAddressForProbe(address, use))} ${target} set ${hexOf(address)}`
   // Turns the solicitation into an advertisement with the Override flag. The reserved bits `ddff` keep the checksum
   // valid.
   const advertise = '@th,0,8 set 0x88 @th,32,32 set 0x2000ddff @th,192,8 set 0x02'

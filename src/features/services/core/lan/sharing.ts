@@ -14,7 +14,7 @@ export interface LanAddressRequester extends Pick<LanAddressRequest, 'since' | '
   readonly isRunning: boolean
 }
 
-export interface LanAddressPortAllocation {
+export interface LanPortAllocation {
   /** The services that may use the address, starting with its owner. */
   readonly admitted: readonly LanAddressRequester[]
   /** Maps each rejected service to an older service that uses one of its ports. */
@@ -26,9 +26,7 @@ export interface LanAddressPortAllocation {
  * restarting, so it keeps its ports. Only a brand-new service can take them, since that is probably the same service
  * renamed.
  */
-export function allocateLanAddressPorts(
-  requests: readonly LanAddressRequester[],
-): LanAddressPortAllocation {
+export function allocateLanPorts(requests: readonly LanAddressRequester[]): LanPortAllocation {
   const all = byAge(requests)
   const isAwaited = ({ since, ports }: LanAddressRequester, at: number): boolean => {
     const younger = all.slice(at + 1).filter(({ isRunning }) => isRunning)
@@ -66,7 +64,7 @@ export function seniorityOfLanRequest(
  * on only one of them decides in favour of that host. The result is negative if `a` wins.
  */
 export function compareElectionCandidates(
-  { admitted }: LanAddressPortAllocation,
+  { admitted }: LanPortAllocation,
   { a, b }: Record<'a' | 'b', readonly string[]>,
 ): number {
   const differing = admitted.find(({ service }) => a.includes(service) !== b.includes(service))
