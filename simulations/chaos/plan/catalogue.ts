@@ -11,10 +11,7 @@ export interface FaultDefinition {
   readonly lastsMs: readonly [Millis, Millis]
   readonly hits: FaultTargetScope
   readonly costs: AllowedPacketLoss
-  /**
-   * True if the affected hosts cannot have another fault in the same round, because this fault removes their agents or
-   * namespaces.
-   */
+  /** True if this fault removes its hosts' agents or namespaces. No later fault of the round is given those hosts. */
   readonly isAlone: boolean
   /** True if the fault destroys the test containers' network, so that they must be reattached. */
   readonly takesContainer: boolean

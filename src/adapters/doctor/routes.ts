@@ -117,6 +117,6 @@ async function rows(path: string): Promise<string[][]> {
   return lines.map((line) => line.trim().split(/\s+/))
 }
 
-/** The kernel prints IPv4 addresses in the host's byte order, which is little-endian on all platforms of Node. */
+/** The kernel prints IPv4 addresses in the host's byte order. All supported architectures are little-endian. */
 const littleEndian = (hex: string): bigint =>
   BigInt(`0x${(hex.match(/../g) ?? []).reverse().join('') || '0'}`)

@@ -22,8 +22,7 @@ export async function isPortTaken(port: number, wanted: readonly Address[]): Pro
 }
 
 /**
- * The kernel prints addresses as 32-bit words in the host's byte order, which is little-endian on all platforms of
- * Node.
+ * The kernel prints addresses as 32-bit words in the host's byte order. All supported architectures are little-endian.
  */
 function boundTo(hex: string, family: Family): Address {
   const words = hex.match(/.{8}/g) ?? []
