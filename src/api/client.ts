@@ -40,8 +40,8 @@ export class ApiError extends CodedError<FailureCode> {
 }
 
 /**
- * Connects to the agent's socket. `protos` holds the API definitions of the features whose calls and fields the caller
- * needs. Rejects with an ApiError whose message suggests a fix.
+ * Connects to the agent's socket. To use a feature's calls and fields, pass its API definition in `protos`. Rejects
+ * with an ApiError whose message suggests a fix.
  */
 export async function connectApi(
   socket: string,

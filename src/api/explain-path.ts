@@ -98,8 +98,11 @@ async function answerOf(
 }
 
 /**
- * Collects each host's trace steps for one direction. The hosts at both ends probe the destination container. If either
- * gets a reply, the other's result is dropped, since the container may simply lack a route to that host's address.
+ * Collects each host's trace steps for one direction.
+ *
+ * Both the source host and the destination host probe the destination container. If one probe is answered, only that
+ * probe is reported. The other may have failed merely because the container has no route to the probing host's
+ * address.
  */
 function hopsOf(hosts: readonly HostAnswer[], direction: 'there' | 'back') {
   const all = hosts.flatMap((host) => host[direction])

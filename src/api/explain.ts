@@ -33,8 +33,8 @@ export async function explainAddress(
   operator: AgentControl,
   address: Address,
   /**
-   * The means of querying peers and the kernel. Undefined if another agent forwarded this call, which is then answered
-   * without those queries.
+   * Used to query peers and the kernel. Undefined if the call was forwarded by another agent, in which case neither is
+   * queried.
    */
   asks: { readonly askLease: LeaseFetcher; readonly inspection: HostInspector } | undefined,
 ): Promise<ExplainResponse> {

@@ -54,8 +54,8 @@ export async function traceFlowOnThisHost(
 }
 
 /**
- * Returns the packet's source address as this host sees it. The sending host rewrites the source of a tunnelled packet
- * if either end is a host's own address rather than a container's.
+ * Returns the packet's source address as this host sees it, which may differ from `from`. The sending host rewrites
+ * the source of a tunnelled packet if the source or the destination is a host rather than a container.
  */
 function arrivingSource(view: AgentView, { from, to }: Ends): Address {
   const sender = findAddressOwner(view, from)
@@ -110,7 +110,8 @@ async function inspectDirection(
         !owner && view.ipam.subnets.some(({ prefix }) => containsAddress(prefix, from)),
     },
   }
-  // Evaluate once with placeholders, to find out which of the kernel queries below are needed.
+  // Run the trace once with placeholder answers, to see which steps it reaches. Then query the kernel only for those
+  // steps.
   const stepCodes = tracePacketOnHost({ ...known, ...placeholderFacts }).map(({ code }) => code)
   const isForwarded = stepCodes.includes('firewall')
   const [input, forwarding, firewall, neighbour, reply] = await Promise.all([

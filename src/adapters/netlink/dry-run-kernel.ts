@@ -34,7 +34,8 @@ const dumpPartBytes = 32_768
 const usualMetric = { 4: 0, 6: 1_024 } as const
 
 /**
- * Remembers the simulated writes and includes them in later reads. Otherwise the core would keep retrying those writes.
+ * A kernel that only simulates writes. Later reads include the simulated changes, because the agent would otherwise
+ * find them missing and keep retrying.
  */
 export class DryRunKernel implements Kernel {
   readonly #options: NetlinkOptions
@@ -68,7 +69,7 @@ export class DryRunKernel implements Kernel {
     this.#bridges = new BridgeConfigurator(this.#editor, ports, options.node)
   }
 
-  /** Changes by other programs are not watched. */
+  /** Does nothing, because a dry run does not watch for changes by other programs. */
   start: Kernel['start'] = async () => {}
 
   async dump(): Promise<KernelDump> {
@@ -131,7 +132,8 @@ export class DryRunKernel implements Kernel {
   configureTunnel: Kernel['configureTunnel'] = (wanted) => configureTunnel(this.#editor, wanted)
 
   /**
-   * Records commands for all peers, not just the differences, because reading the device would expose its private key.
+   * Records a command for every WireGuard peer, even one that is already configured. Finding the differences would
+   * mean reading the device, which would expose its private key.
    */
   async configureWireguard(wanted: WireguardState | undefined): Promise<ResourceReconcileResult> {
     const name = wireguardDeviceNameFor(this.#options.scope.protocol)

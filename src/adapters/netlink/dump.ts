@@ -5,8 +5,8 @@ import * as rt from './rtnetlink.ts'
 import { errorName, NetlinkError, type RequestSocket } from './socket.ts'
 
 /**
- * The maximum number of attempts at a dump that concurrent changes keep interrupting. The last result is used even if
- * it was interrupted, because change notifications will correct it.
+ * How many times to try a dump. The kernel marks a dump as interrupted if its objects change while they are being
+ * read. The last attempt is used even if it was interrupted, because change notifications will correct it.
  */
 const dumpTries = 3
 

@@ -30,7 +30,7 @@ export async function ensureForwardingEnabled(
     for (const setting of [whole, ...single]) {
       try {
         const reading = settings.read(setting)
-        // A per-interface sysctl is missing if the interface was removed or has no IPv6.
+        // Skip a per-interface sysctl that does not exist: the interface was removed or has no IPv6.
         const is = await (setting === whole ? reading : reading.catch(ignoreMissingFile))
         if (is !== '0') continue
         if (family === 6) await believe()
@@ -77,16 +77,16 @@ export async function disableIpv6Autoconfig(
       const changed = await ensureSysctl(settings, `net/${family}/conf/${bridge}/${name}`, '0')
       believed ||= changed && name === 'accept_ra'
     } catch {
-      // The kernel has no IPv6, or /proc/sys is read-only in a container. `starling doctor` reports any of these
-      // sysctls that stay enabled.
+      // Ignore the error: the kernel has no IPv6, or /proc/sys is read-only in a container. `starling doctor` reports
+      // the sysctl if it stays enabled.
     }
   }
   return believed
 }
 
 /**
- * This sysctl has no effect in the kernel. The agent sets it as a marker, so that later runs know that it enabled IPv6
- * forwarding.
+ * The agent sets this sysctl to 2 as a marker that means "the agent enabled IPv6 forwarding". Later runs read the
+ * marker. The sysctl has no effect in the kernel.
  */
 const mark = 'net/ipv6/conf/all/accept_ra'
 
@@ -101,7 +101,8 @@ export async function keepAcceptingRouterAdvertisements(
   await ensureSysctl(settings, mark, '2')
   for (const link of uplinks) {
     const path = `net/ipv6/conf/${link}/accept_ra`
-    // A link may disappear meanwhile. Any other error must prevent forwarding from being switched on.
+    // Ignore a missing sysctl, because the link may have just been removed. Let any other error propagate, so that the
+    // caller does not enable forwarding.
     const is = await settings.read(path).catch(ignoreMissingFile)
     if (is === '1') await settings.write(path, '2').catch(ignoreMissingFile)
   }

@@ -98,8 +98,8 @@ class Inspector {
       decodeRouteLookupReply,
     )
     if (answer) return { ok: true }
-    // Older kernels return EXDEV when the reverse path filter rejects a packet, but Linux 6.13 returns EINVAL for every
-    // failure. If the filter is strict, assume that it was the cause.
+    // Report a rejection by the reverse path filter as EXDEV, as older kernels do. Linux 6.13 returns EINVAL for every
+    // failure, so assume that the filter was the cause if it is in strict mode.
     if (error === 'EINVAL' && (await filtersStrictly(await this.#linkName(ifindex))))
       return { ok: false, error: 'EXDEV' }
     return error ? { ok: false, error } : undefined

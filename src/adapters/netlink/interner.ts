@@ -13,7 +13,7 @@ import { type DecodedRouteMessage, offsetsOfMultipathGateways } from './route-me
 import { encapsulationAttribute, routeType } from './rtnetlink.ts'
 import type { RouteScopeFilter } from './scope.ts'
 
-/** At this limit the cache is cleared. */
+/** The maximum size of an interning cache. A full cache is cleared. */
 const cachedMax = 65_536
 
 export class AddressInterner {

@@ -84,7 +84,8 @@ export class NetlinkKernel implements Kernel {
     this.#wireguardKey = wireguardKey
     this.#scope = scope
     let seeds: readonly Address[] = []
-    // Keep the last known addresses if resolution fails, so that a DNS outage cannot change the uplink.
+    // If the seeds (bootstrap peers) cannot be resolved, keep their last known addresses. The route to a seed can
+    // determine the uplink interface, and a DNS outage must not change that choice.
     const seedAddresses = async () => {
       const found = await uplink.seedAddresses()
       if (found.length > 0) seeds = found
@@ -183,8 +184,8 @@ export class NetlinkKernel implements Kernel {
   }
 
   /**
-   * Deletes stale neighbour entries in batches. New address leases can trigger deletions faster than individual
-   * requests complete, and route requests would queue behind that backlog.
+   * Deletes stale neighbour entries in batches. With one request per entry, a burst of new address leases could build
+   * up a backlog of deletions, which would delay route requests.
    */
   readonly #deleteStaleNeighbours = coalesceRuns(() => {
     const ifindex = this.#ports.bridge
@@ -196,8 +197,8 @@ export class NetlinkKernel implements Kernel {
   })
 
   async probeNeighbours(questions: readonly NeighbourQuery[]): Promise<NeighbourProbeResults> {
-    // Delete the kernel's neighbour entries first. They could still show a neighbour that has just disappeared as
-    // reachable.
+    // Delete the kernel's cached neighbour entries before probing. An entry can still say "reachable" shortly after
+    // its neighbour has disappeared.
     await this.forgetNeighbours(questions.map(({ address }) => address))
     return probeNeighbours(questions, this.#reader)
   }
@@ -264,9 +265,9 @@ export class NetlinkKernel implements Kernel {
   }
 
   /**
-   * Starts watching other programs' routes that blocked one of our writes. This is needed only outside the cluster's
-   * address pools, where changes are not normally reported. The routes are then read again, in case they were removed
-   * before the watch began.
+   * If another program's route blocked one of our writes, starts watching that route for changes. Routes inside the
+   * cluster's address pools are skipped, because their changes are always reported. Each newly watched route is read
+   * again, in case it was removed before the watch began.
    */
   #watchAliens({ results, failures }: RouteWriteOutcome): void {
     let isNew = false
@@ -332,7 +333,8 @@ export class KernelAccessQueue {
     try {
       return await work()
     } finally {
-      // Release after the promise callbacks have run, so that the caller sees its result before the next event.
+      // Start the next queued task only after pending promise callbacks have run, so that the caller sees its result
+      // before the next kernel event.
       setImmediate(() => this.#pass())
     }
   }

@@ -80,7 +80,8 @@ export const createLinkEditor = (
     if (edit.type === 'forget-broadcast') await socket.request(message)
     else
       await socket.perform(failure, message).catch((thrown) => {
-        // Only edits that create a link have a `name`, and their `type` is also the name of the kernel module.
+        // If creating a link fails with ENOTSUP, its kernel module is missing. Only edits that create a link have a
+        // `name`, and their `type` is the module's name.
         throw 'name' in edit && errorCodeOf(thrown) === 'ENOTSUP'
           ? new MissingModuleError(edit.type)
           : thrown

@@ -87,11 +87,14 @@ export function encodeLinkQuery(
 }
 
 export type NewLink =
-  /** Without an explicit MAC address, a bridge takes a port's address, which changes as containers come and go. */
+  /**
+   * Creates a bridge with a fixed MAC address. The bridge would otherwise adopt the address of one of its ports, which
+   * changes as containers come and go.
+   */
   | { readonly type: 'bridge'; readonly name: string; readonly mac: Uint8Array }
   /**
-   * The VXLAN device needs no neighbour entries, because each route specifies its own tunnel endpoints and each packet
-   * its inner addresses.
+   * Creates a VXLAN device on UDP port `port`. The device needs no neighbour entries: routes specify the tunnel
+   * endpoints, and packets carry their own inner addresses.
    */
   | { readonly type: 'vxlan'; readonly name: string; readonly port: number }
   | { readonly type: 'wireguard'; readonly name: string }

@@ -25,7 +25,8 @@ export class MessageWriter {
   }
 
   /**
-   * Discards all messages. The buffer is zeroed, or old data would reach the kernel as the padding of later messages.
+   * Discards all messages. Also zeroes the buffer, because old bytes would otherwise end up in the padding of later
+   * messages.
    */
   clear(): void {
     this.#bytes.fill(0, 0, this.#length)

@@ -1,7 +1,9 @@
 /**
  * The monitor process, which passes netlink notifications to the agent. This is the Node fallback for
- * native/starling-monitor.c, and speaks the same protocol. It runs as a child that is cheap to restart, because the
- * netlink library aborts the process on a receive overrun.
+ * native/starling-monitor.c, and speaks the same protocol.
+ *
+ * The netlink library aborts its process if the receive buffer overruns. The monitor therefore runs as a child
+ * process, which is cheap to restart.
  */
 
 import { writeSync } from 'node:fs'
@@ -19,8 +21,8 @@ import {
 
 const receiveBytes = 4 * 1024 * 1024
 /**
- * The buffer size for one notification. Only link notifications can be longer, and their beginning is all that is
- * needed.
+ * The buffer size for one notification. Only link notifications can exceed it. Truncating them is harmless, because
+ * the fields we need come first.
  */
 const messageBytes = 4_096
 /** Changes to routes that do not concern the agent are only counted. The count is reported after this delay. */
@@ -61,7 +63,8 @@ function followNftables(): void {
     const isAcknowledgement = data.readUInt16LE(4) === messageType.error
     send(isAcknowledgement ? headerOnlyMessage(messageType.done) : data)
   })
-  // A no-op request serves as a barrier: its acknowledgement arrives after all earlier notifications.
+  // Whenever the agent writes to stdin, send the kernel a no-op request. Its acknowledgement arrives after all earlier
+  // notifications, and so tells the agent that it has caught up.
   const request = new MessageWriter(16)
   request.begin(messageType.noop, messageFlag.ack)
   process.stdin.on('data', (order: Buffer) => {

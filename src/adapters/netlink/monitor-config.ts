@@ -25,7 +25,10 @@ export interface MonitorConfig {
   readonly watched: readonly string[]
 }
 
-/** Sizes of `order` and `struct prefix` in native/starling-monitor.c. */
+/**
+ * The sizes of the configuration's header and of each prefix. They must match `order` and `struct prefix` in
+ * native/starling-monitor.c.
+ */
 const headerBytes = 24
 const prefixBytes = 20
 

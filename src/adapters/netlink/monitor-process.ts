@@ -82,14 +82,15 @@ export class MonitorProcess {
   #listen(): void {
     const { stdin, stdout, stderr } = this.#process
     let tail = ''
-    // A write error means that the process is exiting. `close` follows, and the next monitor gets the full
-    // configuration.
+    // Ignore write errors, which mean that the monitor is exiting. The `close` handler deals with the exit, and the
+    // next monitor gets the full configuration.
     stdin?.on('error', () => undefined)
     stdout?.on('data', (bytes: Buffer) => this.#receive(bytes))
     stderr?.setEncoding('utf8').on('data', (text: string) => {
       tail = `${tail}${text}`.slice(-stderrMax)
     })
-    // `close` is always emitted, even after a failed spawn, but only `error` carries the reason.
+    // Save the error message for the `close` handler. `close` is emitted even after a failed spawn, but does not say
+    // what went wrong.
     this.#process.on('error', (error) => {
       tail = error.message
     })

@@ -13,7 +13,7 @@ import { headerBytes, messageFlag, messageType } from './rtnetlink.ts'
 const waitingMax = 16_384
 
 export interface KernelNotification {
-  /** The sequence number of our last write before this notification. */
+  /** The netlink sequence number of the last route write that the agent made before this notification. */
   readonly seq: number
   readonly bytes: Buffer
 }
@@ -21,7 +21,7 @@ export interface KernelNotification {
 export interface NotificationBatch {
   /** Some notifications before these were lost. */
   readonly lost: boolean
-  /** The sequence number of our latest write that the monitor has seen. */
+  /** The netlink sequence number of the agent's latest route write, as far as the monitor process has reported. */
   readonly seq: number
   /** The number of changes to routes that do not concern the agent. */
   readonly foreign: number
@@ -39,9 +39,12 @@ export class KernelNotificationQueue {
   #seq = 0
   #seqTaken = 0
 
-  /** Treats all our writes up to number `seq` as seen. Called when their notifications will never arrive. */
+  /**
+   * Marks the agent's own route writes up to sequence number `seq` as seen by the monitor. Called when the
+   * notifications for those writes will never arrive.
+   */
   skipOwn(seq: number): void {
-    // Sequence numbers wrap around.
+    // Advance only if `seq` is newer. `| 0` keeps the comparison correct when the 32-bit numbers wrap around.
     if (((seq - this.#seq) | 0) > 0) this.#seq = seq
   }
 
@@ -70,7 +73,7 @@ export class KernelNotificationQueue {
       case messageType.delNexthop:
       case messageType.newNetconf:
       case messageType.delNetconf:
-        // The contents of these messages do not matter, so keep one per type.
+        // The agent only needs to know that something of this type changed, so keep one message per type.
         return this.#keep(`type ${message.type}`, message)
       case messageType.noop:
         this.#foreign += message.seq
@@ -134,7 +137,8 @@ export class KernelNotificationQueue {
     if (facts === undefined) return
     const { ifindex, length, family, addressAt, removed } = facts
     const text = message.data.toString('hex', addressAt, addressAt + (family === 4 ? 4 : 16))
-    // Keep removals and additions separately, because removing an address may also have removed routes.
+    // Include `removed` in the key, so that adding the address back cannot hide its removal. The removal may also have
+    // deleted routes.
     this.#keep(`address ${ifindex} ${text}/${length} ${removed}`, message)
   }
 

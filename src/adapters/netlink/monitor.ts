@@ -19,8 +19,9 @@ export interface MonitorHandlers {
   /** Called when notifications are pending. It is not called again until `take` has been called. */
   readonly news: (take: () => NotificationBatch) => void
   /**
-   * Called once the monitor is running. It reports every change after our write with the sequence number `seq`. If
-   * earlier notifications may have been lost, `missed` gives the reason.
+   * Called once the monitor process is running. `seq` is the sequence number of one of the agent's route writes: the
+   * monitor reports every change made after that write. If earlier notifications may have been lost, `missed` gives
+   * the reason.
    */
   readonly ready: (seq: number, missed: string | undefined) => void
   readonly report: (report: ProblemReport) => void
@@ -42,7 +43,10 @@ const bytesPerNotification = 1_664
 
 /** A monitor that runs for this long resets the crash count. */
 const lastingMs = 10_000
-/** After more crashes in a row than this, a problem is reported until a monitor keeps running. */
+/**
+ * How many consecutive crashes from receive buffer overruns are tolerated. One more raises a problem report, which
+ * lasts until a monitor stays up.
+ */
 const crashesTolerated = 2
 const restartBackoff: Backoff = { minMs: 50, maxMs: 5_000 }
 const pauseMsMax = 100
@@ -82,8 +86,8 @@ export class KernelMonitor {
   }
 
   /**
-   * Sends the updated list of watched prefixes to the monitor. Resolves when the monitor has applied it or has exited.
-   * An exit loses nothing, because it triggers a full dump.
+   * Sends the updated list of watched prefixes to the monitor. Resolves when the monitor has applied the list or has
+   * exited. After an exit the agent rereads all routes, so no change is missed.
    */
   async watch(): Promise<void> {
     await this.#reader?.order()
@@ -91,8 +95,8 @@ export class KernelMonitor {
 
   /** Stops reading route changes, our own and others', until `resume`. Returns false if that is not possible. */
   async pause(): Promise<boolean> {
-    // Do not wait again if an earlier pause is still unacknowledged, since the monitor may be suspended. At worst its
-    // buffer overruns, which triggers a dump.
+    // Give up if the monitor is not ready, or has not acknowledged an earlier pause and so may be suspended. Writing
+    // without a pause is safe: at worst the monitor's buffer overruns, and the agent rereads all routes.
     if (this.#capacity === 0 || this.#isPausing) return false
     this.#isPausing = true
     this.#readsRoutes = false
@@ -105,8 +109,8 @@ export class KernelMonitor {
 
   resume(reason: string): void {
     this.#readsRoutes = true
-    // Nothing needs to be sent if the monitor has exited in the meantime, because its replacement starts with route
-    // notifications enabled.
+    // Send the new configuration only if the monitor is running (`#capacity` is 0 otherwise). A restarted monitor has
+    // route notifications enabled anyway.
     if (this.#capacity > 0) void this.#begin(reason)
   }
 
@@ -133,7 +137,7 @@ export class KernelMonitor {
     try {
       this.#reader = new MonitorProcess(this.#program, handlers)
     } catch (thrown) {
-      // `spawn` throws some errors synchronously and emits others later.
+      // Treat a synchronous `spawn` error as an exit of the monitor. Other spawn errors arrive later, as events.
       this.#readerEnded({ code: null, signal: null, stderr: errorMessageOf(thrown) })
     }
     return this.#begin(missed)
@@ -146,8 +150,8 @@ export class KernelMonitor {
   async #begin(missed: string | undefined): Promise<void> {
     const { seq } = this.#handlers.setup()
     const order = this.#reader?.order()
-    // This call was merged into a configuration update that another call already awaits. Leave `ready` to that call, so
-    // that several overruns cause only one dump.
+    // If an earlier call is waiting for the same configuration update, let that call invoke `ready`. Several buffer
+    // overruns in a row then make the agent reread the kernel's state only once.
     if (order === this.#beginning) return void (await order)
     this.#beginning = order
     const receiveBytes = await order
@@ -186,7 +190,7 @@ export class KernelMonitor {
       return
     }
     this.#crashes += 1
-    // In the Node monitor, the netlink library aborts on a receive overrun and for no other reason.
+    // SIGABRT means that the receive buffer overran. The Node monitor's netlink library aborts for no other reason.
     const isOverrun = end.signal === 'SIGABRT'
     const missed = isOverrun ? 'receive overrun' : `the monitor ended: ${causeOf(end)}`
     if (!isOverrun || this.#crashes > crashesTolerated) {
@@ -208,7 +212,10 @@ export class KernelMonitor {
   }
 }
 
-/** The first restart is immediate, because a single overrun should cost as little as possible. */
+/**
+ * The delay before restarting a crashed monitor. The first restart is immediate, to recover quickly from a one-off
+ * receive buffer overrun.
+ */
 const restartDelayMs = (deaths: number): number =>
   deaths === 1 ? 0 : backoffMs(restartBackoff, deaths - 1)
 

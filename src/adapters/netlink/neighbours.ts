@@ -188,7 +188,10 @@ function sendProbe({ socket, address }: Solicitation): Promise<void> {
   })
 }
 
-/** A neighbour's state. `asking`: resolution is in progress. `idle`: resolution starts with the next packet. */
+/**
+ * The state of a neighbour's ARP/NDP resolution. `asking` means that it is in progress, and `idle` that it will start
+ * with the next packet.
+ */
 type Verdict = 'answers' | 'silent' | 'asking' | 'idle'
 
 const askingStates = neighbourState.incomplete | neighbourState.delay | neighbourState.probe

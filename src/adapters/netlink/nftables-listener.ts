@@ -32,7 +32,7 @@ const familyNames: ReadonlyMap<number, string> = new Map([
 const receiveBytesDefault = 32 * 1024 * 1024
 const restartBackoff: Backoff = { minMs: 50, maxMs: 60_000 }
 /**
- * A monitor process that does not respond within this time is replaced. Its first response may take longer, because
+ * How long the monitor process may take to respond before it is restarted. The first response gets more time, because
  * Node starts slowly on a busy host.
  */
 const timeoutsMs = { running: 1_000, starting: 5_000 } as const
@@ -48,8 +48,8 @@ export class NftablesListener implements NftListener {
   /** The generation number of the last transaction that was reported. */
   #generation: number | 'none yet' | 'unknown' = 'none yet'
   /**
-   * Set while missed transactions are being counted after a loss of notifications. Each loss creates a new object, so
-   * that a second loss during the count is noticed.
+   * Set from the moment notifications are lost until the missed transactions have been counted. Each loss stores a new
+   * object, so `catchUp` can compare identities to detect a second loss while it was counting.
    */
   #loss: object | undefined = {}
   #hasAnswered = false
@@ -102,7 +102,7 @@ export class NftablesListener implements NftListener {
     try {
       this.#monitor = new MonitorProcess(this.#program, handlers, 'nftables')
     } catch {
-      // `spawn` throws some errors synchronously and emits others later.
+      // Treat a synchronous `spawn` error as an exit of the monitor. Other spawn errors arrive later, as events.
       return this.#ended()
     }
     this.#lose()
@@ -111,8 +111,8 @@ export class NftablesListener implements NftListener {
   /** Waits until the monitor has delivered all pending notifications. Returns false if it has exited. */
   async #drain(monitor: MonitorProcess): Promise<boolean> {
     let isWaiting = true
-    // On a timeout, kill the monitor only after one more round of I/O. If this process was stalled, the response may be
-    // waiting unread.
+    // On a timeout, let the event loop poll for I/O once more before killing the monitor. If the agent itself was
+    // stalled, the monitor's response may be waiting unread.
     const timer = setTimeout(
       () => setImmediate(() => isWaiting && void monitor.kill()),
       timeoutsMs[this.#hasAnswered ? 'running' : 'starting'],
@@ -161,8 +161,9 @@ export class NftablesListener implements NftListener {
   /** Reports all unreported transactions up to `generation` as missed. */
   #advance(generation: number): void {
     const last = this.#generation
-    // The generation wraps around. `count` can be zero or negative, because the kernel increments the generation before
-    // it sends the notifications.
+    // Count the missed transactions. `| 0` handles wraparound. The count can be zero or negative: the kernel
+    // increments its generation number before it notifies, so we may have queried this number, or a later one,
+    // already.
     const count = typeof last === 'number' ? (generation - last) | 0 : Number.POSITIVE_INFINITY
     if (count <= 0) return
     this.#generation = generation

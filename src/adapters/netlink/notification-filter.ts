@@ -7,8 +7,8 @@ import { headerBytes, messageType } from './rtnetlink.ts'
 import { RouteScopeFilter } from './scope.ts'
 
 /**
- * Notifications of the agent's own route writes are held back, and summarized in one short message. The summary is sent
- * after this many writes at the latest.
+ * The maximum number of the agent's own route writes that one summary message covers. The monitor sends these short
+ * summaries instead of a notification for each write.
  */
 const ownHeldMax = 64
 

@@ -13,7 +13,7 @@ import type { RouteScopeFilter } from './scope.ts'
 
 interface Notified {
   readonly change: KernelChange
-  /** The sequence number of our last write before this change. */
+  /** The netlink sequence number of the last route write that the agent made before this change. */
   readonly seq: number
 }
 
@@ -45,8 +45,8 @@ function changeOf(
 ): KernelChange | undefined {
   const facts = decodeRouteMessage(message)
   if (facts) {
-    // Filter again here. The monitor process passes on routes from all routing tables, because it does not know which
-    // tables the policy rules use.
+    // Reduce an irrelevant route change to a count. The monitor process filters too, but it passes on routes from all
+    // routing tables, because it does not know which tables the policy rules use.
     if (!filter.admits(facts)) return { type: 'foreign-routes-changed', count: 1 }
     const route = interner.route(facts, filter)
     return { type: facts.removed ? 'route-removed' : 'route-added', route }
@@ -67,7 +67,7 @@ function changeOf(
   return { type, address: interner.hostAddress(address, protocol) }
 }
 
-/** Notifications whose content does not matter. */
+/** Notifications that need no decoding: the message type alone determines the change to report. */
 const bareChanges: ReadonlyMap<number, KernelChange> = new Map([
   [messageType.newRule, { type: 'rules-changed' }],
   [messageType.delRule, { type: 'rules-changed' }],

@@ -1,6 +1,6 @@
 /**
- * Remembers our own route writes until the monitor process has seen them. This identifies notifications that one of our
- * later writes has made obsolete.
+ * Remembers the agent's own route writes until the monitor process, which relays kernel notifications, has caught up
+ * with them. The log is used to discard a late notification about a route that the agent has since rewritten.
  */
 
 import { routeKeyString } from '../../core/kernel/kernel-routes.ts'
@@ -56,9 +56,11 @@ export class OwnRouteWriteLog {
   }
 
   /**
-   * True if a notification about `route` is obsolete, because we wrote the same route key after our write number `seq`.
-   * If we added the route, any earlier notification is obsolete. If we removed it, only notifications about our own
-   * routes are.
+   * True if a later write by the agent has made a notification about `route` obsolete. `seq` is the sequence number of
+   * the agent's last write before the notification.
+   *
+   * Only writes with the same route key count. An addition makes any notification obsolete. A removal does so only if
+   * `route` is one of the agent's own.
    */
   supersedes(route: KernelRoute, seq: number): boolean {
     for (const entry of this.#entries) {

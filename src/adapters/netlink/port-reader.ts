@@ -11,7 +11,10 @@ import type { RequestSocket } from './socket.ts'
 
 /** How long MAC addresses are cached. They seldom change, and reading a hundred takes 10 ms. */
 const rereadMs = 60_000
-/** Up to this many links, a full dump takes only about a millisecond and is always used. */
+/**
+ * If the host has at most this many links, dump them all instead of using the cache. Such a dump takes only about a
+ * millisecond.
+ */
 const dumpedMax = 64
 
 export interface BridgePortSnapshot {
@@ -73,8 +76,8 @@ export class BridgePortReader {
     const links = this.#deps.knownLinks() ?? []
     const others = links.filter((link) => !this.#isSettled(link, question))
     if (links.length <= dumpedMax || 2 * others.length > links.length) return undefined
-    // Query these links again, because the kernel sends no notification when the other end of a veth moves into a
-    // container.
+    // Reread every link that is not known to belong to a container with an address lease. Its cached details may be
+    // stale, because the kernel sends no notification when a veth's other end moves into a container.
     const fresh = await this.#ask(others, ({ ifindex }) => ({ ifindex }))
     const unsettled = new Set(others)
     return links

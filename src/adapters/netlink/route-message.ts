@@ -27,7 +27,10 @@ export interface DecodedRouteMessage {
   readonly oif: number
   /** The route's MTU, or 0 if it has none. */
   readonly mtu: number
-  /** The route has one next hop of its own family and no special properties. */
+  /**
+   * True unless the route uses multipath, a nexthop object, tunnel encapsulation, or a gateway of another address
+   * family.
+   */
   readonly plain: boolean
   /** The RTNH_F_* flags, which show for example that the next hop's link is down. */
   readonly flags: number
@@ -152,8 +155,8 @@ export interface RouterAdvertisedRoute {
 }
 
 /**
- * Decodes a route if it came from a router advertisement. Such routes are recognized by their expiry time, which other
- * IPv6 routes have only if it was set by hand.
+ * Decodes a route if it came from a router advertisement. Any IPv6 route with an expiry time is assumed to have come
+ * from one, because other routes expire only if configured to by hand.
  */
 export function decodeRouterAdvertisedRoute(
   message: NetlinkMessage,
@@ -306,8 +309,8 @@ export interface RouteQuery {
   /** What to return: `entry` for the matching table entry, or `route` for the resolved route to this destination. */
   readonly answer: 'route' | 'entry'
   /**
-   * Looks the route up as for a packet that arrives from this address on this interface, including the kernel's input
-   * checks.
+   * If set, the lookup simulates a packet that arrives from the address `from` on the interface `ifindex`. The
+   * kernel's checks for incoming packets then apply.
    */
   readonly input?: { readonly from: Address; readonly ifindex: number }
 }

@@ -13,7 +13,9 @@ const bufferBytesPerChange = 1_664
 const chunkSizeMax = 256
 const messageBytesMax = 204
 
-/** The results of one `apply`. Change `i` had the sequence number `firstSeq + i`. */
+/**
+ * The results of one `write` call. The change at index `i` was sent with the netlink sequence number `firstSeq + i`.
+ */
 export interface RouteWriteOutcome {
   readonly firstSeq: number
   readonly results: readonly RouteResult[]
@@ -70,7 +72,8 @@ export class NetlinkRouteWriter {
         },
       })
     } catch (thrown) {
-      // It is unknown how far the kernel got, so every change without an answer counts as failed.
+      // We cannot tell which changes the kernel applied, so mark the whole chunk as failed. Keep any specific error
+      // that a change already has.
       const code = thrown instanceof NetlinkError ? thrown.code : 'EIO'
       for (let index = from; index < end; index += 1) {
         if (!failures.has(index)) failures.set(index, code)
@@ -107,7 +110,8 @@ function resultOf(change: RouteChange, error: string | undefined): RouteResult {
 }
 
 function outcomeOf(change: RouteChange, error: string): RouteResult['outcome'] {
-  // Only EPERM means that the agent lacks permission to change routes. EACCES means that IPv6 is disabled on the link.
+  // Report EPERM as `forbidden`, but not EACCES. Here EACCES means that IPv6 is disabled on the link, not that the
+  // agent lacks permission.
   if (error === 'EPERM') return 'forbidden'
   if (change.type === 'remove') return error === 'ESRCH' ? 'absent' : 'failed'
   if (error === 'EEXIST') return 'exists'

@@ -35,7 +35,10 @@ export const messageFlag = {
   request: 0x1,
   ack: 0x4,
   dumpInterrupted: 0x10,
-  /** Used in requests and in notifications of new objects. */
+  /**
+   * NLM_F_REPLACE. In a request, it asks to replace an existing object. In a notification, it means that the new
+   * object replaced one.
+   */
   replace: 0x100,
   exclusive: 0x200,
   create: 0x400,

@@ -29,8 +29,8 @@ export const serializeKernelScope = ({
 })
 
 /**
- * The limit on watched prefixes. Beyond it the oldest is forgotten, and the removal of its route is noticed only at the
- * next resync.
+ * The limit on watched prefixes. When it is reached, the oldest prefix is dropped. If a route for a dropped prefix is
+ * removed, the agent notices only when it next rereads all routes.
  */
 const watchedMax = 4_096
 

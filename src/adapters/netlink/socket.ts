@@ -19,8 +19,8 @@ import { messageType, netlinkRouteProtocol } from './rtnetlink.ts'
 const receiveBytesWanted = 4 * 1024 * 1024
 
 /**
- * The number of requests sent together. Their responses must fit in the receive buffer: each may take two memory pages,
- * and the default buffer has 52.
+ * The number of requests sent together. Their responses must all fit in the receive buffer. Each response may take two
+ * memory pages, and the default buffer holds 52 pages.
  */
 const requestsPerExchange = 16
 
@@ -53,10 +53,10 @@ interface Pending extends NetlinkRequestBatch {
 }
 
 /**
- * A netlink socket for requests, which avoids the cases in which the netlink library aborts the process:
- * - A listener throws or closes the socket. So listeners catch all errors, and closing is deferred.
- * - The receive buffer overruns. So only one exchange runs at a time, and callers keep its responses well below the
- *   smallest buffer size.
+ * A netlink socket for requests. The netlink library aborts the process in two cases, and this class avoids both:
+ * - A listener throws or closes the socket. To prevent that, listeners catch all errors, and closing is deferred.
+ * - The receive buffer overruns. To prevent that, only one batch of requests runs at a time, and callers keep a
+ *   batch's responses well below the smallest buffer size.
  */
 export class RequestSocket {
   readonly #messageBytes: number
@@ -65,7 +65,10 @@ export class RequestSocket {
   #socket: RawNetlinkSocket
   #seq = 0
   #current: Pending | undefined
-  /** The queue needs no limit, because each caller waits for its exchange before adding another. */
+  /**
+   * Request batches that have not been sent yet. The queue needs no limit, because each caller waits for one batch to
+   * finish before adding another.
+   */
   readonly #waiting: Pending[] = []
   #timer: NodeJS.Timeout | undefined
   #answered = false
@@ -148,7 +151,7 @@ export class RequestSocket {
     })
   }
 
-  /** Cancels the exchange in progress with ECANCELED. */
+  /** Closes the socket. Running and queued requests reject with ECANCELED. */
   async close(): Promise<void> {
     if (this.#closed) return
     this.#closed = true
@@ -203,7 +206,8 @@ export class RequestSocket {
     let ended = false
     try {
       walkMessages(data, (message) => {
-        // Skip late responses to an earlier exchange that has already failed.
+        // Skip a message whose sequence number is outside the current batch. It is a late response to a batch that has
+        // already failed.
         if (offset(pending, message.seq) > offset(pending, pending.lastSeq)) return
         pending.visit(message)
         const closing = message.type === messageType.error || message.type === messageType.done
@@ -225,8 +229,8 @@ export class RequestSocket {
   }
 
   /**
-   * Starts the timeout. The request fails only when the timer has fired twice. If this process was suspended, a
-   * response may still be unread the first time.
+   * Starts the response timeout. The request fails only after two timeout periods without a response. One is not
+   * enough: if this process was suspended, the first timer can fire before a waiting response is read.
    */
   #wait(): void {
     this.#answered = false

@@ -84,8 +84,9 @@ async function readdress(
   }
   const wanted = [...gateways, ...trialAddresses]
   for (const address of wanted) if (!includesAddress(held, address)) await write('add', address)
-  // Path probes are sent from these addresses. Before 5.14, Linux treats the first address of the bridge's subnet as a
-  // broadcast address, which cannot be a source. So remove its broadcast route, which later kernels do not create.
+  // Remove the broadcast route of each address that is used to probe alternative paths to peers. Before 5.14, Linux
+  // treats the first address of the bridge's subnet as a broadcast address, so probes could not be sent from it. Later
+  // kernels create no such route.
   for (const address of trialAddresses.filter(({ family }) => family === 4)) {
     await editor.write('', { type: 'forget-broadcast', address })
   }

@@ -139,8 +139,12 @@ function alternatesOf({ links, addresses }: HostNetwork, nextHops: readonly Addr
 const isVpn = (kind: string): boolean => kind === 'wireguard' || kind === 'tun'
 
 /**
- * Picks the uplink interface. In order of preference, it is the one that has a configured next-hop address, is
- * configured by name, leads to a seed, has the default route, or is the only one with a global address.
+ * Picks the uplink interface. In order of preference:
+ * 1. The interface that has a configured next-hop address.
+ * 2. The interface that is configured by name.
+ * 3. The interface that leads to a seed (bootstrap peer).
+ * 4. The interface of the default route.
+ * 5. The only interface with a global address.
  */
 async function find(
   options: UplinkOptions,

@@ -83,7 +83,10 @@ async function selfCertified(
   return signCertificateWithJoinToken(token, keys.id, name)
 }
 
-/** Returns undefined if the file does not exist, which may be intended. Rejects on other errors. */
+/**
+ * Reads an optional credential file. Returns undefined if no path is set or the file does not exist. Rejects on other
+ * errors.
+ */
 async function contentsOf(path: string | undefined): Promise<string | undefined> {
   const bytes = path === undefined ? undefined : await readFile(path).catch(ignoreMissingFile)
   return bytes && parseCredentialFileLines(bytes).join('\n')

@@ -17,13 +17,19 @@ export class DurableFile {
   #encodeNewest: () => Uint8Array = () => new Uint8Array()
   readonly #writeNewest = coalesceRuns(() => this.#write(this.#encodeNewest()))
 
-  /** `reserve` is disk space that is released to retry a failed write. */
+  /**
+   * `reserve` is disk space set aside for a full disk. If a write fails, the space is freed and the write is retried
+   * once.
+   */
   constructor(place: FileLocation, reserve?: ReservedDiskSpace) {
     this.#place = place
     this.#reserve = reserve
   }
 
-  /** Resolves once these or newer contents would survive a power cut. Rejects with a StoreError. */
+  /**
+   * Replaces the file's contents with the result of `encode`. Overlapping calls are coalesced, and the newest wins.
+   * Resolves once the write would survive a power cut. Rejects with a StoreError.
+   */
   replace(encode: () => Uint8Array): Promise<void> {
     this.#encodeNewest = encode
     return this.#writeNewest()
@@ -121,8 +127,8 @@ export const temporaryPathOf = (place: FileLocation): string =>
 const discard = (path: string): Promise<void> => rm(path, { force: true }).catch(() => undefined)
 
 /**
- * True if the process that wrote a temporary file is still running. A file with our own pid must come from a previous
- * agent, since pids repeat in containers.
+ * True if the process that wrote a temporary file is still running. Returns false for our own pid: such a file was
+ * left by a previous agent that had the same pid, as is common in containers.
  */
 function isRunning(pid: number): boolean {
   if (pid === process.pid) return false

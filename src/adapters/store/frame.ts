@@ -84,7 +84,7 @@ function unpackQuietly(body: Uint8Array): unknown {
   try {
     return unpack(body)
   } catch {
-    // msgpackr throws on malformed input. The caller reports the invalid contents.
+    // msgpackr throws on malformed input. Return undefined, and let the caller report the invalid contents.
     return undefined
   }
 }

@@ -77,7 +77,7 @@ async function makeDirectory(directory: string): Promise<void> {
   try {
     const first = await mkdir(directory, { recursive: true, mode: 0o700 })
     if (first === undefined) return
-    // A new directory survives a power cut only once its parent is synced.
+    // Sync the parent of each directory that was just created. Otherwise a power cut could lose the new directory.
     for (let made = directory; ; made = dirname(made)) {
       await syncDirectory(dirname(made))
       if (made === first || made === dirname(made)) return

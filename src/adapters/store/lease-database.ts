@@ -27,7 +27,7 @@ import { errnoNameOrMessage, LeaseFileError, leaseFileError } from './store-erro
 /** The SQLite application id: "STLG" in ASCII. */
 const application = 0x53_54_4c_47
 const format = 1
-/** Fail at once if another process uses the file. */
+/** SQLite's busy timeout. With 0, opening fails at once if another process is using the file. */
 const busyMs = 0
 
 const schema = `
@@ -318,7 +318,7 @@ export type LeaseWorkerMessage =
   | { readonly type: 'opened'; readonly stored: StoredLeases }
   /** The file could not be read, and was left untouched. */
   | { readonly type: 'unreadable'; readonly reason: string }
-  /** `error` is absent if the last commit is durable. */
+  /** The result of a commit. If `error` is absent, the changes are safely on disk. */
   | { readonly type: 'committed'; readonly error?: string | undefined }
   /** The result of the last commit is unknown until the file can be read again. */
   | { readonly type: 'stuck'; readonly reason: string }

@@ -73,8 +73,8 @@ function completed(lease: Lease, stored: Workload | undefined): Workload | undef
 }
 
 /**
- * Recovers a Nomad workload from the lease name, NAMESPACE/JOB/GROUP. Job and group may contain slashes, so each split
- * is checked against the DNS names.
+ * Recovers a Nomad workload from the lease name, NAMESPACE/JOB/GROUP. The name can be ambiguous, because JOB and GROUP
+ * may contain slashes. Tries every split, and picks one that yields the lease's DNS names.
  */
 function jobOf({ name, naming, attachment: { ifname } }: Lease): Workload | undefined {
   const [namespace = '', ...parts] = name.split('/').slice(0, ifname === 'eth0' ? undefined : -1)

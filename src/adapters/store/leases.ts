@@ -76,7 +76,7 @@ class LeaseThread {
       execArgv: ['--no-warnings'],
     })
     this.#worker = worker
-    // A hanging disk must not keep the process alive.
+    // Unref the worker, so that it does not keep the process alive while it waits for a hung disk.
     worker.unref()
     return new Promise((resolve) => {
       worker.on('message', (message: LeaseWorkerMessage) => {
@@ -107,7 +107,7 @@ class LeaseThread {
   async close(): Promise<void> {
     if (!this.#worker) return
     const written = this.#waiting ? once(this.#worker, 'message') : undefined
-    // Gives a running write a moment, but does not wait for a hanging disk.
+    // Wait for a write in progress to finish, but only for `closeMs`, in case the disk hangs.
     await Promise.race([written, sleep(closeMs, undefined, { ref: false })])
     await this.#worker.terminate()
   }

@@ -79,12 +79,14 @@ export function readStoredPools(directory: string): readonly Pool[] {
     const bytes = readFileSync(pathOf({ directory, name: 'own' }))
     const unframed = decodeStateFile(bytes, { kind: 'own', owner: 'any' })
     const record = unframed.ok ? recordOfEntry(decodeOwnState(unframed.contents).entry) : undefined
-    // A subnet's `used` flag shows whether it ever had containers, but only if the agent managed the bridge. Otherwise
-    // containers get their addresses elsewhere. A non-zero `probePort` shows that the agent had a bridge.
+    // Work out whether the node never had containers. The subnets' `used` flags show that only if the agent managed
+    // the bridge, because containers otherwise get their addresses elsewhere. So also require a non-zero `probePort`,
+    // which shows that the agent had a bridge.
     const isUnused = record?.paths?.probePort && !record.claims.some(({ used }) => used)
     return !record || (isUnused && !knowsOthers(directory)) ? [] : record.pools
   } catch {
-    // A new host has no file. The agent reports every other failure when it opens the store.
+    // Ignore all errors. A missing file is normal on a new host, and the agent reports any other failure when it opens
+    // the store.
     return []
   }
 }

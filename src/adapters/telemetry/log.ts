@@ -18,7 +18,7 @@ export interface Log extends Telemetry {
   debug(message: string, fields?: Fields): void
   info(message: string, fields?: Fields): void
   warn(message: string, fields?: Fields): void
-  /** Used only when the process is stopping. */
+  /** Logs at error level, which is used only when the process is stopping. */
   error(message: string, fields?: Fields): void
   /**
    * Logs the pending counts of rate-limited lines. Nothing else needs flushing, because every line is written
@@ -55,7 +55,7 @@ export function createLogger({ level, format, clock, describe, fd = 2 }: LogOpti
     const { lost } = outlet
     logger[at](fields, message)
     if (lost === reportedLost || outlet.lost > lost) return
-    // The log accepts lines again, so report how many were dropped in the meantime.
+    // This line was written, but earlier lines were dropped. Report how many.
     const text = `${lost - reportedLost} lines were lost: nobody read the log`
     logger.warn({ lost: lost - reportedLost }, text)
     if (outlet.lost === lost) reportedLost = lost

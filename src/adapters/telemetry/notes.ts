@@ -45,7 +45,7 @@ export interface NoteHistory extends Telemetry {
 }
 
 export function createNoteHistory(wallMs: () => number, most = notesMax): NoteHistory {
-  // A ring buffer. Once it is full, `next` is the oldest note.
+  // A ring buffer. Once it is full, `next` is the index of the oldest note.
   const ring: TimestampedNote[] = []
   let next = 0
   return {

@@ -20,7 +20,7 @@ export interface WebEndpoint {
 export interface WebTlsConfig {
   readonly certificate: string
   readonly key: string
-  /** Clients need a certificate from this authority. Undefined if they need none. */
+  /** The CA that must have signed each client's certificate. If undefined, clients need no certificate. */
   readonly clientCa: string | undefined
 }
 
@@ -97,8 +97,8 @@ const securityHeaders: Readonly<Record<string, string>> = {
 }
 
 /**
- * Validates the Host header against DNS rebinding, in which a malicious page points its own name at this host to read
- * the responses. IP addresses cannot be rebound, so they are always accepted.
+ * Validates the Host header to prevent DNS rebinding. In that attack, a malicious page points its own domain at this
+ * host in order to read the responses. IP addresses cannot be rebound, so they are always accepted.
  */
 function isOwnHost(host: string, names: readonly string[]): boolean {
   const name = (/^(.*?)(?::[0-9]{1,5})?$/.exec(host)?.[1] ?? '').toLowerCase()

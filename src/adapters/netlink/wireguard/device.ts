@@ -81,8 +81,8 @@ export class WireguardDevice {
     } catch (thrown) {
       if (!(thrown instanceof MissingModuleError)) throw thrown
       if (!(await this.#userspace.start())) return thrown.message
-      // Disable ICMP redirects, as kernel WireGuard does. A relay sends packets back out of the same device, which
-      // would cause useless redirects.
+      // Disable ICMP redirects, as kernel WireGuard does. A host that relays between two peers sends packets out of
+      // the device they arrived on, which would trigger useless redirects.
       await Promise.allSettled(
         ['all', name].map((link) =>
           ensureSysctl(kernelSysctls, `net/ipv4/conf/${link}/send_redirects`, '0'),

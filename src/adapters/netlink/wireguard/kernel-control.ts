@@ -57,7 +57,8 @@ export class KernelWireguardControl implements WireguardControl {
     const parts = await this.#ask((writer) => this.#begin(writer, 'get'))
     const peers = new Map<string, WireguardDevicePeer>()
     for (const peer of parts.flatMap((part) => listIn(part.get(ofDevice.peers))).map(peerFrom)) {
-      // A peer with many allowed IPs is split across several messages.
+      // Merge entries with the same public key. The kernel splits a peer with many allowed IPs across several
+      // messages.
       const first = peers.get(peer.publicKey)
       peers.set(
         peer.publicKey,

@@ -32,8 +32,8 @@ export class WireguardGoControl implements WireguardControl {
   }
 
   /**
-   * Whether the control socket exists. Throws if that cannot be determined, because a wrong `false` would get the
-   * device removed.
+   * Whether wireguard-go's control socket exists. Throws if that cannot be determined, because the caller removes the
+   * device when this is false.
    */
   get hasSocket(): boolean {
     return statSync(this.#socket, { throwIfNoEntry: false }) !== undefined
