@@ -13,8 +13,10 @@ export function toLeaseMessages(leases: readonly Lease[], { kept }: Keeping): Le
 }
 
 /**
- * Converts one lease. `lostTo` is undefined unless this node has lost the lease's subnet. It then names the node whose
- * container took over the address, or is empty if our container still has it.
+ * Converts a lease to its API message. `lostTo` has three cases:
+ * - undefined: this node still owns the lease's subnet.
+ * - empty: this node has lost the subnet, but the local container keeps the address.
+ * - a node's name: a container on that node has taken over the address.
  */
 const leaseMessage = (lease: Lease, lostTo: string | undefined): LeaseMessage => ({
   address: lease.address.text,

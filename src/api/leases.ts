@@ -66,8 +66,8 @@ function released(
   if (address === '') return { attachment: manual(id), address: undefined }
   const requested = parseRequestAddress(address)
   const lease = operator.view().ipam.at(requested)
-  // Releasing an unused address must succeed too. There is then no lease to identify a container (`attachment`), so use
-  // a placeholder.
+  // If the address is not leased, use a placeholder for the container (`attachment`). Releasing an unused address must
+  // succeed.
   return { attachment: lease?.attachment ?? manual('nobody'), address: requested }
 }
 

@@ -4,8 +4,8 @@ import { readFile } from 'node:fs/promises'
 import type { LinkNamesByIndex } from './views.ts'
 
 /**
- * Combines `igmp`, which lists the IPv4 interfaces, with `if_inet6`, which lists the IPv6 interfaces. An interface in
- * neither file carries none of our routes.
+ * Reads interface names from `igmp` (IPv4 interfaces) and `if_inet6` (IPv6 interfaces). Together, the two files list
+ * every interface that carries one of starling's routes.
  */
 export async function readLinkNames(): Promise<LinkNamesByIndex> {
   const [ipv4, ipv6] = await Promise.all([

@@ -30,8 +30,8 @@ export type LinkNamesByIndex = ReadonlyMap<number, string>
 export async function snapshotForStatus(view: AgentView): Promise<AgentView> {
   const names = Object.keys(view).filter((name) => !['claims', 'routes', 'nodes'].includes(name))
   const rest = Object.fromEntries(names.map((name) => [name, Reflect.get(view, name)]))
-  // Read the cluster's subnet claims only if local containers still use a subnet that this node has lost (`kept`). The
-  // status needs the claims only to show who owns that subnet now.
+  // `kept` lists the leases in subnets that this node has lost. The status uses the cluster's subnet claims only to
+  // show who owns those subnets now, so skip reading the claims if `kept` is empty.
   const claims = view.kept.length > 0 ? view.claims : []
   const lists = view.lazily?.() ?? view
   const [routes, nodes] = await Promise.all([
@@ -255,8 +255,8 @@ export function toEventMessage(
 }
 
 /**
- * Converts problems to API messages, most severe first. If a problem results from another, its `cause` is the other's
- * 1-based position in the list. Otherwise `cause` is 0.
+ * Converts problems to API messages, most severe first. Each message's `cause` is the 1-based list position of the
+ * problem that caused it, or 0 if there is none.
  */
 function problemMessages(
   { problems: unordered, nodes }: Pick<AgentView, 'problems' | 'nodes'>,

@@ -6,8 +6,8 @@ import { socketFromEnvironment } from '../config/socket-path.ts'
 export type { CommandRegistrationContext } from './feature.ts'
 
 /**
- * These commands parse their flags themselves, so that they can report all errors at once. Commander only prints their
- * help.
+ * Commands that parse their own flags, so that they can report all errors at once. The Commander library only prints
+ * their help.
  */
 export const commandsWithOwnFlagParsing: readonly string[] = [
   'up',

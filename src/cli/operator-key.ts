@@ -36,7 +36,8 @@ export async function loadOperatorKey(directory: string): Promise<OperatorSigner
 }
 
 /**
- * Serial numbers are based on the clock, so that they keep increasing even if the directory is restored from a backup.
+ * Returns the next serial number for a credential, and stores it. The number is at least the current time in ms, so
+ * that serials keep increasing even if the directory is restored from a backup.
  */
 async function nextSerial(directory: string): Promise<number> {
   const file = join(directory, 'serial')

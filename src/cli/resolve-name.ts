@@ -5,7 +5,10 @@ import { errorCodeOf } from '../ports/errors.ts'
 import { type CliFeatures, loadFeatureCommands, type NameLookupResult } from './feature.ts'
 import { fetchStatus, mutatingCallTimeoutMs } from './session.ts'
 
-/** Node names take precedence. A container with the same name as a node can be selected by its fully qualified name. */
+/**
+ * Looks a name up as a node first, and then as a container. To select a container that has the same name as a node,
+ * use its fully qualified name.
+ */
 export async function resolveNodeOrContainer(
   agent: ApiClient,
   name: string,

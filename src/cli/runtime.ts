@@ -46,7 +46,7 @@ export interface InstalledAgent<FeatureFields extends SettingFields = Record<nev
 export interface RuntimeLeftovers {
   /** The containers that still use a network, and so block its removal. */
   readonly users?: readonly string[]
-  /** Any other reason why `starling down` must refuse to proceed. */
+  /** A reason why `starling down` must refuse to proceed, other than the containers in `users`. */
   readonly obstacle?: string | false
   removeBeforeLeave?(steps: StepReporter): Promise<void>
   /** Called after the agent has exited, so that the agent cannot recreate what is removed. */

@@ -41,7 +41,7 @@ export async function withAgentClient(
   talk: (agent: ApiClient, leftMs: number) => Promise<number>,
   waitMs = 0,
 ): Promise<number> {
-  // Loaded here, because only some commands need grpc.
+  // Import the client lazily, because only some commands need gRPC.
   const { ApiError, withApiClient } = await import('../api/client.ts')
   const protos = await loadFeatureProtos(shared.features)
   const until = performance.now() + waitMs

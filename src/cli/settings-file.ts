@@ -92,8 +92,8 @@ export async function findSettingsFile(
       `set ${environmentVariableOf(subject)} ${place}`,
     )
   }
-  // Turn the running agent's overrides back into flags. Skip secrets, because the agent reports only masked values for
-  // them.
+  // Rebuild flags for the running agent's settings that override the file, so that `load` applies the same overrides.
+  // Skip secrets, because the agent reports only masked values for them.
   const args = given
     .filter(({ key }) => schema.keys.includes(key) && !schema.fieldOf(key).secret)
     .map(({ key, values }) => `${flagNameOf(key)}=${values.join()}`)

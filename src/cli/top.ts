@@ -75,8 +75,8 @@ function frame(status: readonly string[], events: readonly string[]): string[] {
 const pause = (ms: number, signal: AbortSignal): Promise<void> =>
   sleep(ms, undefined, { signal }).catch(() => undefined)
 
-// Switches to the alternate screen, hides the cursor and disables line wrapping, which would scroll the top off the
-// screen.
+// Switches to the alternate screen, hides the cursor and disables line wrapping. Wrapped lines would scroll the first
+// rows off the screen.
 const enterScreen = '\x1b[?1049h\x1b[?25l\x1b[?7l'
 const leaveScreen = '\x1b[?7h\x1b[?25h\x1b[?1049l'
 const ctrlC = '\x03'

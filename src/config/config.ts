@@ -88,9 +88,9 @@ export function loadConfig(input: {
   const config = freeze({
     ...complete,
     ...deriveConfig(complete, { ...history, accepted }, isDefault, former),
-    // `staged` lists the settings that wait until all hosts are ready. Keep only those that come from the same source
-    // (flags, environment or file) as the list itself. A flag that overrides the settings file therefore takes effect
-    // immediately.
+    // `staged` lists the settings that take effect only once all hosts are ready. A setting stays on the list only if
+    // its value has the same source as the list: flags, environment or file. For example, if the file stages a setting
+    // but a flag sets its value, the flag takes effect immediately.
     staged: complete.staged.filter(
       (key) =>
         parsed.get(key) === schema.fieldOf(key).stagedValue &&

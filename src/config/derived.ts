@@ -120,12 +120,15 @@ function defaultSubnetLength({ family, length }: Prefix): number {
   return Math.min(length + 10, usual)
 }
 
-/** A subnet needs a network address, a gateway and at least one more address. */
+/**
+ * The longest prefix that a subnet may have. It leaves room for a network address, a gateway and at least one more
+ * address.
+ */
 export const subnetLengthMax: Readonly<Record<Family, number>> = { 4: 30, 6: 126 }
 
 /**
- * Derives the firewall settings. `accepted` is the `acceptPrefixes` setting if the operator set it, and otherwise
- * empty. That setting's default is too broad to tell the firewall which prefixes belong to the cluster.
+ * Derives the firewall settings. `accepted` holds the `acceptPrefixes` setting, or is empty if the operator did not
+ * set it. The default of `acceptPrefixes` is not used, because it is too broad to identify the cluster's own prefixes.
  */
 function firewallOf(
   settings: BaseSettings,

@@ -75,7 +75,9 @@ interface Spec extends SettingHelpText {
    * them.
    */
   readonly bare?: string
-  /** The value that `starling set` rolls out in stages: it takes full effect only once all hosts are ready. */
+  /**
+   * If `starling set` changes the setting to this value, the change takes full effect only once all hosts are ready.
+   */
   readonly stagedValue?: string
   /** A new Kubernetes installation gets this value on all its nodes. */
   readonly inKubernetes?: string
@@ -84,7 +86,10 @@ interface Spec extends SettingHelpText {
    * down` uses the running agent's value to clean up.
    */
   readonly isPlace?: true
-  /** Set if the value is an HTTP listen address, to which the `web…` TLS and host name settings apply. */
+  /**
+   * Set if the value is an HTTP listen address. The TLS and host name settings, such as `webCertFile` and `webName`,
+   * apply to that listener.
+   */
   readonly isWeb?: true
 }
 

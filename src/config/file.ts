@@ -31,7 +31,7 @@ export function readSettingsFile(
 export const decodeSettingsFile = (bytes: Uint8Array): string =>
   decodeText(bytes).replaceAll('\u00A0', ' ')
 
-/** Returns the text of a settings file. */
+/** Formats settings as the YAML text of a settings file. */
 export function formatSettingsFile({ fieldOf }: SettingsSchema, values: RawSettingValues): string {
   const entries = [...values].map(([key, all]) => [key, fieldOf(key).list ? all : all[0]])
   return stringify(Object.fromEntries(entries), { schema: 'failsafe' })

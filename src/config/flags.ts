@@ -132,8 +132,8 @@ function joined(tokens: readonly Token[], flags: Flags): readonly Token[] {
 }
 
 /**
- * True if the previous token was already reported as a mistake, such as an unknown flag. The argument that follows it
- * is then not reported as a second error.
+ * True if the token before an argument is a faulty flag, such as an unknown one. The flag has its own error, so the
+ * argument needs none: `--typo 5` is reported once, not twice.
  */
 const belongsToMistake = (before: Token | undefined, known: readonly string[]): boolean =>
   before?.kind === 'option' &&

@@ -68,7 +68,7 @@ export function oneOf<const T extends string>(...words: readonly T[]): SettingPa
   })
 }
 
-/** Also accepts `none` in any letter case, and returns it in lower case. */
+/** Extends `parser` to accept the word `none` in any letter case. The word is returned in lower case. */
 export const parserAllowingNone =
   <T>(parser: SettingParser<T>): SettingParser<T | 'none'> =>
   (written) =>

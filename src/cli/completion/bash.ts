@@ -115,8 +115,8 @@ const takesValue = (flag: FlagGrammar): flag is FlagGrammar & { value: ArgumentC
   flag.value !== undefined
 
 /**
- * Returns the keyword that tells the bash script how to complete a value. `any` means that nothing is suggested; no
- * command has that name.
+ * Returns the keyword that tells the bash script how to complete a value. The keyword `any` means "suggest nothing".
+ * It cannot be mistaken for a word to suggest, because no command is named `any`.
  */
 const kindOf = createCompletionFormatter({
   anything: 'any',

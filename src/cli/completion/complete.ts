@@ -47,7 +47,10 @@ const completionQueries: Readonly<Record<DynamicCompletionKind, Ask>> = {
   },
 }
 
-/** Names come from other machines and end up on a shell's command line, so they must not contain special characters. */
+/**
+ * True if a completion is safe to insert into a shell's command line. Names come from other machines, so they could
+ * contain shell metacharacters.
+ */
 const isPlain = (word: string): boolean => /^[A-Za-z0-9][A-Za-z0-9._:/-]*$/.test(word)
 
 const wordsMax = 5_000

@@ -78,7 +78,7 @@ function stepOf(
     steps: command.commands
       .filter(isVisibleCommand)
       .map((each) => stepOf(each, [...path, each.name()], known)),
-    // Both lists are needed: the visible options omit most settings, and `command.options` omits `--help`.
+    // Merge two lists to get every flag: `visibleOptions` omits most settings, and `command.options` omits `--help`.
     flags: [...new Set([...command.options, ...command.createHelp().visibleOptions(command)])].map(
       flagOf,
     ),

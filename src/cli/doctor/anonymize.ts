@@ -38,7 +38,10 @@ export function createAnonymizer(
 const peerId = /12D3KooW[1-9A-HJ-NP-Za-km-z]{44}/g
 const macAddress = /(?<![0-9a-f:])(?:[0-9a-f]{2}:){5}[0-9a-f]{2}(?![0-9a-f:])/gi
 const nameWithMac = /(?<![A-Za-z0-9])enx[0-9a-f]{12}(?![A-Za-z0-9])/g
-/** The tunnel's nftables filter embeds addresses in its chain names, and as raw numbers in its rules. */
+/**
+ * These two patterns find the addresses in the tunnel's nftables filter, where they appear inside chain names and as
+ * raw numbers in rules.
+ */
 const senderChain = /\bfrom_[0-9a-f]*_[0-9a-f_]+\b/g
 const rawBits = /(@th,\d+,(?:32|128)) [0-9a-fx-]+/g
 /** Comments in firewall rules, which may contain names of services. */

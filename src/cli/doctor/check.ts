@@ -84,7 +84,10 @@ export interface DoctorFacts {
   readonly docker: HostFact<DockerFacts>
   readonly iptables: HostFact<readonly IptablesVariant[]>
   readonly forwarding: HostFact<readonly ForwardingChain[]>
-  /** The address families for which starling has enabled forwarding and no firewall restricts it. */
+  /**
+   * The address families in which this host forwards anyone's packets: starling has enabled forwarding, and no
+   * firewall restricts it.
+   */
   readonly unlimited: readonly (4 | 6)[]
   readonly seeds: readonly SeedFacts[]
   /**
@@ -99,7 +102,7 @@ export interface ModuleRequirement {
   readonly modules: readonly KernelModule[]
   /** A clause that says what breaks if one of the modules is missing. */
   readonly loss: string
-  /** True if only some hosts with this setting need the modules. */
+  /** True if the setting can work without these modules on some hosts. */
   readonly mayDoWithout?: boolean
 }
 

@@ -138,8 +138,9 @@ function chainFix({ family, table, name, hook }: ForwardingChain, facts: DoctorF
 }
 
 /**
- * Returns the firewall-cmd commands that allow container traffic. They normally add the pool to the `trusted` zone. If
- * the LAN overlaps the pool, that would expose the whole host to the LAN, so they open only the bridge.
+ * Returns the firewall-cmd commands that allow container traffic. The commands normally add the containers' address
+ * pool to the `trusted` zone. If the pool overlaps the LAN, they open only the bridge, because trusting the pool would
+ * expose the whole host to the LAN.
  */
 function zoneFix({ setup, routes, uplink }: DoctorFacts): string {
   const isLanInside = routes.routes.some(
@@ -148,7 +149,7 @@ function zoneFix({ setup, routes, uplink }: DoctorFacts): string {
   )
   const opening = isLanInside
     ? [
-        // Docker puts its bridges in the `docker` zone, and rejects a bridge that is already in another zone.
+        // Put the bridge in the `docker` zone, because Docker rejects a bridge that is in any other zone.
         '--info-zone=docker || firewall-cmd --permanent --new-zone=docker',
         '--zone=docker --set-target=ACCEPT',
         `--zone=docker --change-interface=${setup.bridge}`,
@@ -187,7 +188,10 @@ function checkPolicies(all: readonly IptablesVariant[], facts: DoctorFacts): Che
   )
 }
 
-/** Returns the iptables variants whose FORWARD chain drops container traffic, even if it makes some exceptions. */
+/**
+ * Returns the iptables variants whose FORWARD chain drops container traffic. A chain counts even if it lets some of
+ * that traffic through.
+ */
 const closedFlavours = (
   all: readonly IptablesVariant[],
   { setup, uplink }: DoctorFacts,

@@ -54,8 +54,8 @@ const isUsual = (link: string): boolean =>
   )
 
 /**
- * Event fields that always contain names to anonymize. The fields `subject` and `id` do so only in events that match
- * `seedCodes` and `leaseCodes` respectively.
+ * The event fields that hold names to anonymize. Two more fields hold names only in some events: `subject` if the
+ * event's code matches `seedCodes`, and `id` if it matches `leaseCodes`.
  */
 const nameFields = [
   'name',

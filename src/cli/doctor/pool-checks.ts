@@ -74,8 +74,8 @@ function checkOverlap({ setup, routes, agent }: DoctorFacts): CheckFindings {
 }
 
 /**
- * Whether a prefix takes up part of a pool. A prefix that covers the whole pool does not count, because our subnet
- * routes are more specific.
+ * Whether a prefix conflicts with one of the containers' address pools. A prefix that covers a whole pool is no
+ * conflict, because starling's more specific subnet routes take precedence.
  */
 const isInPools = (candidate: Prefix, pools: readonly Prefix[]): boolean =>
   pools.some((pool) => overlaps(pool, candidate) && !contains(candidate, pool))

@@ -56,9 +56,8 @@ export async function probeGateways(
 const noticeMs = 8_000
 
 /**
- * Corrects false alarms. A remote gateway that ignored the doctor's test connection counts as reachable if the agent's
- * own probes to it keep succeeding. The remote host's INPUT rules may drop the test connection even though container
- * traffic passes.
+ * Marks a gateway as reachable if the doctor's test connection got no response but the agent's own probes keep
+ * succeeding. This happens when the remote host's INPUT rules drop the test connection while container traffic passes.
  */
 export async function dismissFalseProbeFailures(
   reachability: GatewayReachability,

@@ -58,8 +58,8 @@ async function takeDown(
     await steps.perform('service', ['disable', 'starling.service'], disableService)
   for (const each of remains) await each.remove?.(steps)
   await removeKernelState(installation.config, listOwnNftTables(features), steps)
-  // On a host without Docker, forwarding is left on because another program may rely on it. Warn if no firewall
-  // restricts it.
+  // Warn if IP forwarding is still on and no firewall restricts it. On a host without Docker, `starling down` leaves
+  // forwarding on, because another program may rely on it.
   const unlimited =
     steps.all.length > 0 ? await findUnrestrictedForwarding(listOwnNftTables(features)) : []
   if (unlimited.length > 0)

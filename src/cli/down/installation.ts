@@ -56,15 +56,15 @@ export async function findInstallation(
     const env = { ...variables, [configFileVariable]: path ?? '' }
     return { config: load(words, env), args, env, path }
   }
-  // Fail if the operator's environment names a settings file that does not exist. Using the defaults instead could take
-  // down the wrong agent.
+  // If STARLING_CONFIG names a missing file, try to load it so that `load` throws. Falling back to the defaults could
+  // take down the wrong agent.
   const own = normalizeEnvironment(process.env)[configFileVariable]
   if (own && !existsSync(own) && readFlags(schema, args, others).file === undefined)
     load([], { [configFileVariable]: own })
   const service = await readServiceEnvironment()
   const usual = settingsOf(args, { ...service, ...process.env }, defaultSettingsPath)
-  // Load the settings of the host's main agent too. If the command uses a different socket, the operator means a second
-  // agent on this host.
+  // A host can run several agents, each with its own socket. Load the main agent's settings (`first`) and compare
+  // sockets, to tell whether this command targets the main agent.
   const first = settingsOf([], service ?? {}, defaultSettingsPath)
   const isUsual = usual.config.socket === first.config.socket
   const written = isUsual
@@ -81,8 +81,8 @@ export async function findInstallation(
     return { ...written, status: undefined }
   }
   const [status, { settings }] = answers
-  // Take the names of the directories and devices to clean up from the running agent. If it was started by hand, they
-  // may differ from the settings file.
+  // Ask the running agent which directories and devices to clean up. An agent that was started by hand may use
+  // different ones than the settings file names.
   const places = schema.keysWhere(({ isPlace }) => isPlace)
   const words = places.flatMap((key) => {
     const [value] = settings.find((each) => each.key === key)?.values ?? []
@@ -159,8 +159,8 @@ export async function removeSettings(
 }
 
 /**
- * Returns the agent's files in the state directory. The agent also creates a subdirectory named `lists`. A plain file
- * of that name is not the agent's, and is skipped.
+ * Returns the paths that the agent created in the state directory: its state files and its `lists` subdirectory. A
+ * plain file named `lists` is not the agent's, and is skipped.
  */
 async function stateFilesIn(directory: string): Promise<string[]> {
   const entries = existsSync(directory) ? await readdir(directory, { withFileTypes: true }) : []
@@ -189,7 +189,7 @@ async function removeFiles(paths: readonly string[]): Promise<void> {
 }
 
 /**
- * Removes the files in which the agent stores the container lists that nodes publish. Also removes their directory,
+ * Removes the agent's stored container lists (nodes publish lists of their containers). Also removes the directory,
  * unless it contains other files.
  */
 async function removeLists(directory: string): Promise<void> {

@@ -195,8 +195,9 @@ function refuseUntimely(
   const outdated: ProblemCode = 'key-outdated'
   const problem = status.problems.find(({ code }) => code === outdated)
   if (!problem) return
-  // `key-outdated` means that this host missed a rotation, which normally blocks a new one. If the new rotation locks
-  // nodes out, only warn. A compromised host could otherwise provoke the problem to block its own removal.
+  // This host has missed a key rotation (`key-outdated`), so refuse to start another. The exception is a rotation that
+  // removes nodes (`leaving`), which only gets a warning. Otherwise a compromised host could block its own removal by
+  // triggering `key-outdated`.
   if (leaving.length === 0) throw refuse(`${problem.message}: ${problem.mend}`)
   steps.print(
     'warning',

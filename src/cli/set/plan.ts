@@ -83,9 +83,9 @@ export async function planSettingEdits(
 }
 
 /**
- * Returns the new value of `staged`, the list of settings that take effect only once all hosts are ready for them. A
- * setting is added only if its value changes. Otherwise, repeating a command would suspend a setting that is already
- * enforced.
+ * Returns the new value of `staged`, the list of settings that take effect only once all hosts are ready. A setting
+ * joins the list only when its value changes. Otherwise, repeating a `starling set` command would make a setting that
+ * is already in effect wait again.
  */
 function stagedAfter(
   schema: SettingsSchema,

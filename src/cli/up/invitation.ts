@@ -42,8 +42,8 @@ export function buildJoinInvitation(
   )
   const values = new Map(keys.map((key) => [key, effectiveSettingValues(plan, key)]))
   const { keyChanges, staged } = plan.config
-  // Include only those rollouts of settings (`staged`) and key rotations that are still in progress. A new host does
-  // not need the finished ones, and older versions of starling would reject them.
+  // Tell the new host only about changes that are still in progress: settings that are being rolled out (`staged`) and
+  // key rotations. It does not need the finished ones, and older versions of starling would reject them.
   const pending = {
     staged: status?.staged ?? staged,
     [keyChangesFieldName]: formatKeyChanges(
@@ -58,8 +58,8 @@ export function buildJoinInvitation(
 }
 
 /**
- * Replaces each seed address that no longer belongs to a cluster node with the address of a live node. The list never
- * gets longer, so that the invitation for new hosts stays the same as the cluster grows.
+ * Replaces dead seeds with the addresses of live nodes. A seed is dead if no cluster node has its address. No extra
+ * seeds are added, so that the invitation (the `--join` string for new hosts) stays the same as the cluster grows.
  */
 export async function replaceDeadSeeds(
   seeds: readonly string[],

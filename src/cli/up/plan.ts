@@ -147,7 +147,7 @@ function newSettings(
     )
   }
   const keyPath = join(dirname(path), 'cluster.key')
-  // An interrupted run may have left a key file behind.
+  // If an interrupted `starling up` left a key file behind, load it so that its key is reused.
   const left = exists(keyPath)
     ? load(schema, new Map([['clusterKeyFile', [keyPath]]]), {})
     : undefined
@@ -289,8 +289,8 @@ function effectOf(
 }
 
 /**
- * Returns a shell command that changes a setting and restarts the service. It edits the settings file or the variables
- * file, whichever applies on this host.
+ * Returns a shell command that changes a setting and restarts the service. The command edits either the settings file
+ * or the service's environment file, whichever applies on this host.
  */
 export function commandToChangeSetting(
   { settings, path }: UpCommandPlan,

@@ -125,7 +125,8 @@ export function isNetworkUp({
   // Require an installed route, unless this is the only node. A successful probe is not enough: a peer's bridge address
   // may respond while another route diverts the traffic for its containers.
   if (routes.installed === 0) return nodes === 1
-  // Accept untested paths too, because older agents do not respond to probes.
+  // One working path to another node is enough. An untested path also counts if there are no problems, because older
+  // agents do not respond to probes.
   return paths.works > 0 || (paths.untested > 0 && problems.length === 0)
 }
 

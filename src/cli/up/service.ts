@@ -14,8 +14,8 @@ export const defaultSettingsPath = '/etc/starling/starling.yaml'
 export const serviceStartCommand = ['systemctl', 'enable', '--now', 'starling'] as const
 
 /**
- * Returns the service's environment variables. Returns undefined if systemd is not running or the unit is missing. Set
- * `installs` if the caller is about to install the unit.
+ * Returns the service's environment variables, or undefined if systemd is not running or the unit is missing. With
+ * `installs`, a missing unit is accepted, because the caller is about to install it.
  */
 export async function readServiceEnvironment({
   installs = false,
@@ -30,7 +30,8 @@ export async function readServiceEnvironment({
   if (!shown.isKnown || (!installs && /^LoadState=not-found$/m.test(shown.value))) return undefined
   const text = await readFileAsHostFact(serviceEnvironmentFile)
   if (!text.isKnown) throw new CommandError('unreadable', `${text.why}: run it as root`)
-  // The unit may have variables of its own, added with `systemctl edit`. The variables file overrides them.
+  // Include the variables that were added to the unit with `systemctl edit`. Those in /etc/default/starling override
+  // them.
   const ofUnit = shown.value.match(/(?<=")STARLING_[^"]*|STARLING_\S*/g) ?? []
   return parseEnv([...ofUnit, text.value ?? ''].join('\n'))
 }
@@ -86,7 +87,7 @@ export const stopService = (): Promise<void> => change(['systemctl', 'stop', 'st
 export const disableService = (): Promise<void> =>
   change(['systemctl', 'disable', '--now', 'starling'], 'stop')
 
-/** True if the service is running or enabled. */
+/** True if the service is running or enabled, or if its state cannot be read. */
 export async function isServiceActiveOrEnabled(): Promise<boolean> {
   const shown = await readProgramOutput(
     'systemctl',

@@ -134,7 +134,10 @@ async function linkCommand(): Promise<string[]> {
   return isLinked ? [] : [`cannot create ${command} (${code}): call starling as ${target}`]
 }
 
-/** Writes a file atomically. The temporary file has a fixed name, so the next run cleans up after a crash. */
+/**
+ * Writes a file atomically. The temporary file has a fixed name, so if a crash leaves it behind, the next run replaces
+ * it.
+ */
 async function place(path: string, contents: string | Buffer, mode = 0o644): Promise<void> {
   await makeDirectory(dirname(path))
   await replaceFile(path, contents, mode, `${path}.starling-draft`)
