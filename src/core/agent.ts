@@ -328,8 +328,8 @@ export class Agent {
       case 'cluster':
         return this.#evaluateChangedPrefixes()
       case 'claims':
-        // Review our subnet claims only once they are published. Until then, it is not known whether they win against
-        // other nodes' claims.
+        // Review our subnet claims only after they are published, because only published claims are ranked against
+        // those of other nodes.
         return isReady && publisher.isSettled ? claimant.review() : undefined
       case 'liveness':
         finder.relays.reviewSoon()
@@ -380,8 +380,8 @@ export class Agent {
   }
 
   #settleContents(): void {
-    // Renew our claims before publishing. An eviction marks our subnets as freed, so the record that refutes the
-    // eviction must claim them again before another node does.
+    // Renew our subnet claims before publishing. If this node was wrongly evicted, the cluster considers its subnets
+    // free. Our next record must claim them again before another node does.
     this.#parts.claimant.refence()
     this.#evaluateChangedPrefixes()
     this.#parts.keeping.flush()

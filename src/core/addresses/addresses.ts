@@ -60,9 +60,9 @@ export class ContainerAddresses {
   }
 
   /**
-   * True if this node may allocate from the prefix. Its claim must be marked as confirmed both in its published record
-   * and on disk, and no other node may hold the prefix. The result stays the same if other nodes wrongly evict this
-   * node as dead.
+   * True if this node may allocate addresses from the prefix. That requires a confirmed claim to the prefix, both in
+   * this node's published record and on disk. Also, no other node may hold the prefix. Being wrongly evicted as dead
+   * does not by itself stop this node from allocating.
    */
   #mayServe(prefix: Prefix): boolean {
     const { self } = this.#context.config

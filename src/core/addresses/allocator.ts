@@ -213,7 +213,8 @@ export class AddressAllocator {
 
   #forget(address: Address): void {
     this.#book.forget(address)
-    // A failed write is not retried: the address is then deleted from the store after the agent's next start.
+    // Delete the address from the lease store. A failed write needs no retry, because the agent deletes the address
+    // after its next start.
     this.#writes.add([{ type: 'forget', address }])
   }
 }

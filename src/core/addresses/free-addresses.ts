@@ -29,8 +29,8 @@ export class FreeAddresses {
   /** The number of addresses that containers can have: the subnet's usable addresses, minus the gateway address. */
   readonly #size: bigint
   /**
-   * The random offset in the subnet at which allocation starts. If the subnet passes to another host, the two hosts are
-   * then unlikely to have granted the same addresses.
+   * The offset in the subnet at which allocation starts. It is random so that, if another host takes over the subnet,
+   * that host is unlikely to grant the same addresses as this one.
    */
   readonly #start: bigint
   /** How many addresses, counting from `#start`, the search for unused addresses has visited. */
@@ -132,7 +132,7 @@ export class FreeAddresses {
   }
 
   /**
-   * Queues a released address for reuse. Reserved and withheld addresses are not queued, and a full queue drops its
+   * Queues a released address for reuse, unless it is reserved or in use on another node. A full queue drops its
    * oldest address. Returns the address that was left out or dropped, so that the caller can delete it from the store.
    */
   release(rest: ReleasedAddress): Address | undefined {

@@ -43,8 +43,9 @@ import {
  */
 const earlyReuseMs = 60_000
 /**
- * Interval between retries after a failed lease write. The failure makes the agent report that it is not ready, so
- * container runtimes stop sending requests. Without retries, no write would reveal that the disk has recovered.
+ * Interval between retries after a failed lease write. The agent must retry on its own to notice that the disk has
+ * recovered. No request will trigger a write: after the failure the agent reports that it is not ready, so container
+ * runtimes stop sending requests.
  */
 const retryMs = 10_000
 
@@ -147,8 +148,8 @@ export class Ipam {
   }
 
   /**
-   * Releases the attachment's addresses, or just the address `only`. Like `allocate`, replies after any write has
-   * finished.
+   * Releases all addresses of a container's interface. If `only` is set, releases just that address. Replies once any
+   * disk write has finished.
    */
   release(id: number, attachment: ContainerAttachment, only: Address | undefined): void {
     const writes = this.#writes
@@ -199,7 +200,10 @@ export class Ipam {
     this.#writes.add(changes, { waiting: [{ id, result }], done, undo })
   }
 
-  /** Creates leases for addresses that containers use but about which nothing else is known. */
+  /**
+   * Creates placeholder leases for addresses that unknown containers are using, so that the addresses are not
+   * allocated twice.
+   */
   rebuild(addresses: readonly Address[], subnets: readonly Prefix[]): void {
     const witness = { bootId: '', path: '', inode: '' }
     const facts = { name: '', sinceMs: this.#wallMs, witness, seenBy: '', mac: '' }
@@ -211,7 +215,8 @@ export class Ipam {
     })
     for (const lease of leases) this.#leaseIndex.beginGrant(lease)
     const changes = leases.map((lease) => ({ type: 'grant', lease }) as const)
-    // Keep the leases in memory even if the write fails. The next start scans the bridge again.
+    // Keep the leases in memory even if the write fails. After a restart, the agent recreates them by scanning the
+    // bridge for addresses in use.
     const done = () => this.#endGrant(leases)
     this.#writes.add(changes, { done, undo: done })
   }
@@ -256,7 +261,7 @@ export class Ipam {
     const lease = this.#leaseIndex.at(address)
     if (!lease || lease.seenBy === by) return
     this.#leaseIndex.replace(lease, { ...lease, seenBy: by })
-    // A failed write is harmless, because a later check sees the container again.
+    // Ignore a failed write: a later liveness check will see the container again.
     this.#writes.add([{ type: 'seen', address, by }])
   }
 
@@ -294,8 +299,8 @@ export class Ipam {
   }
 
   /**
-   * Sets the function that looks up which container last had an address. The result becomes part of each new lease, so
-   * a crash cannot leave a lease stored without it.
+   * Sets the function that looks up which container last had an address. Its result is written to disk as part of each
+   * new lease, so that a crash cannot save the lease but lose the previous holder.
    */
   trackFormerHolders(find: FindFormerHolder): void {
     this.#findFormerHolder = find

@@ -36,7 +36,8 @@ import type { Ipam } from './ipam.ts'
 import type { Lease } from './lease.ts'
 
 /**
- * Delay before publishing non-urgent changes to the record's `awarded` addresses: those that other hosts need only for
+ * How long non-urgent changes to `awarded` wait before they are published. That field of this node's record says which
+ * node owns each address when several hosts use one subnet. A change is non-urgent if other hosts need it only for
  * neighbour discovery.
  */
 const deferredPublishMs = 5_000
@@ -74,18 +75,21 @@ export class LostSubnetAddressTracker {
   readonly #context: Context
   readonly #deps: LostSubnetAddressTrackerDeps
   /**
-   * The addresses that this node's containers still used in lost subnets, according to its record from before the
-   * restart. They are published again while the stored leases are unreadable.
+   * The addresses that local containers were using before the restart, in subnets that this node had lost to other
+   * nodes. While the stored leases are unreadable, this list cannot be recomputed, so it is published unchanged.
    */
   readonly #keptBeforeRestart: readonly PackedAddressList[]
   #kept: Kept = { leases: [], lists: [] }
   /**
-   * Which node owns each address in this node's subnets that another node still uses, as published in this node's
-   * record.
+   * Containers on other nodes may still use addresses in this node's subnets. This field lists the owner that this
+   * node chose for each of those addresses, and is published in its record.
    */
   #awarded: readonly AddressOwnershipDecision[]
   #leftTo: ReadonlySet<NodeId> = new Set()
-  /** True if other nodes may have changed the `kept` or `awarded` addresses in their records. */
+  /**
+   * True if other nodes may have published changes to the addresses that they use in lost subnets (`kept`), or to the
+   * owners that they chose for such addresses (`awarded`).
+   */
   #haveRecordsChanged = true
   /** The value of `ipam.revision` at the last flush, used to detect changes to the leases. */
   #revision = -1
@@ -163,9 +167,9 @@ export class LostSubnetAddressTracker {
   }
 
   /**
-   * Returns the other node that has won the lease's address, or undefined if this node may keep it. The node that now
-   * holds the subnet decides. `contents` is the set of addresses in lost subnets that this node has published as still
-   * in use.
+   * Checks a lease in a subnet that this node has lost. Returns the node that now owns the lease's address, or
+   * undefined if this node may keep it. The subnet's new holder decides. `contents` holds the addresses that this node
+   * publishes as still in use.
    */
   #lostTo({ address }: Lease, contents: ReadonlySet<string>): NodeId | undefined {
     const { cluster } = this.#deps
@@ -247,7 +251,8 @@ export class LostSubnetAddressTracker {
     const { records, keepers } = cluster
     const { self } = this.#context.config
     const keeping = new Map<string, { address: Address; nodes: NodeId[] }>()
-    // If a node's record has disappeared, its containers may still be running, so the node keeps its addresses.
+    // Keep the addresses assigned to a node even if its record has disappeared, because its containers may still be
+    // running.
     for (const award of this.#awarded) {
       if (award.prefix.text !== prefix.text || records.get(award.node)) continue
       for (const address of addressesIn(award)) {

@@ -40,8 +40,8 @@ export class LeaseLeakDetector {
   /** Since when each container has been missing, by address. */
   #missingSince = new Map<string, Millis>()
   /**
-   * Apparently leaked leases that were not freed because there were too many at once, which suggests a fault other than
-   * a leak. Keyed by the check that suspected them.
+   * Suspected leaks that were not freed because too many appeared at once, which points to some other fault. Keyed by
+   * the reason for suspicion: `missed` (container not found) or `silent` (no ARP or NDP reply).
    */
   readonly #heldBack = new Map<string, readonly Lease[]>()
 
@@ -101,7 +101,7 @@ export class LeaseLeakDetector {
   }
 
   get #heldBackCount(): number {
-    // Count only leases that still exist, because the operator may have released some since they were held back.
+    // Count only the suspected leaks whose leases still exist. The operator may have released some in the meantime.
     const all = [...this.#heldBack.values()].flat()
     return all.filter((lease) => this.#ipam.lease(lease.address) === lease).length
   }
@@ -118,7 +118,8 @@ export class LeaseLeakDetector {
     } else if (this.#checkAt <= now && !this.#isEvaluating) {
       this.#checkAt = now + this.#leakMs
       this.#checkAll({ type: 'evaluate' })
-      // Look for the containers of new leases immediately, or a short-lived one could end without ever being seen.
+      // Look for the containers of new leases immediately. A container counts as gone only after it has been seen
+      // alive, and a short-lived one could exit before the next periodic check.
     } else this.#checkOn(this.#unseen, { type: 'meet' })
   }
 
@@ -146,8 +147,8 @@ export class LeaseLeakDetector {
     const isMissed = ({ address, life, by }: ContainerLivenessResult): boolean => {
       const lease = this.#ipam.lease(address)
       if (!lease) return false
-      // A namespace with this inode still exists, but the kernel reuses inodes. If another live container has the same
-      // inode and interface name, the namespace must be that container's, and this container is gone.
+      // A network namespace with this container's inode exists at another path, but the kernel may have reused the
+      // inode. Treat this container as gone if another live container has the same inode and interface name.
       if (life === 'elsewhere') return lives.has(interfaceOf(lease))
       return life === 'gone' && by !== '' && lease.seenBy === by
     }
@@ -244,8 +245,9 @@ export class LeaseLivenessProber {
   }
 
   /**
-   * Returns the leases whose addresses failed to answer two probes in a row, or undefined if nothing was probed. This
-   * spares live containers: a paused one still answers, and a restarting one is back by the second probe.
+   * Returns the leases whose addresses failed to answer two probes in a row, or undefined if nothing was probed.
+   * Requiring two failures gives a restarting container time to come back. A paused container is safe, because it
+   * still answers.
    */
   evaluate(silent: readonly Address[]): readonly Lease[] | undefined {
     if (this.#probed.length === 0) return undefined

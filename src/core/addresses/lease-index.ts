@@ -150,7 +150,8 @@ export class LeaseIndex {
 
   cancelRelease(lease: Lease): void {
     this.#leaving.delete(lease.address.text)
-    // Restore the lease, unless its grant is still pending. `cancelGrant` handles that case.
+    // Make the lease active again, unless the write that grants it is unfinished. In that case, `cancelGrant` cleans
+    // up the lease.
     if (!this.#granting.has(lease.address.text)) this.hold(lease)
   }
 

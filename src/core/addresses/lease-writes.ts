@@ -76,8 +76,8 @@ export class LeaseWriteQueue {
   }
 
   /**
-   * Handles the result of a write. Returns the writes that succeeded too late, when all their callers had already timed
-   * out. Nobody will use or release those leases.
+   * Handles the result of a disk write. Returns the writes that succeeded only after all their requests had timed out.
+   * The caller must release the leases that those writes granted, because no requester knows about them.
    */
   written(error: string | undefined): readonly QueuedLeaseWrite[] {
     const context = this.#context

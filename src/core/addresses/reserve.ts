@@ -11,7 +11,10 @@ export type ReservedRange =
       readonly first: bigint
       readonly last: bigint
     }
-  /** A range given as offsets from the first address of the node's current subnet. */
+  /**
+   * A range given as offsets from the first address of the node's current subnet. In 10.0.4.0/22, offset 10 is
+   * 10.0.4.10.
+   */
   | { readonly type: 'offsets'; readonly first: bigint; readonly last: bigint }
 
 /** Parses an address, a prefix, `first-last`, or offsets from the start of the subnet: `+10`, `+10-+20`. */

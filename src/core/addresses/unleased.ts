@@ -25,8 +25,9 @@ const probesPerScanMax = 400
  */
 const sizeMax = 4_096n
 /**
- * How long after startup lease requests may wait for the search for containers without a lease. After that they are
- * refused. Searching even the largest subnet takes only a third of this time.
+ * At startup, lease requests wait while the agent searches for containers without a lease. If the search is still
+ * running this long after startup, the requests are refused. Even the largest subnet takes only a third of this time
+ * to search.
  */
 const requestTimeoutMs = 25_000
 const scanBackoff: Backoff = { minMs: 250, maxMs: 10_000 }
@@ -87,7 +88,8 @@ export class UnleasedAddressScanner {
     const { now, startedAt } = this.#context
     if (now < startedAt + requestTimeoutMs) this.#timer.dueBy(startedAt + requestTimeoutMs)
     else for (const request of this.#waiting.splice(0)) request(stillSearching)
-    // Wait for pending writes: leases from before a reboot must be released before their addresses can get new leases.
+    // Delay the scan until pending lease writes finish. They may be releasing leases from before a reboot, and the
+    // scan cannot create a lease for an address until its old lease is gone.
     if (this.#stage === 'unread' || this.#ipam.isWriting) return
     if (now < this.#scanAt) return this.#timer.dueBy(this.#scanAt)
     this.#scanAt = Number.POSITIVE_INFINITY

@@ -120,7 +120,10 @@ export class AdmissionControl {
     if (typeof credential === 'object') this.#reportTokenTwice(credential)
   }
 
-  /** Sends the digest of our credentials to a peer. This is part of every anti-entropy round. */
+  /**
+   * Sends a peer the digest of our stored revocations and join token uses, so that it can detect differences from its
+   * own. Called in every anti-entropy round.
+   */
   compare(peer: NodeId): void {
     if (this.trust.mode !== 'signed') return
     this.#context.send(peer, { type: 'trust', digest: this.trust.digest, asks: true })
@@ -169,7 +172,7 @@ export class AdmissionControl {
   /** Called when a peer is admitted. Clears the refusals reported for the peer or for its address. */
   peerAdmitted(peer: NodeId, address: string, certificate: Uint8Array | undefined): void {
     if (certificate) this.#peerCertificates.set(peer, certificate)
-    // A revocation may have arrived during the handshake.
+    // Check the peer's certificate again, because it may have been revoked during the handshake.
     this.#disconnectIfUnauthorized(peer)
     for (const [host, refused] of this.#refusedAt) {
       if (refused.peer !== peer && host !== hostOf(address)) continue
@@ -309,7 +312,10 @@ export class AdmissionControl {
     })
   }
 
-  /** Called when the operator revokes a node or a token. Subnets that were pinned to the revoked node become free. */
+  /**
+   * Called when the operator revokes a node or a join token. Frees any subnets that the revoked node's certificate
+   * assigned to it.
+   */
   #revoked(subject: NodeId): void {
     for (const [token, users] of this.#reusedTokens) {
       if (token !== subject && !users.includes(subject)) continue

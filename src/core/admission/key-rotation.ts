@@ -29,8 +29,8 @@ import {
 } from './keyring.ts'
 
 /**
- * During a key rotation, only existing members and nodes with the new key are admitted. The restriction lasts this long
- * after the last host has switched keys, because node records may still be in transit.
+ * How long admission stays restricted after the last host has switched to a new cluster key. Until then, only existing
+ * members and nodes with the new key are admitted. The delay allows for node records that are still in transit.
  */
 const lingerMs = 60_000
 
@@ -135,8 +135,9 @@ export class KeyRotation {
   refuses(body: EntryBody, remainMs: Millis): boolean {
     if (!this.hasRotated) return false
     if (body.kind === 'record') return !this.#admitsRecord(body)
-    // Only the eviction of a current member needs a trusted author. Any other tombstone cannot remove a member, so
-    // accept it from anybody. Tombstones also record which prefixes were freed, and all nodes must agree on that.
+    // Check a tombstone's author only if the tombstone evicts a current member. Accept the rest from anybody:
+    // voluntary departures, expired tombstones and evictions of non-members. They cannot force a member out, and all
+    // nodes need them in order to agree on which prefixes were freed.
     if (body.reason === 'left' || remainMs <= 0 || !this.#admitsRecord(body.ended.body))
       return false
     const { author } = body
@@ -166,16 +167,16 @@ export class KeyRotation {
   }
 
   /**
-   * True if `node` uses a different cluster key than this node. The two nodes then know different sets of records,
-   * because only the one with the newer key has dropped those of locked-out nodes.
+   * True if `node` uses a different cluster key than this node. If so, expect their sets of node records to differ: a
+   * node drops the records of locked-out nodes only when it switches to the new key.
    */
   hasOtherKey(node: NodeId): boolean {
     return this.#unswitched.has(node) || this.#ahead.has(node)
   }
 
   /**
-   * Stops waiting for a node to switch to the new key, because the operator has evicted it. Not called for automatic
-   * evictions, so that such a host can still return with the old key.
+   * Stops waiting for a node to switch to the new key, because the operator has evicted it. Automatic evictions do not
+   * call this, so a host that was merely offline can still return with the old key.
    */
   stopAwaiting(node: NodeId): void {
     if (this.#keyring) this.#strike(keyedNodeIdHash(this.#keyring.key, node))
@@ -195,8 +196,8 @@ export class KeyRotation {
   /** Retires the old keys once no node needs them. */
   review(): void {
     if (!this.#keyring || this.#unfinished.length === 0 || this.#unswitched.size > 0) return
-    // This node has no records of the nodes that have yet to switch keys, so it cannot see them switch. It relies on
-    // its peers instead: if any node has finished the rotation, nobody needs the old key.
+    // Any node left in `#awaited` has no record here, so this node cannot see it switch keys. Rely on the other nodes
+    // instead: if one of them has finished the rotation, nobody needs the old key.
     const isVouchedFor = this.#finished.size > 0 && this.#context.isInSync
     if (this.#awaited.size > 0 && !isVouchedFor) return
     this.#sharedKeyId = this.#keyring.key.id
@@ -219,7 +220,7 @@ export class KeyRotation {
     return [...problems, { code: 'key-rotating', nodes: namesOf(this.#unswitched), absent }]
   }
 
-  /** The nodes that have yet to switch to the new key and of which this node has no record. */
+  /** The nodes that the key rotation is still waiting for, but whose records this node does not have. */
   get #absent(): NodeAwaitingNewKey[] {
     if (!this.#keyring) return []
     const { key } = this.#keyring

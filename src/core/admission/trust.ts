@@ -23,7 +23,8 @@ import {
 export interface CredentialUpdateResult {
   readonly news: boolean
   /**
-   * If two nodes used the same join token: the certificate of the node that was admitted until now, and no longer is.
+   * Set if the new certificate displaces another node that used the same join token. Holds the displaced node's
+   * certificate.
    */
   readonly rival?: Credential<Certificate> | undefined
   readonly revoked?: NodeId

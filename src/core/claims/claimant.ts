@@ -56,8 +56,8 @@ const latenessMsMax = 50
  */
 const settleTimesMax = 5
 /**
- * When two nodes claim one subnet, the others vote on who held it first. A node that is behind waits this long before
- * it gives the subnet up, because the first votes may come from a minority.
+ * How long this node waits before giving up a subnet when it is losing the vote on it. If two nodes claim one subnet,
+ * the others vote on who held it first. The first votes to arrive may not reflect the majority.
  */
 const reportWaitMs = 1_000
 
@@ -160,7 +160,8 @@ export class SubnetClaimant {
   }
 
   /**
-   * Renews each claim whose prefix was freed by an eviction, provided that no other node has claimed the prefix since.
+   * Renews this node's claims to subnets that an eviction has marked as free. Skips subnets that another node has
+   * claimed since.
    */
   refence(): void {
     for (const own of this.#claims.values()) {
@@ -241,8 +242,8 @@ export class SubnetClaimant {
     if (!own && (this.#withdrawnFamilies.has(family) || this.#deps.inventory.isAwaited))
       return false
     if (!own) {
-      // The last search found no free subnet. Searching a full pool is slow, so delay the next search until a burst of
-      // updates has arrived.
+      // If the last search found no free subnet, delay the next one briefly. Searching a full pool is slow, and the
+      // delay lets one search cover a whole burst of updates.
       if (this.#exhaustedFamilies.has(family) && !isDue) return this.#rechooseSoon()
       return this.#choose(pool)
     }
@@ -269,7 +270,8 @@ export class SubnetClaimant {
     if (claim.state === 'confirmed') return false
     if (isLost || this.#choice.isExcluded(pool, claim.prefix)) {
       if (isDue) return this.#choose(pool)
-      // Restart the wait before confirmation, in case this claim wins after all before another subnet is chosen.
+      // Restart the claim's confirmation delay. The conflict may disappear before another subnet is chosen, and the
+      // claim must not then be confirmed immediately.
       this.#set(claim)
       return this.#rechooseSoon()
     }
@@ -278,7 +280,8 @@ export class SubnetClaimant {
   }
 
   /**
-   * True if this node is losing the other nodes' vote on who held the subnet first, but more votes may still arrive.
+   * True if this node should wait for more votes before giving up a contested subnet. Other nodes vote on who held the
+   * subnet first. This node is losing so far, but late votes may change the result.
    */
   #mayStillWin(prefix: Prefix): boolean {
     const { now, config } = this.#context
@@ -325,8 +328,8 @@ export class SubnetClaimant {
   }
 
   /**
-   * Handles a search that found no subnet for this node. Retries soon if there are free subnets that were only being
-   * left to other nodes. Otherwise marks the pool as full.
+   * Handles a search that found no subnet for this node. The search skipped the first `rank` free subnets, leaving
+   * them to other nodes. If any such subnet exists, retries soon. Otherwise marks the pool as full.
    */
   #wait(pool: Pool, rank: number): void {
     const { family } = pool.prefix
@@ -348,9 +351,8 @@ export class SubnetClaimant {
   }
 
   /**
-   * Postpones confirming the claim while nodes race for subnets or this host is starved of CPU. Returns true if it did.
-   * In both cases there may be a rival claim that this node has not seen yet, to which it could lose the subnet after
-   * confirming.
+   * Postpones confirming the claim while nodes race for subnets or this host is starved of CPU. In both cases, a rival
+   * claim may arrive late and take the subnet away after confirmation. Returns true if confirmation was postponed.
    */
   #postponeConfirmation(pool: Pool, own: OwnClaim): boolean {
     const { now, config } = this.#context

@@ -111,7 +111,8 @@ export class ClusterState implements PrefixOwnerLookup {
       const witnessed = this.#witnesses.update(node, published)
       this.reevaluate(witnessed.filter((each) => this.ownership.isClaimed(each)))
     }
-    // Unchanged claims and extra prefixes need re-evaluation only if the node's name or location has changed.
+    // Re-evaluate the node's subnet claims and announced prefixes only if they have changed, or if the node's name,
+    // addresses or tunnel settings have.
     const isMoved = !was || !is || was.name !== is.name || !hasSameUnderlay(was, is)
     if (isMoved || !areSameClaims(was.claims, is.claims)) {
       const claims = { before: was?.claims ?? [], after: is?.claims ?? [] }

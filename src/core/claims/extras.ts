@@ -46,7 +46,8 @@ export function validateAnnouncedPrefix(
   const pool = pools.find(({ prefix }) => overlaps(prefix, extra) && contains(prefix, extra))
   if (pool) return { why: 'inside-pool', of: pool.prefix, node: undefined }
   for (const { prefix, nodes } of deps.broader(extra)) {
-    // Skip a broader prefix that this node does not accept, so that it cannot invalidate the announcements inside it.
+    // Ignore a broader prefix that is not on this node's `accept` list. Otherwise an announcement that this node
+    // rejects could block valid announcements inside it.
     if (!isPrefixOnAcceptList(prefix, accept)) continue
     const [first] = [...nodes].sort()
     if (first !== undefined && first < announcer) {

@@ -36,8 +36,8 @@ export class LostSubnetAddressIndex {
   /** The assigned owner of each address. The inner map is keyed by the node that made the assignment. */
   readonly #awarded = new Map<string, Map<NodeId, NodeId>>()
   /**
-   * Nodes that held a subnet and have since left or been evicted. Their decisions on who owns each address in it stay
-   * valid until another node holds the subnet.
+   * Former subnet holders that have left or been evicted. A holder decides who owns each contested address in its
+   * subnet, and its decisions stay valid until another node takes the subnet over.
    */
   readonly #ended = new Set<NodeId>()
 

@@ -12,8 +12,8 @@ import { earliestValidClockMs } from './ownership.ts'
 import { excludedFractionOfPool } from './subnets.ts'
 
 /**
- * How long two agents with the same node id stay reported after the last sighting. The report can expire because such
- * agents detect each other, and the younger one stops within seconds.
+ * How long the report of a duplicate node id lasts after the duplicate was last seen. Letting it expire is safe: two
+ * agents with the same id detect each other, and the younger one stops within seconds.
  */
 const duplicateReportMs = 60_000
 

@@ -124,8 +124,8 @@ export class PrefixOwnership {
     const was = this.#standings.has(prefix.text)
     const slot = this.#ours.get(prefix)
     this.#evaluateSlots(slot ? [slot] : [], evaluated)
-    // A claim to this pool subnet beats every overlapping claim to a prefix that is not a pool subnet. Those other
-    // claims therefore need re-evaluating only if this subnet has just become claimed or unclaimed.
+    // Overlapping claims to prefixes that are not pool subnets (`#others`) always lose to a claim to this subnet,
+    // whoever makes it. So re-evaluate them only if this subnet has just become claimed or unclaimed.
     if (was === (slot !== undefined)) return
     for (const other of [...this.#others.overlapping(prefix)]) {
       if (!evaluated.has(other.prefix.text)) this.#evaluateForeign(other.prefix, evaluated)
@@ -243,8 +243,8 @@ export function resolveClaims(
       winners.set(prefix, each)
       return { ...owned, standing: 'winner' }
     }
-    // Claims to subnets of our pools are resolved in a separate call, and beat all other claims. A claim that lost to
-    // one of them is reported as having lost by the `pool` rule.
+    // `isOut` means that the prefix overlaps a claimed subnet of our pools. Claims to pool subnets are resolved in a
+    // separate call and beat all others, so report `pool` as the deciding rule.
     const lostBy = isOut || !before ? 'pool' : (firstDifference(before, each)?.step ?? 'prefix')
     return { ...owned, standing: isFenced ? 'fenced' : 'yielding', lostBy }
   })

@@ -23,9 +23,9 @@ export interface SubnetChooserDeps {
 }
 
 /**
- * Thresholds for ignoring exclusions: the parts of the pool that nodes ask others not to claim. The search for a free
- * subnet tries each threshold in turn until it succeeds. It ignores any node that excludes more than that fraction of
- * the pool, so the largest exclusions are dropped first.
+ * Nodes can ask others not to claim parts of the pool. Each value here is the largest fraction of the pool that one
+ * node may exclude before its request is ignored. The search for a free subnet tries the values in order until it
+ * succeeds, so the largest requests are ignored first.
  */
 const respectedShares = [1, 15 / 16, 1 / 2, 0] as const
 
@@ -59,8 +59,9 @@ export class SubnetChooser {
   }
 
   /**
-   * Returns a free subnet. If possible, avoids subnets that another node has excluded, that are pinned to another node,
-   * or that overlap a claim from a different pool.
+   * Returns a free subnet, skipping the first `rank` candidates unless a specific subnet was assigned or offered to
+   * this node. Never picks a subnet that a certificate assigns to another node. If possible, also avoids subnets that
+   * other nodes have excluded, or that overlap a claim from a different pool.
    */
   free(pool: Pool, rank: number): Prefix | undefined {
     for (const shareMax of respectedShares) {
@@ -81,8 +82,9 @@ export class SubnetChooser {
   }
 
   /**
-   * True if an unconfirmed claim should move away from `prefix` because some host uses that range for other purposes.
-   * Another host's use counts only if a different subnet is free.
+   * True if this node should drop its unconfirmed claim to `prefix`, because a host uses that range for something
+   * else. A conflict on this host always counts. A conflict on another host counts only if there is a free subnet to
+   * move to.
    */
   isExcluded(pool: Pool, prefix: Prefix): boolean {
     const isHere = (exclusion: Prefix) => overlaps(exclusion, prefix)
@@ -140,7 +142,7 @@ export class SubnetChooser {
 
   #exclusionsOfOthers(pool: Pool, shareMax: number): Prefix[] {
     return this.#excludingOthers.flatMap(({ exclusions, kept }) => {
-      // Also avoid subnets that the node has lost but in which its containers still have addresses.
+      // Also avoid each subnet that the other node has lost, as long as its containers still use addresses there.
       const inUse = kept.map(({ prefix }) => prefix)
       return [exclusions, inUse].flatMap((each) => effectivePoolExclusions(each, pool, shareMax))
     })

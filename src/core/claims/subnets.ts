@@ -69,7 +69,10 @@ export function effectivePoolExclusions(
     : exclusions.filter((exclusion) => overlaps(exclusion, pool.prefix))
 }
 
-/** Applies `effectivePoolExclusions` to several pools. */
+/**
+ * Returns the exclusions (prefixes that a node asks others not to claim) that apply to any of the pools. See
+ * `effectivePoolExclusions`.
+ */
 export const effectiveExclusionsInPools = (
   pools: readonly Pool[],
   exclusions: readonly Prefix[],

@@ -93,8 +93,8 @@ export class PrefixHolderTracker {
       this.#holdings.set(each.prefix.text, { holder: each.holder, since, isRestored: true })
     }
     for (const [text, { holder }] of this.#holdings) {
-      // Skip prefixes with several claimants. Only a stored vote, restored above, can show which of them was the
-      // holder.
+      // Treat the holder as long-standing only if it is the sole claimant. With several claimants, only this node's
+      // stored vote (restored above) can show who held the prefix before the restart.
       if (this.#ownReports.has(text) || !this.#isAlone(text, holder)) continue
       this.#holdings.set(text, { holder, since, isRestored: true })
     }
@@ -194,8 +194,9 @@ export class PrefixHolderTracker {
   }
 
   /**
-   * True if all rival claimants are about to be evicted. The holder must stay protected until then: nodes that apply
-   * the eviction sooner withdraw their votes for the holder, which could let a rival win here.
+   * True if all of the holder's rivals for the prefix are about to be evicted. If so, the holder must keep its
+   * priority until this node applies the evictions. Other nodes may apply them sooner and withdraw their votes for the
+   * holder, which could otherwise let a rival win on this node.
    */
   #areRivalsBeingEvicted({ text }: Prefix, holder: NodeId): boolean {
     const rivals = this.#deps.ownership.claimants(text).filter((origin) => origin !== holder)
@@ -212,8 +213,8 @@ export class PrefixHolderTracker {
   }
 
   /**
-   * True if most of the nodes that this node has long known vote for a different holder, so that waiting for more votes
-   * is pointless.
+   * True if most established nodes vote for someone other than `holder`, so waiting for more votes is pointless. A
+   * node is established if this node has known it for a long time.
    */
   #isOverruled(prefix: Prefix, holder: NodeId, now: Millis): boolean {
     for (const [other, published] of this.#deps.witnesses.holders(prefix)) {

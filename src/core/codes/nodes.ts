@@ -67,8 +67,8 @@ export const nodeEventDefinitions = {
     check: '`starling status` on a seed',
   }),
   /**
-   * Joining is on hold because a seed host accepts TCP but fails the handshake. It may belong to a running cluster,
-   * which may already use the subnet that this node would claim.
+   * This node delays joining, because a seed (a host to join through) accepts TCP but fails the handshake. The seed
+   * may belong to a running cluster, so a subnet claimed now might already be in use.
    */
   'join-held': defineProblem<{ seeds: readonly string[] }>({
     meaning:
@@ -149,7 +149,7 @@ export const nodeEventDefinitions = {
     examples: [{ peer: exampleNodeId }],
     describe: ({ peer }) => info(`connection to ${peer} closed`),
   }),
-  /** `reason` names the kind of traffic of which the peer sent too much. */
+  /** `reason` names what the peer sent too much of, such as `forged signatures`. */
   'peer-flooding': defineProblem<ReportedProblemFields>({
     meaning: 'A host sends more than a healthy agent does. This node ignores the excess.',
     examples: [{ subject: exampleHostAddress, reason: 'forged signatures' }],
