@@ -191,7 +191,8 @@ export class CommandHandler {
     if (!result.ok) return this.#reply(id, result)
     this.#deps.store.changed()
     this.#context.wake('subnets')
-    // Before the node is ready, the change is only stored. It will be published later.
+    // A node that is not ready cannot publish its record, so reply as soon as the change is on disk. The change is
+    // published later.
     if (!this.#context.isReady) return this.#replyOnceStored(id, result)
     this.#context.wake('record')
     this.#pending = [...this.#pending, { id, until: 'published', result: () => result }]
@@ -320,7 +321,8 @@ export class CommandHandler {
     this.#context.markUnmet('membership')
     kernel.leave(held)
     this.#context.wake('leases', 'subnets', 'keeping')
-    // Fail the commands that are waiting for a publication, because a node that has left publishes nothing more.
+    // Fail the commands that are waiting for this node's record to be published. A node that has left publishes no
+    // more records.
     this.answer('published', hasLeft)
     this.#leaveTimer.dueIn(leaveMs)
     const keepsKillSwitch = held > 0 && publisher.own.wireguard.isRequired

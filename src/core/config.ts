@@ -30,8 +30,8 @@ export interface CoreConfig {
   /** The pools from which subnets are claimed, at most one per address family. */
   readonly pools: readonly Pool[]
   /**
-   * Other nodes may announce extra prefixes besides their subnets. This host installs a route to such a prefix only if
-   * it lies inside one of these.
+   * The allowlist for extra prefixes, which other nodes announce besides their subnets. This host routes to an extra
+   * prefix only if it lies inside a prefix on this list.
    */
   readonly accept: readonly Prefix[]
   readonly announce: readonly Prefix[]
@@ -119,7 +119,10 @@ export interface FirewallConfig {
 
 /** Limits on the resources that other nodes can consume on this node. At the limit, new nodes are ignored. */
 export interface CoreLimits {
-  /** The maximum number of known nodes. Twice as many tombstones and freed prefixes are remembered. */
+  /**
+   * The maximum number of known nodes. The limit for tombstones (which mark removed nodes) and freed prefixes is twice
+   * this number.
+   */
   readonly nodes: number
   readonly routes: number
   /** Maximum total size of the container lists that other nodes publish, in characters. */
@@ -147,7 +150,10 @@ export interface CoreTiming {
   readonly reclaimMs: number
   readonly tombstoneMs: number
   readonly resyncMs: number
-  /** Minimum time between two publications of this host's exclusions, the parts of the pools that it cannot route. */
+  /**
+   * Minimum time between two announcements of this host's exclusions. Exclusions are the parts of the address pools
+   * that this host cannot route.
+   */
   readonly exclusionMs: number
   /** Delay before changed records are stored. */
   readonly rememberMs: number

@@ -35,7 +35,7 @@ export interface OwnNodeState {
   /** The last record or tombstone that the node wrote, if any. */
   readonly entry: Entry | undefined
   readonly incarnation: number
-  /** Extra prefixes announced by command, without the configured ones. */
+  /** The extra prefixes that the operator announced by command. Prefixes from the configuration are not included. */
   readonly announced: readonly Prefix[]
   /** The addresses that this agent added to the host's interfaces. Containers use them as their gateways. */
   readonly gateways: readonly LinkAddress[]
@@ -44,7 +44,10 @@ export interface OwnNodeState {
   /** The operator's revocations, and the uses of join tokens. */
   readonly credentials?: readonly Uint8Array[]
   readonly rotation?: KeyRotationProgress
-  /** The settings that were waiting for all nodes to be ready and have since taken full effect. */
+  /**
+   * Some changed settings take full effect only once all nodes are ready for them. This lists the settings whose wait
+   * is over.
+   */
   readonly inEffect?: readonly string[]
 }
 
@@ -91,13 +94,16 @@ export interface WantedPeer {
   /** True if this node monitors the peer for failure, and so must notice a lost connection within seconds. */
   readonly watched: boolean
   /**
-   * Normally the node with the lower id dials. If this is set, this node dials anyway, because the peer may be unable
-   * to reach it.
+   * Makes this node dial the peer, because the peer may be unable to reach this node through NAT. Normally the node
+   * with the lower id dials.
    */
   readonly mustDial?: true
 }
 
-/** The effects that the adapters of features handle. Each feature's `core/` extends this interface with its own. */
+/**
+ * The effects that are handled by the adapters of optional features. Each feature adds its effects by extending this
+ * interface in its `core/` folder.
+ */
 export interface FeatureEffects {
   base:
     | { readonly type: 'lease-granted'; readonly lease: Lease }

@@ -48,7 +48,7 @@ export type Command =
   | { readonly type: 'switch-key'; readonly keyring: Keyring }
   /** Asks every node for its health. */
   | { readonly type: 'survey' }
-  /** Compares records with every connected peer that is not known to be in sync. */
+  /** Compares node records with the connected peers, except those known to be in sync. */
   | { readonly type: 'probe' }
   /**
    * Leases addresses to a container interface (attachment). Answered with the leases once they are stored. Repeating
@@ -70,8 +70,8 @@ export type Command =
       readonly details: LeaseDetails
     }
   /**
-   * Restores lost leases: these addresses are in use, whatever the store holds. Answered with the restored leases once
-   * they are stored.
+   * Restores lost leases for the addresses in `held`, which are in use even if the lease store says otherwise. The
+   * reply lists the restored leases, and is sent once they are stored.
    */
   | { readonly type: 'adopt'; readonly held: readonly AddressInUse[] }
 
@@ -108,14 +108,20 @@ export type Event =
       readonly addresses: readonly string[]
       readonly answer: PeerProbeResult
     }
-  /** The peer proved its identity, but the operator does not admit it. `certificate` is what it showed, or empty. */
+  /**
+   * The peer proved its identity, but is not authorized to join the cluster. `certificate` is the certificate that it
+   * presented, or empty if it had none.
+   */
   | {
       readonly type: 'peer-refused'
       readonly peer: NodeId
       readonly address: string
       readonly certificate: Uint8Array
     }
-  /** The complete list of nodes found on the LAN recently. It is unverified, and good only for dialling them. */
+  /**
+   * The complete list of nodes recently discovered on the LAN. The list is unverified, so use it only to choose
+   * addresses to dial.
+   */
   | { readonly type: 'neighbours-found'; readonly neighbours: readonly DiscoveredHost[] }
   /** The complete list of hosts known to the orchestrator, such as Kubernetes. */
   | { readonly type: 'hosts-listed'; readonly hosts: readonly InventoryHost[] }

@@ -1,6 +1,6 @@
 /**
- * The interface of the component (part) that a feature adds to the core. It follows the same rules as the core's own
- * components.
+ * The interface through which an optional feature plugs a component (a `FeaturePart`) into the core. That component
+ * must follow the same rules as the core's own components.
  */
 
 import type { Ipam } from './addresses/ipam.ts'
@@ -27,7 +27,10 @@ export type DisabledFeatureCheck = (base: Base) => Problem[]
 /** Picks members of a class, and forbids assignments to them. */
 type Narrow<Part, Members extends keyof Part> = Readonly<Pick<Part, Members>>
 
-/** Everything that a feature may use of the routing agent. State is read-only, and changes go through named methods. */
+/**
+ * The parts of the routing agent that an optional feature may use. State is read-only, and changes go through named
+ * methods.
+ */
 export interface Base {
   readonly cluster: Narrow<ClusterState, 'subnetOf' | 'holder' | 'ownerOf'> & {
     readonly records: Narrow<RecordMap, 'record' | 'records' | 'members' | 'size' | 'nameOf'>
@@ -61,17 +64,17 @@ export interface FeaturePart {
   /**
    * Called after any of these changes:
    * - the kernel has been read for the first time, or the host's routable addresses have changed;
-   * - a purge has begun or ended;
-   * - the lists of the other nodes have been received after a start;
+   * - a purge (the removal of all our routes) has begun or ended;
+   * - the other nodes' container lists have arrived after startup;
    * - a node has stopped responding, or responds again.
    */
   conditionsChanged?(): void
   /**
    * Called in any of these cases:
-   * - this host's leases may have changed;
-   * - the lists that it publishes were truncated;
-   * - the other nodes' lists have arrived;
-   * - a command has started to wait for the kernel.
+   * - this host's address leases may have changed;
+   * - the container lists that this host publishes were truncated;
+   * - the other nodes' container lists have arrived;
+   * - a command has started to wait for kernel changes to finish.
    */
   flush(): void
 }

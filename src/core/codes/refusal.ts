@@ -10,7 +10,10 @@ export type RouteRefusalReason =
   | 'other-pool'
   /** The route would capture this host's own addresses or next hops. */
   | 'own-address'
-  /** The route's next hop would be an address of this host. This host has probably replaced the announcing host. */
+  /**
+   * The announced next hop is one of this host's own addresses, probably because this host has replaced the announcing
+   * host.
+   */
   | 'same-address'
   /** The prefix overlaps a local network inside the pool. */
   | 'local-network'

@@ -58,7 +58,10 @@ export const subnetEventDefinitions = {
         'this node claims another subnet, and containers keep their addresses: starling ip list',
       ),
   }),
-  /** `via` is the remote address of the connection on which the rival's record arrived. Empty if unknown. */
+  /**
+   * `rival` is the node that contests `holder`'s subnet. `via` is the address of the peer that sent us the rival's
+   * record, or empty if unknown.
+   */
   'claim-contested': defineProblem<{
     prefix: string
     holder: NodeId
@@ -143,7 +146,10 @@ export const subnetEventDefinitions = {
       ),
     check: '`ip route show root 172.16.0.0/12`',
   }),
-  /** Another node asks that no part of the pool be claimed, because its host's own networks cover all of it. */
+  /**
+   * Another node has asked the cluster not to claim any subnet of the pool, because its host's own networks cover the
+   * whole pool. The request is ignored.
+   */
   'exclusions-ignored': defineProblem<{ node: NodeId; name: string; pool: string; via: string }>({
     meaning: 'The networks of another host cover the whole pool. Only that host gets no subnet.',
     examples: [

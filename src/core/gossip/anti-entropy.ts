@@ -43,9 +43,11 @@ import type { JoiningNodeSponsor } from './sponsor.ts'
 const agreementMs = 1_000
 const spreadMs = 200
 /**
- * Tolerance for digest mismatches caused by containers starting and stopping, which keeps changing the container lists
- * in node records. It applies if only those lists have changed since a peer's digest last matched ours. The peer then
- * counts as in sync for `agreesMs`, and is not compared again for `askMs`.
+ * Node records include container lists, so digests keep differing while containers start and stop. A mismatch is
+ * tolerated if only those lists have changed since the peer's digest last matched ours. Both periods start at that
+ * last match:
+ * - `askMs`: how long this node may put off comparing records with the peer.
+ * - `agreesMs`: how long the peer counts as in sync.
  */
 const listChurnTolerance = { askMs: 20_000, agreesMs: 60_000 }
 
@@ -169,8 +171,8 @@ export class AntiEntropy {
     this.#context.emit({ type: 'digest', root })
     if (peers.size === 0) return
     const at = now + agreementMs * (0.75 + rng() / 2)
-    // A change restarts the delay before the comparison, unless only container lists changed. Those may change
-    // continuously, and would postpone it forever.
+    // Most changes restart the timer for comparing records with peers. Changes to container lists do not, because they
+    // can be continuous and would postpone the comparison forever.
     if (hasNews) this.#agreementTimer.dueAt(at)
     else this.#agreementTimer.dueBy(at)
   }
@@ -194,7 +196,8 @@ export class AntiEntropy {
     const { records, peers, rotation } = this.#deps
     const { self, timing } = this.#context.config
     const { now } = this.#context
-    // An overloaded node's digest differs because it is behind on gossip. Comparing would only add to its load.
+    // Postpone the comparison while this node is overloaded. Its digest differs because it is behind on gossip, and
+    // comparing would only add to its load.
     if (this.#isOverloaded) return this.#agreementTimer.dueAt(this.#overload.until)
     const open = peers
       .differing(records.root)
@@ -235,8 +238,8 @@ export class AntiEntropy {
       case 'buckets':
         return this.#answer(peer, answerBucketDigests(records, message.buckets))
       case 'summary':
-        // The peer started this exchange, so we cannot tell when all entries have arrived. The exchange therefore does
-        // not count as our initial synchronization.
+        // Answer the peer, but do not mark our initial synchronization as complete. The peer started this exchange, so
+        // we cannot tell when all of its entries have arrived.
         return this.#answer(peer, answerVersionSummary(records, message, this.#context.now))
       case 'clock':
         return this.#handleClock(peer, message.wallMs)

@@ -48,8 +48,8 @@ export class PeerClockOffsets {
   }
 
   /**
-   * True if the peer's clock appears to be behind, possibly only because of delayed messages. The reference is the
-   * clock that is furthest ahead rather than the median, which delays would distort too.
+   * True if the peer's clock appears to be behind, which may only mean that its messages were delayed. Compares with
+   * the clock that is furthest ahead, because message delays could also pull the median back.
    */
   seemsBehind(peer: NodeId): boolean {
     const fastest = Math.max(0, ...[...this.#readings.values()].map(({ aheadMs }) => aheadMs))

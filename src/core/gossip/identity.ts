@@ -15,17 +15,20 @@ import type { Timer } from '../step/timer.ts'
 import type { ClusterJoiner } from './joining.ts'
 import type { RecordPublisher } from './publisher.ts'
 
-/** Intervals between probes for another host with our identity: `soonMs` until it is found, `laterMs` afterwards. */
+/**
+ * Intervals for probing another host that may be using this node's identity. `soonMs` applies at first. `laterMs`
+ * applies once this host has gone offline in favour of that host.
+ */
 const soonMs = 1_000
 const laterMs = 10_000
 /**
- * How many probes must fail before another host with our identity counts as absent, for each kind of failure. A few
- * seconds of probing suffice to wait out a restart of its agent.
+ * This node probes any host that may be using its identity. That host counts as absent after this many failed probes,
+ * depending on how they fail. A few seconds of probing are enough to wait out a restart of its agent.
  */
 const probesMin = { silent: 2, refused: 5, hung: 5, unknown: 1, displaced: 1 } as const
 /**
- * How many probes must fail before another host with our identity counts as absent, if it was seen running earlier.
- * Higher than `probesMin`, because that host may just be rebooting.
+ * Replaces `probesMin` once another host has been seen running with this node's identity. More probes must then fail
+ * before that host counts as absent, because it may just be rebooting.
  */
 const probesAfterwards = 6
 /**
@@ -34,8 +37,9 @@ const probesAfterwards = 6
  */
 const cloneTimeoutMs = 3 * laterMs
 /**
- * How long a host must run at new IP addresses before it counts as having moved, in multiples of `tenureMs`. Until then
- * it may be a clone, so it gives up the node's identity if the original turns up at the old addresses.
+ * A host that appears at new IP addresses may have moved, or may be a clone of the original machine. It counts as
+ * having moved after this many `tenureMs` periods (a minute each by default). Until then, it gives up the node's
+ * identity if the original turns up at the old addresses.
  */
 const moveTenures = 10
 
@@ -86,8 +90,8 @@ export class DuplicateIdentityGuard {
   }
 
   /**
-   * Called when the host's addresses are known. A host with new addresses may be a clone, so it stays offline until it
-   * has probed its old addresses.
+   * Called when this host's addresses are known. If they all differ from the previous run's, this host may be a cloned
+   * machine. It then stays offline until it has checked whether the original is running at the old addresses.
    */
   located({ nextHops }: Uplink): void {
     const { own, joining } = this.#deps
@@ -103,8 +107,8 @@ export class DuplicateIdentityGuard {
   }
 
   /**
-   * Handles a record or tombstone that has this node's id and is newer than its current record, but that this agent did
-   * not write.
+   * Handles a record or tombstone that someone else wrote under this node's id. The entry is newer than this node's
+   * current record.
    */
   handle(foreign: EntryBody): void {
     const { own, publisher } = this.#deps
@@ -114,8 +118,8 @@ export class DuplicateIdentityGuard {
       return publisher.refute(foreign, 'eviction')
     }
     if (areDisjoint(foreign.nextHops, nextHops)) {
-      // The other host is a clone of this host. It will give up the shared identity once it receives this node's
-      // record.
+      // If the other host is the clone, publish a newer record. The clone gives up this node's identity when it
+      // receives that record.
       if (this.#isCloneOf(foreign) === false) return publisher.refute(foreign, 'twin')
       return this.#probeFor(foreign)
     }
@@ -150,8 +154,9 @@ export class DuplicateIdentityGuard {
   }
 
   /**
-   * Called when a peer connects. A change of this host's addresses becomes final only once peers have seen it for a
-   * while. If that wait is running, it therefore restarts when the first peer connects.
+   * Called when a peer connects. If it is the only peer, restarts any running timer for this host's move to new
+   * addresses. Peers must see the new addresses for a while before the move is final, so time spent alone does not
+   * count.
    */
   connected(): void {
     if (this.#deps.peers.size === 1 && this.#moveTimer.isSet) this.#beginMove()
@@ -221,8 +226,8 @@ export class DuplicateIdentityGuard {
   }
 
   /**
-   * Takes over this node's identity from a host that has disappeared. `moves` counts how often the node has changed
-   * addresses, and a host with a lower count looks like an outdated clone. This host therefore adopts the higher count.
+   * Takes over this node's identity from a host that has disappeared. Adopts that host's `moves` (the node's count of
+   * address changes) if it is higher than ours. With a lower count, this host would look like an outdated clone.
    */
   #takeOverFrom({ moves = 0, nextHops }: NodeRecord): void {
     const { own } = this.#deps

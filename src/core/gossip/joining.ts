@@ -100,13 +100,14 @@ export class ClusterJoiner {
   }
 
   /**
-   * True if a failing seed is no longer part of the cluster, so that its failure can be ignored. The seed may have
-   * left, or a key rotation may have locked it out.
+   * True if the report is about a seed (a host to join through) that is no longer in the cluster, so the failure can
+   * be ignored. The seed may have left, or a key rotation may have locked it out.
    */
   isFormerSeed({ code, subject, heard }: ProblemReport): boolean {
     const { records, inventory, rotation } = this.#deps
     const isLockedOut = code === 'handshake-failed' && rotation.hasRotated
-    // Failures of discovered or inventory hosts are not ignored, because those hosts are known to exist.
+    // A host that was discovered on the LAN (`heard`) or is listed by the orchestrator is known to exist. Failing to
+    // reach it does not mean that it has left the cluster.
     const isSilent = (code === 'seed-unreachable' || code === 'seed-unresolvable') && !heard
     if (!(isLockedOut || isSilent) || inventory.hasAddress(subject)) return false
     if (!this.#hasKnownOthers) return false
@@ -115,8 +116,9 @@ export class ClusterJoiner {
   }
 
   /**
-   * True if this node has ever known another node. The records alone cannot tell, because a key rotation erases those
-   * of locked-out nodes. Being on a rotation's member list therefore counts too.
+   * True if this node has ever known another node. Besides the node records, this checks whether a key rotation listed
+   * this node as a member. The records are not enough, because a rotation erases the records of the nodes that it
+   * locks out.
    */
   get #hasKnownOthers(): boolean {
     const { records, rotation } = this.#deps
@@ -168,8 +170,8 @@ export class ClusterJoiner {
   }
 
   /**
-   * Restarts the join timeout. Called when this node's admission may have changed, because peers start answering only
-   * once it is admitted.
+   * Restarts the join timeout. Called when this node may just have been admitted to the cluster. Peers ignore it until
+   * then, so they need time to answer.
    */
   waitAgain(): void {
     const { config, now, isInSync } = this.#context
@@ -263,9 +265,12 @@ export class ClusterJoiner {
   }
 
   /**
-   * Starts this node on its own after nobody has answered in time. It keeps waiting instead if there are signs of a
-   * running cluster, because it might claim a subnet that is in use. The signs are a seed that is reachable but fails
-   * the handshake, or a host that the orchestrator lists as serving containers.
+   * Starts this node on its own after nobody has answered in time.
+   *
+   * If a cluster seems to be running, the node keeps waiting instead, because on its own it might claim a subnet that
+   * is in use. Either of these indicates a running cluster:
+   * - a seed (a host to join through) is reachable but fails the handshake;
+   * - the orchestrator lists a host as serving containers.
    */
   #enterAlone(): void {
     const { config } = this.#context

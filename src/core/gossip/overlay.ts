@@ -63,8 +63,9 @@ const releaseMs = 20_000
  */
 const dialDelay = { calmMs: 1_000, waitMsMax: 3_000, promptMax: 4 }
 /**
- * While nodes keep joining, the cluster may soon outgrow a full mesh, and most of its connections would be wasted. A
- * full mesh is therefore limited to `meshMax` nodes until no node has joined for `calmMs`.
+ * Limits connections while the cluster is growing. Above `meshMax` nodes, a full mesh is built only once no node has
+ * joined for `calmMs`. The cluster may soon be too large for a full mesh, and most of those connections would be
+ * wasted.
  */
 const growing = { meshMax: 16, calmMs: 30_000 }
 
@@ -165,8 +166,8 @@ export class PeerOverlay {
   }
 
   /**
-   * Returns `wanted` without the new neighbours whose dialling is postponed. While a peer is still sending records, the
-   * set of neighbours is not final.
+   * Returns the nodes in `wanted` to connect to now. New neighbours may be left out while a peer is still sending us
+   * node records, because those records can change which neighbours we need.
    */
   #withoutWaiting(wanted: readonly NodeId[]): readonly NodeId[] {
     const { now, isInSync } = this.#context
@@ -204,8 +205,8 @@ export class PeerOverlay {
     const { alike = [], others = [] } = Object.groupBy(possible, (node) =>
       sites.isHidden(node) === sites.isHidden(self) ? 'alike' : 'others',
     )
-    // If two separate LANs share one public address, their nodes cannot connect directly. They stay connected to a
-    // common relay, so that they can coordinate path tests.
+    // Nodes on separate LANs behind the same public address cannot connect to each other. In that case, stay connected
+    // to a relay, through which the nodes can coordinate probing the paths between them.
     const isSplit = alike.some((node) => sites.isHidden(node) && !sites.canConnect(node))
     const relays = (isSplit && this.#deps.records.record(self)?.wireguard?.relays) || []
     const isWanted = (node: NodeId) => watched.has(node) || relays.includes(node)
@@ -258,8 +259,8 @@ export class PeerOverlay {
     // If only the peer can dial, let the peer decide whether the connection is needed.
     if (!sites.canDial(node)) return false
     if (!record || watched.has(node) || this.#deps.liveness.of(node) !== 'alive') return false
-    // Each node monitors its nearest live neighbours on the ring of node ids. If the peer reports some as down, it may
-    // be monitoring this node in their place, and then needs the connection.
+    // Keep the connection if the peer may be monitoring this node. Each node monitors its nearest live neighbours on
+    // the ring of node ids, so find the peer's neighbours, skipping the nodes that it reports as down.
     const misses = new Set(record.observed.map((each) => each.node))
     if (misses.size === 0) return true
     const span = ringNeighbours(node, this.#deps.records.members, (each) => !misses.has(each))

@@ -50,7 +50,10 @@ export class RecordPublisher {
   #publishedAt: Millis = Number.NEGATIVE_INFINITY
   #witnessedAt: Millis = Number.NEGATIVE_INFINITY
   #refutedAt: Millis = Number.NEGATIVE_INFINITY
-  /** True while publication is postponed until the new incarnation number is on disk. */
+  /**
+   * True while this node's record cannot be published, because its new incarnation number (part of the record's
+   * version) is not on disk yet.
+   */
   #isHeldBack = false
 
   constructor(context: Context, own: OwnRecord, deps: RecordPublisherDeps) {
@@ -70,7 +73,10 @@ export class RecordPublisher {
     this.#calmTimer.dueIn(delayMs)
   }
 
-  /** True if this node's current subnet claims are published, so that other nodes have had a chance to contest them. */
+  /**
+   * True if no update of this node's record is waiting to be published, so other nodes have had a chance to contest
+   * its current subnet claims. Also true before the first publication.
+   */
   get isSettled(): boolean {
     const isPending = this.#isHeldBack || this.#publishTimer.isSet
     return !isPending || !Number.isFinite(this.#publishedAt)
@@ -118,9 +124,9 @@ export class RecordPublisher {
   }
 
   /**
-   * Publishes this node's votes on who held each contested prefix first. All nodes vote at the same time, so a large
-   * cluster spreads the votes by anti-entropy. Gossip would deliver each vote several times, so an attacker could cause
-   * a flood of traffic by contesting a prefix.
+   * Publishes this node's votes on who held each contested prefix first. A large cluster spreads votes by anti-entropy
+   * instead of gossip. All nodes vote at once and gossip delivers each vote several times, so with gossip an attacker
+   * could flood the cluster just by contesting a prefix.
    */
   #publishWitnessReports(): void {
     this.#witnessedAt = this.#context.now

@@ -34,8 +34,8 @@ import type { LeaveAnnouncer } from './leave-announcer.ts'
 import type { JoiningNodeSponsor } from './sponsor.ts'
 
 /**
- * Rate limits on forwarding records by gossip. Records in which only the node's published container lists changed have
- * a separate, higher limit, so that they cannot delay route changes.
+ * Rate limits on forwarding node records by gossip. `lists` applies if only a record's container lists changed, and
+ * `news` otherwise. The limits are separate so that container churn cannot delay route changes.
  */
 const rates = { news: { burst: 16, perMinute: 16 * 60 }, lists: { burst: 64, perMinute: 64 * 60 } }
 /** Limit on the untrusted nodes that are reported, so that an attacker cannot flood the problem list. */
@@ -72,11 +72,14 @@ export class EntryReceiver {
   readonly #context: Context
   readonly #deps: EntryReceiverDeps
   readonly #credits = { news: new TokenBucket(rates.news), lists: new TokenBucket(rates.lists) }
-  /** For each connected node that somebody tried to evict, the hash of the eviction that we last told it about. */
+  /**
+   * When somebody tries to evict a connected peer, we send the peer that eviction so that it can refute it. This holds
+   * the hash of the last eviction sent to each peer.
+   */
   readonly #evictionsSent = new Map<NodeId, string>()
   /** For each untrusted node, the timer that clears its report. */
   readonly #distrusted = new Map<NodeId, Timer>()
-  /** True from when an entry is ignored because the limit on known nodes is reached, until there is room again. */
+  /** Set when an entry is ignored because the limit on known nodes is reached. Cleared once there is room again. */
   #isFull = false
 
   constructor(context: Context, deps: EntryReceiverDeps) {
@@ -105,7 +108,8 @@ export class EntryReceiver {
     const { body } = entry
     const node = body.origin
     if (node === this.#context.config.self) return this.#receiveOwn(entry)
-    // Do not penalize the sender, which may not have switched to the new key yet.
+    // Use `ignore`, because `reject` would penalize a sender that may simply not have switched to the new cluster key
+    // yet.
     if (rotation.refuses(body, remainMs)) return { verdict: 'ignore', isNews: false }
     const admitted = decideEntryAdmission(entry, {
       cluster: this.#context.config.cluster,
@@ -122,7 +126,8 @@ export class EntryReceiver {
       if (distrust === 'token-used') admission.reportTokenUsed(node, body.certificate)
       const known = records.get(node)
       if (!known || supersedes(entry, known)) this.#reportDistrusted(entry, distrust, from)
-      // Do not penalize the sender, which may not know yet that the node is untrusted.
+      // Use `ignore`, because `reject` would penalize a sender that may not know yet that the entry comes from an
+      // untrusted node.
       return { verdict: 'ignore', isNews: false }
     }
     const isRecord = body.kind === 'record'
@@ -171,8 +176,9 @@ export class EntryReceiver {
   }
 
   /**
-   * Like `isBurst`, for a record in which only the published container lists changed. Always true if its node publishes
-   * too often, so that one node cannot use up the shared rate limit.
+   * True if gossip should not forward this record, in which only the container lists changed. That is the case if the
+   * shared rate limit is exceeded. It is also the case if the record's author publishes too often, so that one node
+   * cannot use up the limit.
    */
   #isBurstOfLists({ body, envelope }: Entry): boolean {
     if (!this.#deps.lists.isFlooding(body.origin))
@@ -207,8 +213,8 @@ export class EntryReceiver {
       return { verdict: 'ignore', isNews: false }
     }
     const known = records.get(config.self)
-    // Merge even an outdated eviction, because it also records how often each prefix was freed. All nodes must agree on
-    // those counts.
+    // Merge the entry even if it is outdated. An eviction carries a count of how many times each prefix has been
+    // freed, and all nodes must agree on those counts.
     const { isFencing } = records.merge({ entry, remainMs: 0 }, now)
     const isOld = known && (known.hash === entry.hash || !supersedes(entry, known))
     if (!isOld && phase !== 'left') identity.handle(body)
@@ -304,8 +310,8 @@ export function decideEntryAdmission(
   const ended = admitRecord(body.ended.body)
   if (!ended.admitted) return ended
   if (body.reason === 'left') return admitted
-  // An eviction that is older than the node's record cannot remove the node. Admit it anyway, because it also records
-  // how often each prefix was freed.
+  // Admit an eviction that is older than the node's record. It cannot remove the node, but it carries a count of how
+  // many times each prefix has been freed, and all nodes must agree on those counts.
   if (known && compareVersions(body.version, known.body.version) < 0) return admitted
   // Ignore the eviction of a node that we know to be alive. `reject` would penalize the sender, which may simply be
   // unable to reach that node.

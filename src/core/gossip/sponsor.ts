@@ -49,8 +49,9 @@ export class JoiningNodeSponsor {
   /** The peers that were asked for the digest of their records and have not answered yet. */
   readonly #awaitedPeers = new Set<NodeId>()
   /**
-   * The digest of our records when peers were last asked for theirs (`#polled`), and when newcomers were last told that
-   * all nodes agree (`#agreed`). Remembered so that neither message is sent twice for one digest.
+   * These two fields prevent sending the same message twice for one digest of our records:
+   * - `#polled`: our digest when we last asked peers for theirs.
+   * - `#agreed`: our digest when we last told joining peers that all nodes agree.
    */
   #polled = ''
   #agreed = ''
@@ -96,9 +97,11 @@ export class JoiningNodeSponsor {
     // has its own connections.
     if (!before && claims.some(({ state }) => state === 'confirmed')) this.#end(node)
     this.#timer.dueBy(Math.max(now, this.#passedAt + relayIntervalMs))
-    // Do not relay this node's own record, because gossip delivers it to all peers. Other records go to the joining
-    // peers. A record from a joining peer goes to all peers, unless the cluster is too large for a full mesh and gossip
-    // spreads it.
+    // Choose the peers to relay the record to:
+    // - This node's own record is not relayed, because gossip delivers it to all peers.
+    // - A record from a joining peer goes to all peers if the cluster is small enough for a full mesh. In a larger
+    //   cluster, gossip spreads it.
+    // - In all other cases, the record goes only to the joining peers.
     if (node === config.self) return
     const { records, peers } = this.#deps
     const isForAll = from && this.#newcomers.has(from) && records.size <= fullMeshNodeLimit

@@ -27,8 +27,8 @@ import type { Router } from './router.ts'
  */
 const nodesMin = 5
 /**
- * Interval between reads of the addresses for which nftables has recently seen traffic. It is shorter than the time
- * after which the kernel expires them, so no traffic is missed.
+ * How often to read the addresses that nftables has recently seen traffic for. The kernel expires each address after
+ * `activityWindowSeconds`, so reading slightly more often misses none.
  */
 const readMs = (activityWindowSeconds - 1) * 1_000
 /**
@@ -107,8 +107,8 @@ export class PathActivityMonitor {
   }
 
   /**
-   * Counts failed reads of the nftables table that tracks traffic, and reports a problem from the second in a row. A
-   * single read may find the table missing just before the agent restores it.
+   * Counts consecutive failures to read the nftables table that tracks traffic, and reports a problem after two. One
+   * failure is tolerated, because the table may be missing just before the agent restores it.
    */
   #countRead(error: string | undefined): void {
     this.#failedReads = error === undefined ? 0 : this.#failedReads + 1

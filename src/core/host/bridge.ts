@@ -29,8 +29,8 @@ import type { KernelResource } from './reconciler.ts'
  */
 const reattachDelayMs = 1_000
 /**
- * Limit on the gateway addresses that the agent remembers having added. They would otherwise accumulate if the bridge
- * that they were on never reappears.
+ * The agent remembers the gateway addresses that it adds, so that it can remove them later. This caps the list, which
+ * would otherwise keep growing with the addresses of bridges that no longer exist.
  */
 const gatewaysMax = 16
 
@@ -58,8 +58,8 @@ export class BridgeResource implements KernelResource<BridgeState> {
   /** The proxy ARP and NDP state last applied to the bridge. Undefined if unknown. */
   #appliedProxyConfig: NeighbourProxyConfig | undefined
   /**
-   * Whether bridged packets should traverse the firewall. `isPending` is true until the setting is written, because it
-   * cannot be read back from a kernel dump.
+   * Whether bridged packets should traverse the firewall. Kernel dumps do not show this setting, so `isPending` tracks
+   * whether it has yet to be written.
    */
   #filter: { readonly isFiltered: boolean; isPending: boolean } | undefined
   /**
@@ -115,8 +115,8 @@ export class BridgeResource implements KernelResource<BridgeState> {
   }
 
   /**
-   * Called after each full read of the kernel's state. Makes the proxy NDP entries be written again, because the kernel
-   * sends no notification if they are removed.
+   * Called after each full read of the kernel's state. Forces a rewrite of the proxy NDP entries in case they were
+   * removed, which the kernel does not report.
    */
   dumped(): void {
     if (this.#answers.neighbours.length > 0) this.#appliedProxyConfig = undefined

@@ -91,8 +91,8 @@ export class FeatureKernelAccess {
   }
 
   /**
-   * Leaves in place the routes to prefixes that the feature reserved in the agent's previous run, until it calls
-   * `reserve` with the current prefixes.
+   * Keeps the routes that the agent's previous run installed for the feature's reserved prefixes. They stay until the
+   * feature calls `reserve` with its current prefixes.
    */
   holdReservedRoutes(): void {
     this.#kernel.router.wanted.awaitsReserved = true

@@ -72,8 +72,8 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
       this.#surveyOf(forwardingInterfaces, inbound),
     )
     this.#wasDesired ||= survey !== undefined
-    // The check only reads the firewall, so an earlier run cannot have left anything to clean up. Until the first check
-    // is needed, return `undecided`, which makes the reconciler do nothing.
+    // Return `undecided` until a check is first needed, so that the reconciler does nothing. No cleanup is needed
+    // after an earlier run either, because the check only reads the firewall.
     return this.#wasDesired ? survey : 'undecided'
   }
 

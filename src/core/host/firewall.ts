@@ -28,7 +28,10 @@ export interface FirewallDeps {
   readonly survey: { untracked(port: number): Family[] }
   /** The subnets in which this host's containers have addresses. */
   subnets(): readonly Prefix[]
-  /** Like `subnets`, but without those that this node has lost to other nodes. */
+  /**
+   * The subnets from which this host assigns addresses to new containers. Unlike `subnets`, this excludes any that
+   * another node has taken over.
+   */
   served(): readonly Prefix[]
   extras(): readonly Prefix[]
 }

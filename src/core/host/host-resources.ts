@@ -50,7 +50,7 @@ export class HostResources {
   readonly #deps: HostResourcesDeps
   readonly #forwarding: IpForwardingResource
   #served: readonly Prefix[] = []
-  /** Subnets that this node has lost, but in which its containers still have addresses. */
+  /** Subnets that this node no longer holds, but in which its containers still have addresses. */
   #kept: readonly Prefix[] = []
   /** False once the node has left the cluster with no containers remaining. */
   #mayHaveContainers = true

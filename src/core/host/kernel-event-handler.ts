@@ -68,8 +68,8 @@ export class KernelEventHandler {
    */
   dumped(dump: KernelDump, which: 'first' | 'later'): void {
     const { rib, kernel, wanted, writer, host, paths } = this.#router
-    // A dump may show a change before its notification arrives. The notification would then look like a no-op, so the
-    // change must be detected here.
+    // Detect interface and address changes before replacing the cached state. A dump may show a change before its
+    // netlink notification arrives, and the notification would then look like a no-op.
     if (which === 'later') for (const change of host.changesTo(dump)) this.#raise(change)
     host.replace(dump)
     this.#findSubnets()
@@ -117,8 +117,8 @@ export class KernelEventHandler {
         else removed += 1
         checks.markStaleAround(change.key.prefix)
       }
-      // Compare this route with the kernel's again, since the desired route may have changed during the write. This
-      // does not retry a failed write unless something else has changed.
+      // Queue the route for another comparison with the kernel, because the desired route may have changed during the
+      // write. Queuing it does not by itself retry a failed write.
       writer.mark(change.key)
     }
     if (added + removed > 0) {

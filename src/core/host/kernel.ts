@@ -151,7 +151,7 @@ export class HostKernel {
       const [was = [], is = []] = [before, after].map((entry) => recordOfEntry(entry)?.extras)
       if (is.length > 0 && textOf(is) !== textOf(was)) this.resources.checkForwarding()
       if (textOf(is) !== textOf(was)) this.router.checks.ownPrefixesChanged()
-      // The firewall rules depend on this node's announced prefixes.
+      // Schedule a firewall update, because the rules depend on this node's announced prefixes.
       return this.#context.wake('host')
     }
     const hops = {

@@ -22,8 +22,8 @@ interface KillSwitchDeps extends FirewallDeps {
 }
 
 /**
- * Minimum interval between updates of the plaintext-dropping rules caused by changes on other nodes. A peer that
- * switches encryption off is therefore cut off for up to this long.
+ * Minimum interval between kill switch updates caused by changes on other nodes. The kill switch drops unencrypted
+ * traffic, so a peer that turns encryption off is cut off for up to this long.
  */
 const followMs = 250
 

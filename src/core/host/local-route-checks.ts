@@ -1,6 +1,6 @@
 /**
- * Checks that the kernel routes packets for this host's own subnets and announced prefixes to the local interfaces on
- * which those networks are configured.
+ * Checks the kernel's routing for this host's own subnets and announced prefixes. Packets for each network must go to
+ * the local interface on which it is configured.
  */
 
 import type { Address } from '../ip/address.ts'
@@ -71,8 +71,8 @@ export class LocalRouteChecker {
   }
 
   /**
-   * Returns the problem that a route lookup reveals, if any. The kernel may ignore the route of an interface without a
-   * carrier, such as an empty bridge, which is not a problem.
+   * Returns the problem that a route lookup reveals, if any. A missing route counts only if the interface has a
+   * carrier, because the kernel may ignore routes on an interface without one, such as an empty bridge.
    */
   #problemOf({ question, use }: EffectiveRouteResult): Problem | undefined {
     const { prefix } = question.key

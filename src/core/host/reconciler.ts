@@ -82,8 +82,8 @@ interface Slot {
   readyAt: Millis
   failures: number
   /**
-   * True if the resource has been wanted since the agent started. If false, the agent only cleans up what an earlier
-   * run left behind.
+   * True if the resource has been wanted at any time since the agent started. If false, the agent only cleans up what
+   * an earlier run left behind.
    */
   wasDesired: boolean
   wasPresent: boolean
@@ -151,8 +151,8 @@ export class Reconciler {
     this.markDirty('survey')
     this.markDirty('transit')
     const rules = this.#slots.filter(({ name, resource }) => resource.table || name === 'opening')
-    // If any of our firewall rules are in use, recheck all our nftables tables. That includes disabled ones, which
-    // restoring a saved ruleset may have brought back.
+    // If any of our firewall rules are in use, recheck all our nftables tables. Include the disabled tables, because
+    // another program may have recreated them by restoring a saved ruleset.
     if (rules.some(({ desired }) => typeof desired === 'object'))
       for (const { name } of rules) this.markDirty(name)
   }

@@ -37,8 +37,11 @@ export class Rib {
   readonly #announced: (prefix: Prefix) => PrefixAnnouncements
   readonly #policy: RoutePolicy
   /**
-   * The maximum number of routes of each limited kind: `extra` (additional prefixes that nodes announce) and `kept`
-   * (single addresses that nodes still use in lost subnets). Routes to claimed subnets are not limited.
+   * The maximum number of routes, counted separately for two kinds:
+   * - `extra`: prefixes that nodes announce besides their subnets.
+   * - `kept`: single addresses that containers still use after their node lost the subnet.
+   *
+   * Routes to claimed subnets are not limited.
    */
   readonly #routedMax: number
   readonly #selected = new Map<string, SelectedRoute>()
@@ -138,8 +141,8 @@ export const isRoutePermitted = (selected: SelectedRoute | undefined): boolean =
   !('refusal' in selected.outcome && selected.outcome.refusal !== 'no-next-hop')
 
 /**
- * True if the route can change even though no node record or interface has. That applies to a refused route, which
- * depends on other routes, and to a route across NAT, which depends on which peers are connected.
+ * True if the route depends on more than node records and interfaces. A refused route also depends on other routes. A
+ * route across NAT also depends on which peers are connected.
  */
 export const dependsOnOtherRoutesOrPeers = (
   { outcome }: SelectedRoute,
@@ -282,8 +285,8 @@ function faultOf(
       return policy.guards(prefix) ? 'own-address' : undefined
     }
     case 'kept':
-      // Unlike other routes, this one may lead into our own subnet: a container on the subnet's previous holder may
-      // still be using the address.
+      // A `kept` route leads to a single container whose node has lost its subnet. This host may hold that subnet now,
+      // so the route is allowed to lie inside our own subnet.
       if (!pools.some((pool) => contains(pool.prefix, prefix))) return 'other-pool'
       return policy.isOwnAddress(address(prefix.family, prefix.first)) ? 'own-address' : undefined
     case 'extra':

@@ -112,8 +112,8 @@ export class RouteStateTracker {
       if (!selected) continue
       const state = this.of(selected)
       if (state !== 'installed' || !this.#isChecked(selected)) this.#unused.add(text)
-      // Ignore the transient `missing` state and a state that was already logged, so that a retry that fails again is
-      // not logged twice.
+      // Log only a new state, and skip the transient `missing` state. Otherwise every failed retry would log the same
+      // problem again.
       if (state === 'missing' || this.#reported.get(text) === state) continue
       this.#reported.set(text, state)
       const problem = this.#problem(selected)
@@ -134,7 +134,8 @@ export class RouteStateTracker {
     }
     if (this.#alien(key)) return 'alien'
     const failure = kernel.failure(key)
-    // If another program's route blocks ours, report ours as missing until a dump shows which route is in the way.
+    // An `alien` failure means that another program's route blocked ours. Report our route as `missing` until a kernel
+    // dump shows which route is in the way.
     return failure && failure.outcome !== 'alien' ? failure.outcome : 'missing'
   }
 
@@ -146,8 +147,8 @@ export class RouteStateTracker {
   #problem(selected: SelectedRoute): Problem | undefined {
     const { prefix, origin, outcome } = selected
     const route = { prefix: prefix.text, origin }
-    // `kept` routes lead to single addresses that a node still uses in a subnet that it lost. There may be thousands,
-    // so their problems are not reported. A next-hop problem still shows on the route to that node's current subnet.
+    // Do not report problems with `kept` routes, because there may be thousands. Each leads to one container whose
+    // node has lost its subnet. A next-hop problem is still reported for the route to that node's current subnet.
     const isOneOfMany = selected.kind === 'kept'
     switch (this.of(selected)) {
       case 'refused': {

@@ -14,7 +14,9 @@ export type KernelCacheName =
   | 'next-hops'
   /** Whether the kernel actually uses our routes. Checked by a route lookup for an address in each routed prefix. */
   | 'usage'
-  /** Like `usage`, but checks only the routes that a newly added route may have affected. */
+  /**
+   * Whether the kernel actually uses our routes, checked only for those that a newly added route may have affected.
+   */
   | 'marked-usage'
   | 'uplink'
   | 'forwarding'
