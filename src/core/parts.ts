@@ -47,7 +47,7 @@ import { ReportedProblems } from './step/reported-problems.ts'
 export interface AgentConfig extends CoreConfig {
   /** Factories for the components of the enabled features. */
   readonly parts?: readonly FeaturePartFactory[]
-  /** For the disabled features, checks that report any problem caused by their being disabled. */
+  /** Checks that run for disabled features. Each reports a problem if having its feature disabled causes one. */
   readonly offChecks?: readonly DisabledFeatureCheck[]
 }
 

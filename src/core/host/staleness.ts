@@ -24,9 +24,14 @@ export type KernelCacheName =
 /** Classifies a kernel change by the cached state that it invalidates. */
 export type CacheInvalidationCause =
   | Exclude<KernelChange['type'], `route-${string}` | `link-${string}` | `address-${string}`>
-  /** One of our routes changed. The notification has enough information to reconcile it. */
+  /**
+   * One of our routes changed. No route dump is needed, because the notification has enough information to reconcile
+   * the route.
+   */
   | 'owned-route'
-  /** Another program's route inside a pool, or one that blocks ours. */
+  /**
+   * Another program's route was added or removed. It either lies inside an address pool or blocks one of our routes.
+   */
   | 'alien-route'
   /**
    * A relevant interface appeared. An interface is relevant if it is the bridge, carries routes or next hops, or might

@@ -1,6 +1,6 @@
 /**
- * Maintains the firewall's forwarding policy on Docker hosts, so that starling's enabling of IP forwarding does not
- * make the host forward unrelated traffic.
+ * Maintains the firewall's forwarding policy on Docker hosts. starling enables IP forwarding, so without this policy
+ * the host would forward unrelated traffic too.
  */
 
 import { hostPrefix, outermostPrefixes, type Prefix } from '../ip/prefix.ts'

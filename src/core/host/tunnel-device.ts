@@ -35,8 +35,8 @@ export function tunnelResource(
       if (!router.knowsPaths) return 'undecided'
       if (paths.needsDevice) {
         const mtu = paths.deviceMtu
-        // Leave out subnets whose address family needs a larger MTU. The kernel disables IPv6 on a device with an MTU
-        // below 1280.
+        // Leave out a subnet if the device's MTU is too small for its address family. The kernel disables IPv6 on a
+        // device with an MTU below 1280.
         const subnets = paths.subnets.filter(({ family }) => mtu >= minimumMtuByFamily[family])
         return {
           port: tunnel.port,

@@ -69,8 +69,8 @@ export class EffectiveRouteChecker {
   }
 
   /**
-   * Schedules a check of an announced route that is already installed. A route left by an earlier run needs no write,
-   * and would otherwise never be checked.
+   * Schedules a lookup to check that the kernel uses an installed route. Lookups normally follow a write, so a route
+   * left by an earlier run would otherwise never be checked.
    */
   selected(key: RouteKey): void {
     if (!this.#deps.kernel.fib.owned(key) || this.usage.isKnown(key)) return
@@ -142,8 +142,8 @@ export class EffectiveRouteChecker {
   *#insiders(prefix: Prefix): Generator<{ prefix: Prefix; text: string }> {
     const { kernel, host, locals } = this.#deps
     for (const alien of kernel.aliensWithin(prefix)) {
-      // The bridge keeps its gateway address in a subnet that this node has lost, and the kernel adds a /128 route for
-      // it. Skip that route, which only looks like another program's.
+      // After this node loses a subnet, the subnet's gateway address may still be on the bridge. Skip the kernel's
+      // /128 route for that address, so that it is not mistaken for another program's route.
       if (alien.prefix.first === alien.prefix.last && locals.isLeaving(alien.prefix)) continue
       yield { prefix: alien.prefix, text: formatIpRoute(alien, host.nameOf) }
     }

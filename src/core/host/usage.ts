@@ -36,13 +36,16 @@ interface RouteUsageDeps {
   /** Called when the lookup results for a route have changed. */
   changed(prefix: Prefix): void
   /**
-   * Returns the address pool that contains the prefix, if any. The agent tracks all of other programs' routes only
-   * inside the pools.
+   * Returns the address pool that contains the prefix, if any. Inside the pools, the agent knows every route of other
+   * programs. Outside them, it does not.
    */
   poolOf(prefix: Prefix): string | undefined
 }
 
-/** Limit on how many of other programs' more specific routes inside one of our prefixes get a lookup of their own. */
+/**
+ * Other programs may have more specific routes inside one of our prefixes. At most this many per prefix are checked
+ * with a kernel lookup.
+ */
 const innerRoutesMax = 4
 
 export class EffectiveRouteCache {

@@ -3,9 +3,9 @@
 import { contains, overlaps, type Prefix, parsePrefix, prefix } from './prefix.ts'
 
 /**
- * Candidate pools, in order of preference. They avoid the defaults of Docker (172.17 to 172.31, 192.168), Swarm (10.0),
- * k3s (10.42), podman (10.88) and kubeadm (10.96). Pools in 10.128.0.0/9 come later, because Google Cloud uses that
- * range without visible routes.
+ * Candidate pools, in order of preference. They avoid the defaults of Docker (172.17 to 172.31, 192.168), Swarm
+ * (10.0), k3s (10.42), podman (10.88) and kubeadm (10.96). Pools in 10.128.0.0/9 come later, because Google Cloud uses
+ * that range and the host's routes would not reveal the conflict.
  */
 const candidates: readonly Prefix[] = [
   ...[48, 112, 64, 16, 224, 208, 192, 176, 160, 144].map((second) => `10.${second}.0.0/12`),

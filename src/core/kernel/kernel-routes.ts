@@ -19,8 +19,8 @@ export interface RouteWriteFailure {
 }
 
 /**
- * How often a write is attempted if the kernel returns EEXIST but dumps show no such route. Further attempts wait for
- * the next change.
+ * The maximum number of attempts to write a route when the kernel returns EEXIST but route dumps show no conflicting
+ * route. Further attempts wait for the next change.
  */
 const blockedTriesMax = 3
 
@@ -101,7 +101,10 @@ export class KernelRoutes {
     this.#blockedTries.clear()
   }
 
-  /** True if writing `wanted` is known to fail. An earlier failure with another target does not count. */
+  /**
+   * True if writing the route with the target `wanted` is known to fail. A failed write with a different target, such
+   * as another next hop, does not count.
+   */
   isKnownToFail(key: RouteKey, wanted: RouteTarget | undefined): boolean {
     const failure = this.failure(key)
     if (!failure) return false
@@ -299,8 +302,9 @@ export function makeBeforeBreak(
   const add = changes.at(-1)
   if (add?.type !== 'add' || !before) return changes
   const targets = [before, add.target]
-  // The old route may still carry traffic if a tunnel or an MTU is involved. A plain `via` route changes only when its
-  // next hop has moved, so it is already dead and needs no temporary route.
+  // A temporary route is needed only if the old route may still carry traffic. That is possible if the old or new
+  // route uses a tunnel or sets an MTU. A plain `via` route changes only when its next hop has moved, so the old route
+  // no longer works anyway.
   const isLive =
     targets.every(({ type }) => type === 'via' || type === 'tunnel') &&
     targets.some((target) => target.type === 'tunnel' || 'mtu' in target)

@@ -31,7 +31,10 @@ export class HostInterfaces {
   readonly #addresses = new PrefixTrie<Map<number, HostAddress>>()
   /** The host's addresses, indexed by interface and then by address. */
   readonly #byLink = new Map<number, Map<string, HostAddress>>()
-  /** The cached result of `addresses()`, against which every route is checked. Reset to undefined after a change. */
+  /**
+   * Caches the result of `addresses()`, because every route is checked against that list. Reset to undefined after a
+   * change.
+   */
   #listed: readonly HostAddress[] | undefined
   #routable: readonly HostAddress[] | undefined
 
@@ -248,8 +251,8 @@ export class LocalNetworks {
   }
 
   /**
-   * True if `inner` lies strictly inside the network of an interface other than the bridge. An equal prefix is handled
-   * as a route conflict.
+   * True if `inner` lies strictly inside the network of an interface other than the bridge. Returns false for the
+   * network's own prefix, which is handled separately as a route conflict.
    */
   isInNetwork(inner: Prefix): boolean {
     const bridge = this.#bridge()?.ifindex

@@ -50,7 +50,7 @@ export interface ResourceReconcileResult {
   /** Set if the adapter removed an nftables table that filtered bridge traffic. */
   readonly wasRemoved?: true
   readonly findings?: FirewallSurveyFindings
-  /** The WireGuard device belongs to wireguard-go. */
+  /** True if the WireGuard device is provided by wireguard-go rather than by the kernel. */
   readonly isUserspace?: boolean
   /** Counters for the WireGuard peers that have a keepalive. */
   readonly counters?: readonly WireguardPeerRxBytes[]
@@ -123,8 +123,9 @@ export interface TunnelState {
   readonly port: number
   readonly mtu: number
   /**
-   * This host's addresses on the container bridge, which are assigned to the tunnel device too, so that masquerading
-   * picks them as source addresses. Other hosts drop tunnelled packets whose source is outside this node's subnets.
+   * This host's addresses on the container bridge. They are also assigned to the tunnel device, so that masquerading
+   * picks them as source addresses. Otherwise other hosts would drop the tunnelled packets, because their source would
+   * be outside this node's subnets.
    */
   readonly gateways: readonly Address[]
   /** The addresses used for probing alternative paths. The kernel must never pick them as a source by itself. */

@@ -35,14 +35,17 @@ export type RouteTarget =
       readonly source: Address | undefined
       readonly mtu?: number
     }
-  /** Into the WireGuard device, which finds the peer by the packet's destination. */
+  /** Packets go into the WireGuard device, which selects the peer by their destination address. */
   | {
       readonly type: 'encrypted'
       readonly ifindex: number
       readonly source: Address | undefined
       readonly mtu: number
     }
-  /** Directly on the link. Other programs' on-link routes have the type `other`. */
+  /**
+   * Packets are delivered directly on the link, without a next hop. Used only for our own routes: other programs'
+   * on-link routes have the type `other`.
+   */
   | { readonly type: 'on-link'; readonly ifindex: number }
   /**
    * Any other kind of route from another program, such as on-link, multipath or blackhole. `text` is what `ip route`
@@ -204,7 +207,7 @@ export interface EffectiveRouteResult {
         /** The route's interface, if it has exactly one. */
         readonly ifindex?: number | undefined
       }
-    /** No route, or one that rejects packets. `error` is the kernel's name for it. */
+    /** There is no route, or the route rejects packets. `error` is the kernel's error name, such as EHOSTUNREACH. */
     | { readonly type: 'none'; readonly error: string }
 }
 

@@ -1,4 +1,4 @@
-/** Stores the container lists that all nodes publish on disk, so that they are available right after a restart. */
+/** Keeps a copy of every node's container lists on disk, so that they are available right after a restart. */
 
 import type { StoredContainerLists } from '../effect.ts'
 import type { NodeId } from '../records/record.ts'

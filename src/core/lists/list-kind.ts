@@ -9,8 +9,8 @@ import {
 import { splitPageIntoLines, truncateLinesToLimit } from './pages.ts'
 
 /**
- * Converts a list to and from its legacy form. Agents before 0.3.0 cannot fetch lists in pages. Instead, they read each
- * list from a single string in the node's record, truncated at `bytesMax`.
+ * Converts a list to and from the legacy form that agents before 0.3.0 need. Those agents cannot fetch lists in pages.
+ * They read each list from a single string in the node's record, truncated at `bytesMax`.
  */
 export interface ReplicatedListDefinition extends LegacyListField {
   /**
@@ -27,7 +27,10 @@ export interface LegacyListText {
   readonly leftOut: number
 }
 
-/** Defines a list whose legacy form, for older agents, consists of as many of its first lines as fit. */
+/**
+ * Defines a list whose legacy form is its lines joined by line feeds. Older agents read that form. Lines beyond
+ * `bytesMax` are left out.
+ */
 export const defineLineBasedList = (field: LegacyListField): ReplicatedListDefinition => ({
   ...field,
   toText(lines) {

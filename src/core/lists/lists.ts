@@ -69,8 +69,8 @@ const routesFirst = { withinMs: 3_000, everyMs: 10 }
  */
 const awaitedMs = 5_000
 /**
- * How long to wait for a node's container list to be fetched from peers. After that, the possibly truncated copy that
- * its record embeds for older agents is used.
+ * If a node's container list cannot be fetched within this time, fall back to the copy in the node's record. That copy
+ * is meant for older agents, and may be truncated.
  */
 const textAfterMs = 1_000
 const reportedAfterMs = 30_000
@@ -177,7 +177,10 @@ export class ListReplicator {
 
   readonly seal: ListPublisher['seal'] = (record) => this.#own.seal(record)
 
-  /** Drops the container lists on disk that are outdated, or whose node's record was not restored at startup. */
+  /**
+   * Cleans up the container lists on disk. A list is dropped if it is outdated, or if its node's record was not
+   * restored at startup.
+   */
   start(): void {
     for (const node of [...this.#replicas.nodes])
       if (!this.#deps.records.record(node)) this.#replicas.review(node)

@@ -69,8 +69,9 @@ export class ListPublisher {
   }
 
   /**
-   * Tracks which nodes run older agents. Those agents can only read lists that are embedded in the record. Embedding
-   * starts as soon as such a node appears, and stops with the first record after the last such node is gone.
+   * Tracks which nodes run older agents, which can only read lists that are embedded in the record. This node embeds
+   * its lists as soon as an older agent appears. Once all older agents are gone, its next record omits the embedded
+   * copies.
    */
   recordChanged({ node, after }: RecordChange): void {
     if (node === this.#context.config.self) return

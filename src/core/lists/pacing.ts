@@ -28,7 +28,7 @@ const spacingMsMin = 200
 const load = { calm: 25, most: 50 }
 /** The time constant of the exponentially weighted average that measures the cluster-wide rate of list changes. */
 const averageMs = 2_000
-/** The size that counts as one record in rate limits. Larger records cost proportionally more. */
+/** A record of up to this many bytes costs one token in the rate limits. Larger records cost proportionally more. */
 const bytesPerRecord = 6_000
 /**
  * Rate limit on the list changes received from any one node. Changes beyond it are neither forwarded nor counted as
@@ -88,8 +88,8 @@ export class ListPublishRateLimiter {
   dueAt(urgency: ListChangeUrgency): Millis {
     const { at, tokens, spacingMs } = this.#last
     const lacking = bursts.stop - bursts[urgency] + 1 - tokens
-    // Wait for at most two tokens. Otherwise a long series of container stops would delay all other changes
-    // indefinitely.
+    // Cap the wait at the time needed to refill two tokens. Announcements of stopped containers can keep the bucket
+    // empty, and would otherwise delay all other changes indefinitely.
     const waitMs = Math.max(0, Math.min(lacking, 2)) * spacingMs
     return at + (urgency === 'stop' ? Math.min(waitMs, this.#stopWaitMsMax) : waitMs)
   }
@@ -101,7 +101,7 @@ export class ListPublishRateLimiter {
     const pressure = Math.min(1, Math.max(0, (perSecond - load.calm) / (load.most - load.calm)))
     const calmMs = spacingMsMin * Math.max(1, cost / 2)
     const shareMs = longestPublishIntervalMs(nodes) * cost
-    // The jitter keeps nodes that were slowed together from resuming together.
+    // Add jitter, so that nodes that were throttled at the same time do not all publish again at once.
     const extraMs = pressure > 0 ? pressure ** 2 * shareMs * (1 - this.#rng() / 5) : 0
     // Do not let the token count go negative. Announcements of stopped containers may exceed the rate limit, and must
     // not build up debt.

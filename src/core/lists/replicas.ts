@@ -29,8 +29,8 @@ import {
 } from './pages.ts'
 
 /**
- * All nodes' lists share one total size limit. A node whose own lists stay below this many characters is exempt from
- * it, so that large lists cannot crowd out small ones.
+ * The total size of all nodes' lists is limited. A node's lists are accepted even beyond that limit if they add up to
+ * at most this many characters, so that large lists cannot crowd out small ones.
  */
 const smallSize = 36_864
 /** Rate limit on the characters fetched for a single node's lists. */
@@ -124,8 +124,8 @@ export class ListReplicas {
   }
 
   /**
-   * True while the list has yet to be fetched, and the copy that the node's record embeds for older agents is used in
-   * its place.
+   * True if a fallback copy is in use until the list has been fetched. The fallback is the string that the node's
+   * record carries for older agents.
    */
   isStandingIn({ node, name }: ListAwaitingFetch): boolean {
     return this.of(node).get(name)?.text !== undefined && this.#textOf(node, name) !== undefined
@@ -216,8 +216,8 @@ export class ListReplicas {
     missing.source = source
     missing.isRefused ||= list !== undefined
     if (!replica || replica.text !== undefined) this.useLegacyText(missing)
-    // A new record normally resets the backoff for fetching the list. Skip that if the list is too large or no peer can
-    // serve its pages, because a new record fixes neither.
+    // A new record normally resets the backoff for fetching the list. Keep the backoff if the list is too large, or if
+    // we have fallen back to the copy that the record carries for older agents.
     if (this.isStandingIn(missing) || missing.isRefused) return
     missing.failures = 0
     if (Number.isFinite(missing.dueAt)) missing.dueAt = Math.min(missing.dueAt, now)

@@ -24,8 +24,8 @@ export class ListPageSearchIndex {
   readonly #lists: ({ readonly node: NodeId; readonly list: PagedList } | undefined)[] = []
   readonly #freeSlots: number[] = []
   /**
-   * Keyed by the word's hash rather than by the word. V8 stores a substring as a view of its page, which would keep
-   * outdated pages in memory.
+   * Keyed by the word's hash rather than by the word. In V8 a substring references its parent string, so using words
+   * as keys would keep outdated pages in memory.
    */
   readonly #shards: Map<number, PageId | PageId[]>[] = []
 

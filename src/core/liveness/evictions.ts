@@ -1,10 +1,13 @@
 /**
  * Evicts other nodes, either at the operator's request or because they are gone for good.
  *
- * Once a host has been down or displaced for long enough, the next live node on the ring evicts it, provided that most
- * nodes are alive. A host that the orchestrator has deleted needs no majority. The eviction is published immediately
- * but takes effect later, so that a node that is merely restarting, or connected only to other nodes, can refute it. An
- * eviction is never applied to a responsive peer.
+ * A node is evicted automatically once its host has been down, or another node has had its address, for long enough.
+ * The next live node on the ring of node ids issues the eviction, provided that most nodes are alive. No majority is
+ * needed if the orchestrator has deleted the host.
+ *
+ * The eviction is published immediately but takes effect later. A node that is merely restarting, or connected only to
+ * other nodes, thus has time to cancel it by showing that it is alive. An eviction is never applied to a responsive
+ * peer.
  */
 
 import type { TrustStore } from '../admission/trust.ts'
@@ -80,8 +83,9 @@ export class EvictionTracker {
   }
 
   /**
-   * Returns how much longer `node` may refute its eviction: normally until `tenureMs` after contact was lost. A joining
-   * agent gets 0, and so accepts the cluster's evictions immediately.
+   * Returns how much time `node` has left to cancel its eviction by showing that it is alive. The deadline is normally
+   * `tenureMs` after contact was lost. Returns 0 while the local agent is joining, so that it accepts the cluster's
+   * evictions immediately.
    */
   delayFor(node: NodeId): Millis {
     const { records, peers, liveness } = this.#deps
@@ -92,8 +96,8 @@ export class EvictionTracker {
     // The host was reinstalled, so its old node cannot return to contest the eviction. Use the minimum delay.
     if (this.#isReplaced(node)) return answerMs
     const missedAt = isNodeDown(liveness.of(node)) ? liveness.missed.get(node)?.since : undefined
-    // Find out when contact with the node was lost. In a full mesh, that is when its connection closed. Larger clusters
-    // also close connections on purpose, so use the failure reports there.
+    // Find out when contact with the node was lost. In a full mesh, that is when its connection closed. Larger
+    // clusters also close connections to healthy nodes, so there use the time at which the node was marked as down.
     const lostAt = records.size <= fullMeshNodeLimit ? peers.lostAt(node) : missedAt
     return Math.max(answerMs, (lostAt ?? now) + tenureMs - now)
   }
@@ -158,7 +162,8 @@ export class EvictionTracker {
       if (dueAt > now) continue
       const distrust = trust.refuses(carried.entry.body, carried.remainMs, wallMs)
       if (from && !distrust && !peers.isResponsive(node) && !this.#seemsDown(node)) {
-        // The node is not reported as down yet, so postpone. Evictions issued on this host skip this check.
+        // Another node sent this eviction, but the evicted node is not reported as down yet, so postpone it. Evictions
+        // issued on this host have no `from`, and are never postponed.
         this.#set(node, { ...pending, dueAt: now + postponeMs })
         continue
       }
@@ -172,8 +177,8 @@ export class EvictionTracker {
   }
 
   /**
-   * Sends the eviction directly to the nodes that compete with the evicted node for a subnet. If they missed it, they
-   * could give up their subnets needlessly.
+   * Sends the eviction directly to the nodes that compete with the evicted node for a subnet. Otherwise they might
+   * miss the eviction, and give up their subnet to a node that is gone.
    */
   #sendToHolders(carried: EntryWithTtl): void {
     const { records, peers } = this.#deps
@@ -195,15 +200,16 @@ export class EvictionTracker {
   }
 
   /**
-   * Evicts nodes that have been gone long enough. Only the next live node on the ring does so, and only if most nodes
-   * are alive. A host deleted from the orchestrator's inventory needs no majority.
+   * Evicts nodes that have been gone long enough. Each is evicted by the first live node after it on the ring of node
+   * ids, and only if most nodes are alive. No majority is needed if the orchestrator has deleted the host.
    */
   #reclaim(): void {
     const { peers, records, liveness, trust, inventory } = this.#deps
     const { config, isReady, phase } = this.#context
     const isCutOff = peers.size === 0 && records.size > 2
     const isBlind = isCutOff || liveness.observed.length >= recordLimits.observed
-    // After `starling purge`, this node evicts nobody, because it is about to be removed from the cluster itself.
+    // Evict only in the `in-sync` phase. In particular, a node evicts nobody after `starling purge`, because it is
+    // about to be removed from the cluster itself.
     const { deleted = [], overdue = [] } = Object.groupBy(
       isReady && phase === 'in-sync' ? this.#overdue() : [],
       ({ body }) => (inventory.deletedAt(body.origin) === undefined ? 'overdue' : 'deleted'),
@@ -249,8 +255,8 @@ export class EvictionTracker {
     const { displacedMs, reclaimMs } = config.timing
     const deletedAt = this.#deps.inventory.deletedAt(node)
     if (deletedAt !== undefined && isNodeDown(state)) {
-      // Stagger the eviction times of the live nodes in ring order. If the first node has missed that the orchestrator
-      // deleted the host, the next one evicts it.
+      // The live nodes take turns to evict the deleted host, `retryMs` apart and in ring order. If the first node has
+      // not heard of the deletion, the next one steps in.
       return Math.max(since, deletedAt) + this.#turnAfter(node) * retryMs - now
     }
     if (state === 'displaced') {
@@ -283,7 +289,8 @@ export class EvictionTracker {
   }
 
   /**
-   * Counts live and known nodes for the majority check. Nodes whose address another node has taken over are excluded.
+   * Counts live and known nodes for the majority check. A node is not counted if another node has taken over its
+   * address.
    */
   #census(): { readonly living: number; readonly known: number } {
     const { records, liveness } = this.#deps

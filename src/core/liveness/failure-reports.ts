@@ -47,7 +47,8 @@ export class FailureReports {
 
   /**
    * Replaces the failure reports of `author`. Call it whenever the author's entry changes. Returns the nodes whose
-   * liveness may be affected, directly or because one of their reporters has gained or lost its vote.
+   * liveness may have changed. This includes indirect effects: once a node is reported as down, its own reports about
+   * other nodes stop counting.
    */
   update(author: NodeId, after: readonly FailureReport[]): Set<NodeId> {
     const touched = new Set([author])

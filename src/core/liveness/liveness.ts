@@ -35,7 +35,7 @@ import { type PeerProbeResult, RingFailureDetector } from './watch.ts'
 
 /** If a timer fires this late, the process is assumed to have been suspended. */
 const pauseMs = 1_000
-/** The minimum silence before a node can be reported as down, in multiples of `watchMs`. */
+/** How long a node must be silent before it can be reported as down, in multiples of `watchMs`. */
 const silenceFactorMin = 2
 /**
  * Delay before records are written to disk after a node's failure or recovery has changed routes. It is short, so that
@@ -49,7 +49,9 @@ const retractMs = 4_000
  * one NAT update their records, or a whole rack fails.
  */
 const redrawMs = 100
-/** Backoff between refutations of failure reports about this node. */
+/**
+ * Backoff between this node's announcements that it is alive, which it publishes when other nodes report it as down.
+ */
 const refuteBackoff: Backoff = { minMs: 1_000, maxMs: 60_000 }
 
 export interface LivenessTrackerDeps {
@@ -61,7 +63,7 @@ export interface LivenessTrackerDeps {
   ending(): Iterable<NodeId>
   /** Called with prefixes whose routes may have to change. */
   reselect(prefixes: readonly Prefix[]): void
-  /** Publishes a refutation of failure reports about this node. `by` names the reporters. */
+  /** Announces that this node is alive, which cancels the failure reports about it. `by` names the reporters. */
   refuteAbsence(by: readonly string[]): void
   /** Called once for a node that other nodes can reach but this node cannot. */
   unreachable(node: NodeId): void
@@ -295,8 +297,8 @@ export class LivenessTracker {
   }
 
   /**
-   * Called after a connection has opened or closed. Re-evaluates the nodes that we report as down, because a node
-   * without connections trusts its own reports without a second opinion.
+   * Called after a connection has opened or closed. Re-evaluates the nodes that we report as down, because their state
+   * depends on whether we have any connections. With none, our own report is enough to mark a node as down.
    */
   #connectionsChanged(): void {
     this.#evaluateAll(this.#watch.observed.map(({ node }) => node))

@@ -47,7 +47,7 @@ export interface RingFailureDetectorDeps {
   isOverdue(node: NodeId): boolean
   /** Returns the node's current incarnation number, or undefined if it has no live record. */
   incarnationOf(node: NodeId): number | undefined
-  /** Returns further nodes to probe, because other nodes report them as gone. */
+  /** Returns the nodes whose eviction is pending. They are probed in addition to the ring neighbours. */
   ending(): Iterable<NodeId>
   /** Counts the other nodes that report the node's current incarnation as down. */
   missedBy(node: NodeId): number
@@ -80,8 +80,9 @@ const evidenceMin = 2
 /** How long a watched node gets to connect before this node probes it by dialling. */
 const graceMs = 5_000
 /**
- * A shorter grace period for a node whose ring neighbour has just failed, since both may have failed together. These
- * early probes are rate-limited, so that fake nodes cannot trigger a burst of dials.
+ * How long a node gets to connect before it is probed, if its ring neighbour has just failed. This is shorter than
+ * `graceMs`, since both may have failed together. These early probes are rate-limited, so that fake nodes cannot
+ * trigger a burst of dials.
  */
 const gapGraceMs = 500
 const earlyProbeRate = { burst: 8, perMinute: 12 }
@@ -104,7 +105,10 @@ const refutationMs = 10_000
  * eviction.
  */
 const endedMs = 120_000
-/** Backoff before reporting a node again after it has refuted our report, which shows that other nodes can reach it. */
+/**
+ * Backoff before we report a node as down again after it has refuted our last report. The refutation shows that other
+ * nodes can still reach it.
+ */
 const reportBackoff: Backoff = { minMs: 5_000, maxMs: 600_000 }
 /**
  * Once this many other nodes report a node as down, our own report is redundant. We then withdraw it, unless we still
@@ -112,9 +116,9 @@ const reportBackoff: Backoff = { minMs: 5_000, maxMs: 600_000 }
  */
 const sufficientReports = 3
 /**
- * An overloaded cluster produces false failure reports, which add to its load. Overload is assumed if two reports are
- * refuted within about `eachMs`. An agent that accepts connections but does not answer is then reported only after
- * `hungTimeoutMs`.
+ * Slows down failure reports while the cluster is overloaded, because overload causes false reports, which add more
+ * load. Overload is assumed if two reports prove false within about `eachMs`. An agent that accepts connections but
+ * does not answer is then reported only after `hungTimeoutMs`.
  */
 const reportDamping = { eachMs: 10_000, hungTimeoutMs: 60_000 }
 
@@ -360,8 +364,8 @@ export class RingFailureDetector {
 
   #seemsAlive(node: NodeId): boolean {
     if (this.#deps.isResponsive(node)) return true
-    // Treat an overdue node as failed, so that the nodes beyond it are probed in parallel. Otherwise the loss of a
-    // whole rack would be detected slowly.
+    // Treat a node that has missed a heartbeat as failed, so that the next nodes on the ring are probed in parallel.
+    // Otherwise the loss of a whole rack would be detected slowly.
     if (this.#deps.isOverdue(node)) return false
     const failing = this.#targets.get(node)?.failing
     return (
@@ -408,9 +412,10 @@ export class RingFailureDetector {
   }
 
   /**
-   * Delays the withdrawal of our failure report about `node`, by returning true for `delayMs` after the first call. A
-   * node that was cut off may have wrongly reported others as down. The cluster ignores those reports for as long as
-   * that node is itself reported as down.
+   * True if it is too soon to withdraw our failure report about `node`. The wait lasts `delayMs` from the first call.
+   *
+   * A node that was cut off may have wrongly reported others as down. Keeping our report helps to suppress those false
+   * reports, because the cluster ignores reports from a node that is itself reported as down.
    */
   #isTooSoon(node: NodeId, now: Millis, delayMs: Millis): boolean {
     const at = this.#retractAt.get(node) ?? now + delayMs
@@ -425,8 +430,8 @@ export class RingFailureDetector {
   #backOffReporting(node: NodeId, now: Millis): void {
     const count = (this.#reportBackoffs.get(node)?.count ?? 0) + 1
     this.#reportBackoffs.set(node, { until: now + backoffMs(reportBackoff, count), count })
-    // Conclude that we alone cannot reach the node only after it has refuted our failure report twice. One refutation
-    // is normal for a node that has just recovered.
+    // If the node has refuted our failure report twice, other nodes can evidently reach it while we cannot. One
+    // refutation proves nothing, because it is normal for a node that has just recovered.
     if (count === 2) this.#deps.unreachable(node)
     const target = this.#targets.get(node)
     if (!target) return

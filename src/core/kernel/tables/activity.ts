@@ -59,7 +59,7 @@ function contentsOf({ groups, bridge, probePort }: TrafficActivityTableConfig): 
           const field = `${nftFamilyKeyword[v]} ${address}`
           const [mask] = prefix(v, (1n << BigInt(addressBits(v))) - 1n, length).text.split('/')
           const texts = within.map(({ text }) => text).join(', ')
-          // A direct comparison is faster than a single-element set.
+          // Write a single prefix without braces, because nftables matches it faster than a set with one element.
           const match = within.length > 1 ? `{ ${texts} }` : texts
           return `${field} ${match} update @${name}${v} { ${field} & ${mask} }`
         }),

@@ -73,8 +73,8 @@ const chainOf = ({ text }: Address): string => `from_${text.replaceAll(/[.:]/g, 
 
 function filterChains({ port, isTracked }: TunnelGuardConfig): NftTableChain[] {
   const atPort = (rules: readonly string[]) => [
-    // Skip unrelated packets first, because every packet of the host traverses these chains. This comparison is the
-    // cheapest test available.
+    // Return early for packets to other ports, because every packet of the host traverses these chains. Comparing the
+    // port is the cheapest test available.
     `th dport != ${port} return`,
     ...rules.map((rule) => `udp dport ${port} ${rule}`),
   ]
@@ -84,7 +84,7 @@ function filterChains({ port, isTracked }: TunnelGuardConfig): NftTableChain[] {
       base: 'type filter hook prerouting priority -300',
       rules: atPort([
         // Drop tunnel packets forged by a container, which after masquerading would appear to come from this host. The
-        // host set is checked first, because a hash lookup is faster than an interval lookup.
+        // rule checks `@hosts` before `@sources`, because a hash set is faster to search than an interval set.
         ...families.map(
           (v) =>
             `${nftFamilyKeyword[v]} daddr @hosts${v} ${nftFamilyKeyword[v]} saddr @sources${v} drop`,

@@ -83,7 +83,8 @@ function contentsOf(killSwitch: KillSwitchState): NftTableContents {
       },
       {
         name: 'forwarded',
-        // Uses the forward hook. In postrouting, the rule would also match WireGuard's own encrypted packets.
+        // Filter in the forward hook, because in postrouting these rules would also match WireGuard's own encrypted
+        // packets.
         base: 'type filter hook forward priority 0',
         rules: pools.length > 0 ? [`oifname { ${safe} } return`, ...unlistedRules(device)] : [],
       },
@@ -127,8 +128,8 @@ const unlistedRules = (device: string): string[] => [
 ]
 
 /**
- * Drops containers' plaintext packets to unclaimed pool addresses. The host's own packets and replies from published
- * ports are exempt, because the pool may overlap the operator's network.
+ * Drops containers' plaintext packets to pool addresses that no known node owns. The host's own packets and replies
+ * from published ports are exempt, because the pool may overlap the operator's network.
  */
 const unclaimedRules = (bridge: string): string[] => [
   'ct status dnat ct direction reply return',

@@ -14,8 +14,8 @@ export interface NftTableDefinition<State = unknown> {
   /** Set if the table needs packets between the bridge's ports to traverse the firewall. */
   readonly filtersBridge?: true
   /**
-   * Set if packets are lost while an update of this table is pending. To save time, the adapter then starts the nft
-   * process before the next update is needed.
+   * Set if a slow update of this table causes packet loss. The adapter then starts an nft process in advance, so that
+   * the next update does not wait for it to start.
    */
   readonly isUrgent?: true
   contents(state: State): NftTableContents
@@ -23,8 +23,8 @@ export interface NftTableDefinition<State = unknown> {
 
 export interface NftTableContents extends NftTableObjects {
   /**
-   * A pattern for the table's essential rule in `nft list` output. If a write fails and the pattern does not match, the
-   * table counts as missing.
+   * Matches the table's essential rule in `nft list` output. After a failed write, the table counts as missing unless
+   * this rule is found.
    */
   readonly marker: RegExp
   /** The name of the bridge that the rules refer to. */

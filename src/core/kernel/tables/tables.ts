@@ -1,4 +1,4 @@
-/** The nftables tables of the agent itself, without those of features. */
+/** The core agent's nftables tables. Tables that belong to optional features are not included. */
 
 import { trafficActivityTable } from './activity.ts'
 import { type TunnelGuardConfig, tunnelGuardTable } from './guard.ts'

@@ -51,8 +51,9 @@ export const buildTunnelSnatChains = (translation: TunnelSnatConfig): NftTableCh
 ]
 
 /**
- * Shields path probes from other programs' NAT rules, which would send the replies along the wrong route. Only the
- * first matching NAT rule applies, so this chain runs first and translates each probe to its unchanged address.
+ * Shields path probes from other programs' NAT rules, which would send the replies along the wrong route. This chain
+ * runs first and applies a no-op SNAT to each probe. The kernel applies only the first matching NAT rule, so later
+ * rules are skipped.
  */
 const probeChain = ({ probePort }: TunnelSnatConfig): NftTableChain => ({
   name: 'probes',
