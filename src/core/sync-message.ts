@@ -14,7 +14,7 @@ export interface VersionStamp {
    * 0.
    */
   readonly version: readonly [number, number]
-  /** The first 16 hex digits of the entry's hash. Empty if the item is a prefix's reclaim counter. */
+  /** The first 16 hex digits of the entry's hash. Empty if the item is a freed prefix. */
   readonly hash: string
 }
 
@@ -54,12 +54,12 @@ export type SyncMessage =
       readonly want: readonly string[]
       readonly last: boolean
       /**
-       * True if the sender is relaying entries for a joining node. The receiver can then postpone dialling new
-       * neighbours.
+       * True if the sender is relaying records on behalf of a joining node. While these messages keep arriving, the
+       * receiver can postpone dialling new neighbours.
        */
       readonly isSponsored?: true
     }
-  /** Offers a joining node free subnets that the sender has offered to no other node. */
+  /** Offers free subnets to a joining node. The sender has not offered them to any other node. */
   | { readonly type: 'welcome'; readonly subnets: readonly Prefix[] }
   /**
    * Tells a joining node that all live nodes have reported this digest of the records. They have thus all seen its

@@ -26,7 +26,7 @@ export interface AgentViewForTransport {
   joins(): boolean
   /** The ids of the cluster keys that this node accepts, newest first. */
   keyIds(): readonly string[]
-  /** False for a peer that may not use the cluster key with this id. */
+  /** True if the peer may use the cluster key with this id. */
   admitsKey(peer: NodeId, keyId: string): boolean
   certificate(): Uint8Array | undefined
   /** Explains why a peer with this certificate is not admitted, or returns undefined. */

@@ -63,7 +63,7 @@ export function directPathCandidate(
   return { kind: 'direct', id: 'direct', nextHop, ifindex: link.ifindex, mtu }
 }
 
-/** Returns the tunnels that can carry packets of this family, or the reason for having none. */
+/** Returns the tunnels that can carry packets of this address family. If there are none, returns the reason. */
 export function tunnelPathCandidates(
   family: Family,
   { here, there }: Record<'here' | 'there', UnderlayInfo>,
@@ -184,8 +184,8 @@ export function commonRelays(...hosts: readonly [UnderlayInfo, UnderlayInfo]): r
   )
   const [a = [], b = a] = lists
   const rank = (relay: NodeId) => a.indexOf(relay) + b.indexOf(relay)
-  // Break ties in favour of the relay with the higher node id. Both hosts initially prefer the lower id, so a tie means
-  // that one host has found the lower-id relay faulty.
+  // Break ties in favour of the relay with the higher node id. Both hosts start by listing the lower id first. In a
+  // tie they list the two relays in opposite orders, so one host has found the lower-id relay faulty.
   return a
     .filter((relay) => b.includes(relay))
     .sort((x, y) => rank(x) - rank(y) || (x < y ? 1 : -1))

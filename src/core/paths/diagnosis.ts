@@ -17,7 +17,7 @@ import {
 import type { DetectedNat, OffLinkNextHop, PathView } from './findings.ts'
 import type { Path } from './path.ts'
 
-/** Explains a path that needs a tunnel and has none that works. */
+/** If the remote host can be reached only through a tunnel and no tunnel works, returns the reason. */
 export function diagnoseOffLinkNextHop(
   path: Path,
   here: UnderlayInfo | undefined,
@@ -100,8 +100,8 @@ export function detectNat(
   hosts: Record<DetectedNat['nat'], UnderlayInfo | undefined>,
   seen: Record<DetectedNat['nat'], Address | undefined>,
 ): DetectedNat | undefined {
-  // Seeing the remote host at an unexpected private address does not prove NAT, because the host may have several
-  // interfaces.
+  // If we see the remote host at a private address, do not conclude from that alone that it is behind NAT. The address
+  // may just belong to another of its interfaces.
   const isUncertain = !!seen.there && isPrivate(seen.there) && !hosts.there?.nat
   for (const nat of isUncertain ? (['here'] as const) : (['here', 'there'] as const)) {
     const host = hosts[nat]

@@ -37,7 +37,7 @@ export type NoTunnelReason =
   | 'other-port'
   /** The two hosts have no routable address of the same family. */
   | 'no-address'
-  /** A tunnel would leave less than the address family's minimum MTU. */
+  /** After subtracting the tunnel's overhead, the MTU would be below the address family's minimum. */
   | 'mtu'
   /** Probes sent through the tunnel get no answer. */
   | 'silent'

@@ -36,8 +36,8 @@ export class MtuSearch {
   }
 
   /**
-   * Returns the probe sizes for the next round, largest first. They exceed the largest answered size by powers of two,
-   * so each round finds the next bit of the MTU.
+   * Returns the probe sizes for the next round, largest first. They include `largest` + 1, + 2, + 4 and so on up to
+   * the ceiling, so each round at least halves the range left to search.
    */
   takeRound(): number[] {
     const { largest } = this

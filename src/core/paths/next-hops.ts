@@ -91,8 +91,8 @@ export class NextHopCache {
   }
 
   /**
-   * True if `prefix` contains a next hop that is directly connected to this host. Next hops that are not directly
-   * connected are ignored, because a node can announce any address.
+   * True if `prefix` contains a next hop that is directly connected to this host. Other next hops are not trusted,
+   * because a node can announce any address as its next hop.
    */
   anyInUse(prefix: Prefix, isOnNetwork: (hop: Address) => boolean): boolean {
     for (const texts of this.#trie.covered(prefix)) {

@@ -27,8 +27,8 @@ export interface PathTestSenderDeps {
 /** Limits how often a routine test opens a connection, because a handshake costs as much as a hundred probes. */
 const dialMs = 120_000
 /**
- * How long a test waits before dialling the other agent, when a connection is already being opened or a relay may
- * deliver the reply.
+ * How long a path test holds off dialling the other agent if the dial may prove unnecessary: a connection is already
+ * being opened, or the reply may arrive through a relay.
  */
 const waitMs = 3_000
 
@@ -61,8 +61,8 @@ export class PathTestSender {
     const isRoutine = !test.isJoint && occasion === 'sample'
     if (isRoutine && path.isSilent) return 'declined'
     const isOfRelay = candidate.kind === 'relay' || path.current?.kind === 'relay'
-    // Send the request through a relay only if dialling is not an option, because the other agent may not be connected
-    // to that relay.
+    // Send the request through a relay only if we cannot dial the other agent. A relay is the last resort, because the
+    // other agent may not be connected to it.
     const mayRelay = isOfRelay || test.dial === 'silent' || !sites.canDial(path.node)
     const isAsked = peers.has(path.node) || (mayRelay && !!this.#firstHop(path.node))
     if (isAsked) this.sendStep(test, purpose === 'try' ? 'try' : 'check')

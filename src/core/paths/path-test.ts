@@ -43,9 +43,7 @@ const askAgainMs = 2 * roundMs
  * because each request adds to its load.
  */
 const pauseMsMax = 1_600
-/**
- * The time that a healthy agent needs, at most, to make its tunnel firewall accept packets over a new candidate path.
- */
+/** The longest that a healthy agent takes to update its tunnel firewall for a new candidate path. */
 const guardMs = 1_500
 /** How long a test waits for the other agent, or for this host's own kernel. */
 const progressTimeoutMs = 6_000
@@ -67,7 +65,7 @@ export class PathTest {
   dueAt: Millis
   /** True if the agent at the other end of the path takes part in the test. */
   isJoint: boolean
-  /** The state of the dial to the other agent. */
+  /** The state of our attempt to connect to the other agent. `silent` means that the attempt got no answer. */
   dial: 'pending' | 'silent' | undefined
   rttMs: Millis | undefined
   readonly #tools: PathTestDeps
@@ -114,7 +112,7 @@ export class PathTest {
     this.#progressAt = now
     if (isReady) this.#pauseMs = roundMs / 2
     const { path, purpose } = this.plan
-    // While the current path works, the test of a better candidate can give up sooner.
+    // If the current path works, testing an alternative is optional, so give up after fewer unanswered probes.
     const isOptional = purpose === 'try' && !path.isSilent
     if (theirs === 'differs' || theirs === 'unable') this.result = theirs
     else if (!isReady) {

@@ -25,13 +25,11 @@ export class Path {
   candidates: readonly PathCandidate[] = []
   /** True if a better way to reach the host has appeared, and no test of it is scheduled yet. */
   hasNewCandidate = false
-  /** Why no tunnel to the host is possible, if that is so. */
+  /** Set if no tunnel to the host is possible. Gives the reason. */
   lack: NoTunnelReason | undefined
   /** Set if encryption is needed but not possible, which leaves no way to reach the host. Gives the reason. */
   refusal: NoEncryptionReason | undefined
-  /**
-   * True if both hosts are behind NAT and their site numbers differ, which suggests that they are on different LANs.
-   */
+  /** True if both hosts are behind NAT and appear to be on different LANs (their `nat.site` ids differ). */
   crossesSites = false
   /** Counts the tests that an encrypted path has failed. */
   failures = 0
@@ -64,8 +62,8 @@ export class Path {
    */
   isWidened = false
   /**
-   * True if both hosts have the same address on their container bridges, because one of them lost its subnet to the
-   * other. Probes normally travel between the bridge addresses, but then use the subnets' network addresses instead.
+   * True if both hosts' container bridges have the same address, which happens when one host loses its subnet to the
+   * other. Probes then cannot travel between the bridge addresses, and use the subnets' network addresses instead.
    */
   sharesGateway = false
   /** The MTU measured by probes, if it is lower than the candidate's MTU. */
@@ -94,7 +92,10 @@ export class Path {
     return this.state === 'searching' || this.state === 'silent' || this.lacksHandshake
   }
 
-  /** The relay in use, if it was chosen by probing and so cannot be derived from the records. */
+  /**
+   * The relay in use, if probing has moved the traffic to it as a fallback. Undefined for a first-choice relay, which
+   * can be derived from the nodes' records.
+   */
   get detour(): NodeId | undefined {
     const { current, candidates } = this
     return current?.kind === 'relay' && current.id !== candidates[0]?.id ? current.relay : undefined
@@ -146,8 +147,8 @@ export class Path {
     this.trial = undefined
     this.choose(candidate)
     this.state = 'works'
-    // Carry the measured MTU over to the new candidate, which probably crosses the same narrow link. A later test may
-    // raise it.
+    // Carry the measured MTU over to the new candidate path, less any extra encapsulation overhead. Both paths
+    // probably cross the same low-MTU link. A later test may raise the MTU.
     if (current && measuredMtu)
       this.measuredMtu = measuredMtu - Math.max(0, current.mtu - candidate.mtu)
   }

@@ -62,7 +62,10 @@ export class PathTable {
   subnets: readonly Prefix[] = []
   /** Paths that are new, gone or different since the prober last read them. */
   readonly dirty = new Set<Path>()
-  /** Increases when `senders` or `wrappedHosts` change. */
+  /**
+   * Increases when the tunnel's allowed senders (`senders`) or the addresses of tunnelled hosts (`wrappedHosts`)
+   * change.
+   */
   revision = 0
   /** Increases when the paths in `encrypted` change. */
   encryptedRevision = 0
@@ -81,7 +84,7 @@ export class PathTable {
 
   readonly #detours: Map<string, StoredRelayChoice>
 
-  /** `detours` are the relays that the previous run chose by probing. */
+  /** `detours` lists the fallback relays that paths were using before the agent restarted. */
   constructor(
     context: Context,
     surroundings: PathTableDeps,

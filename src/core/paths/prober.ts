@@ -1,10 +1,10 @@
 /**
  * Drives the tests of paths.
  *
- * Each flush feeds changed paths into the schedule, starts the tests that are due, advances the running tests, and
- * passes their results to `PathTester`. A path has at most one test at a time, and scheduled tests start only while fewer
- * than `testsMax` are running. While this agent is overloaded, no test starts and running tests are postponed, so that
- * local delays are not mistaken for packet loss.
+ * Each call of `flush` feeds changed paths into the schedule, starts the tests that are due, advances the running
+ * tests, and passes their results to `PathTester`. A path has at most one test at a time, and scheduled tests start
+ * only while fewer than `testsMax` are running. While this agent is overloaded, no test starts and running tests are
+ * postponed, so that local delays are not mistaken for packet loss.
  */
 
 import type { PeerProbeResult } from '../liveness/watch.ts'
@@ -25,8 +25,8 @@ import { PathTester, type PathTesterDeps } from './tester.ts'
 
 const testsMax = 32
 /**
- * The maximum random delay of a staggered path test, per node in the cluster. The delay keeps all nodes from dialling a
- * new node at once.
+ * Some path tests start after a random delay, so that a new node is not dialled by all others at once. The maximum
+ * delay is this value times the number of nodes.
  */
 const spreadMs = 100
 

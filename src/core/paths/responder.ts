@@ -13,7 +13,7 @@ import type { PathTestMessage, ProbeReadiness } from './probe.ts'
 import type { PathTestSchedule } from './test-schedule.ts'
 import type { PathTester, PathTesterDeps } from './tester.ts'
 
-/** The time within which a healthy agent has read or updated its kernel state. */
+/** How long a healthy agent may need to read or update its kernel state before it can take part in a path test. */
 const startMs = 3_000
 
 interface PathTestResponderDeps extends PathTesterDeps {
@@ -30,7 +30,10 @@ export class PathTestResponder {
   readonly #schedule: PathTestSchedule
   readonly #outbox: PathTestSender
   readonly #overload: OverloadTracker
-  /** For each path, the id of the other agent's latest test, and when this host first was not ready for it. */
+  /**
+   * For each path, the id of the last test for which this host was not ready, and the time of its first `unready`
+   * reply in that test.
+   */
   readonly #unready = new WeakMap<Path, { readonly test: number; readonly since: Millis }>()
 
   constructor(context: Context, deps: PathTestResponderDeps) {
@@ -71,8 +74,8 @@ export class PathTestResponder {
     const last = this.#unready.get(path)
     const since = last?.test === message.test ? last.since : now
     this.#unready.set(path, { test: message.test, since })
-    // If this host stays busy or has no probe address, decline the test. Answering `unready` for too long would look
-    // like a missing route to the other agent.
+    // If this host is still busy or still has no probe address after `startMs`, decline the test. If we kept replying
+    // `unready`, the other agent would conclude that we have no route back to it.
     const isExcused = this.#deps.isBusy() || path.sharesGateway
     return isExcused && now > since + startMs ? this.#putOff(path) : reply
   }
@@ -91,8 +94,9 @@ export class PathTestResponder {
   }
 
   /**
-   * Returns the reply for a path that is unknown or undecided. An agent that cannot read its kernel replies `unable`,
-   * because the route may well be working.
+   * Returns the reply to a test request when this host has not chosen a path to the sender yet. This is normally
+   * `unready`. If the kernel has not answered within `startMs` of startup, it is `unable`: the route may well work,
+   * and repeated `unready` replies would make it look missing.
    */
   #unprepared(path: Path | undefined): ProbeReadiness {
     const { now, startedAt } = this.#context
@@ -150,8 +154,8 @@ export class PathTestResponder {
       case 'works':
         if (path.state !== 'works') return this.#schedule.add(path, 'news')
         if (isCurrent || isEncrypted(path.current)) return
-        // The two hosts use different candidate paths, so the tunnel firewall will soon drop their traffic. Keep
-        // testing until both use the same one.
+        // The two hosts send over different paths. Each host's tunnel firewall will soon accept only the path that it
+        // uses itself, and drop the other's traffic. Keep testing until both use the same path.
         this.#tester.owed.add(path)
         return this.#tester.limit(path, 'doubted', startMs)
       case 'dropped':

@@ -14,17 +14,20 @@ import type { PathTable } from './paths.ts'
  */
 export type PathTestReason = 'sample' | 'retry' | 'news' | 'traffic' | 'unanswered'
 
-/** `one-way`: no packet comes back, which may also be normal for the application. */
+/**
+ * `one-way` means that this host sends packets but receives none back. The path may be broken, or the application may
+ * simply not reply.
+ */
 export type TrafficDirectionality = 'one-way' | 'both-ways'
 
 /** The test interval for a path with traffic. Even a path with replies is tested, because it may lose large packets. */
 const trafficMs = { 'one-way': 7_000, 'both-ways': 19_000 }
-/** For this long after a path test got no answer, traffic on that path is suspected of being lost too. */
+/** For this long after an unanswered path test, traffic that gets no replies triggers another test immediately. */
 const missedMs = 12_000
 const sampleMs = 4_000
 /**
- * The minimum interval between repeated tests of the path to a connected peer, while a burst of path changes (an
- * incident) keeps triggering them.
+ * When one path changes, similar paths are tested too. During a burst of changes, the path to a connected peer is
+ * retested at most once in this interval.
  */
 const restMs = 1_500
 const retryBackoff: Backoff = { minMs: 2_000, maxMs: 60_000 }
@@ -51,7 +54,8 @@ export class PathTestSchedule {
    */
   readonly #degraded = new Set<Path>()
   /**
-   * The nodes whose path was degraded when it was removed. If such a node returns, its new path needs an early test.
+   * The nodes whose path was degraded (failing, on a fallback, or with a reduced MTU) when it was removed. If one of
+   * them returns, its new path is tested early.
    */
   readonly #wasDegraded = new Set<NodeId>()
   readonly #due = new Map<Path, PathTestReason>()
@@ -85,8 +89,8 @@ export class PathTestSchedule {
   }
 
   /**
-   * True if the path's MTU has not been measured, but may well be too high. That is assumed if the path was degraded
-   * before, or if any other path is degraded now.
+   * True if the path's MTU has not been measured and may be too high. We suspect that if any path is degraded now
+   * (failing, on a fallback, or with a reduced MTU), or if an earlier path to this node was.
    */
   isSuspect({ node, measuredMtu }: Path): boolean {
     return (this.#degraded.size > 0 || this.#wasDegraded.has(node)) && measuredMtu === undefined

@@ -1,10 +1,15 @@
 /**
- * Runs the path tests that this agent leads, and acts on their results.
+ * Runs the path tests that this agent initiates, and acts on their results.
  *
- * A `check` probes the current candidate and measures its MTU. If it fails, other candidates are tried in order (`try`)
- * over a separate host route, and both hosts switch to the first that answers. A degraded path is retried for a better
- * candidate and then for a larger MTU (`widen`). Any finding also schedules tests of similar paths. An inconclusive
- * test never moves traffic. The only switch without an answer is from a failed relay back to the best candidate.
+ * A path has several candidates: possible ways to reach its host. There are three kinds of test:
+ * - `check` probes the candidate in use and measures its MTU.
+ * - `try` probes another candidate over a separate host route. After a failed check, the candidates are tried in
+ *   order, and both hosts switch to the first that answers.
+ * - `widen` looks for a larger MTU. A degraded path is retested first for a better candidate, then for a larger MTU.
+ *
+ * When a test finds a change, similar paths are tested too. An inconclusive test never moves traffic. Traffic moves
+ * only to a candidate that has answered, with one exception: if a fallback relay fails, it returns to the best
+ * candidate.
  */
 
 import type { Address } from '../ip/address.ts'
@@ -25,7 +30,7 @@ export interface PathTesterDeps extends PathTestSenderDeps {
   readiness(path: Path, candidate: PathCandidate): ProbeReadiness
   /** True once the subnet's gateway address is configured on this host. */
   hasGateway(subnet: Prefix): boolean
-  /** True while this host still works on its subnets, routes or devices. */
+  /** True while this host is still setting up its subnets, routes or devices. */
   isBusy(): boolean
   isOwnAddress(address: Address): boolean
 }
@@ -43,9 +48,12 @@ const repeatBackoff: Backoff = { minMs: 4_000, maxMs: 30_000 }
 const repeatsMax = 8
 
 /**
- * Timeouts for the temporary states of a path. `trial` (probing an alternative) must outlast the test that the other
- * agent leads. `doubted` and `split` only delay a recheck: when they expire, the path is tested again if the cause
- * remains.
+ * How long each temporary state of a path lasts. Callers of `limit` may add extra time.
+ * - `trial`: the other agent is testing an alternative path. This must outlast its test.
+ * - `former`: packets are still accepted over the previously used path.
+ * - `searching`: probes fail, and alternatives are being tried.
+ * - `doubted`: on expiry, the path is tested again.
+ * - `split`: on expiry, the path is tested again if the hosts still appear to be behind different NATs.
  */
 const lifetimeMs = { trial: 15_000, former: 2_000, searching: 5_000, doubted: 0, split: 0 } as const
 type TemporaryCondition = keyof typeof lifetimeMs
@@ -112,7 +120,10 @@ export class PathTester {
       this.change(path, { trial: undefined, isWidened: false })
   }
 
-  /** Cancels a test and reschedules it. Used under overload, when echoes may still be waiting to be read. */
+  /**
+   * Cancels a test and reschedules it. Used when this agent is overloaded, because probe replies that it has not read
+   * yet would be counted as lost.
+   */
   putOff(test: PathTest): void {
     const { path, purpose } = test.plan
     const isAwaited = this.awaited.has(path)
@@ -259,7 +270,8 @@ export class PathTester {
     this.change(path, { blockedBy: this.refusal(path) })
     if (result === 'unknown') return
     if (result === 'unable') return this.change(path, { state: 'untested' })
-    // Test once more before blaming the path. If the host is down, failure detection reports that in the meantime.
+    // The other agent cannot be reached over TCP either, so its host may be down. Test once more before blaming the
+    // path, which gives failure detection time to report a dead host.
     if (result === 'unreached' && occasion !== 'unanswered' && !this.#unreached.has(path)) {
       this.#unreached.add(path)
       return this.#schedule.add(path, 'news')

@@ -69,8 +69,8 @@ function reviewEncrypted(path: Path, facts: PathCandidateContext): void {
   path.candidates = candidates
   path.lack = found === 'no-address' ? found : undefined
   path.refusal = typeof found === 'string' && found !== 'no-address' ? found : undefined
-  // Use the best candidate, unless a test with the other agent has chosen a relay. Older agents always use the best
-  // candidate, and both ends must match.
+  // Use the top-ranked candidate path, unless both agents have switched to a relay after testing it. Both ends must
+  // use the same path, and older agents always use the top-ranked one.
   const relays =
     detour && mayStay(path, config) ? candidates.filter((one) => one.kind === 'relay') : []
   path.choose(relays.find(({ relay }) => relay === detour) ?? relays[0] ?? candidates[0])
@@ -140,14 +140,14 @@ function isAtOtherSite(
   if (state === 'works' && !isEncrypted(current)) return false
   const isTranslated = ({ nat, paths }: UnderlayInfo) => !!nat || !!paths?.publicAddresses.length
   if (isTranslated(here) && isTranslated(record)) return true
-  // Only one of the hosts is known to be behind NAT. Treat them as separated only once the peer is connected: they
-  // might share a LAN, with the other host yet to detect the NAT.
+  // Only one host is known to be behind NAT. The other may be on the same LAN and not have detected the NAT yet. So
+  // wait until the peer is connected before treating the two as separated.
   return peers.has(record.origin) || lack === 'behind-nat'
 }
 
 /**
- * True if the path may stay on a fallback candidate. Only paths that can be probed may, because only a probe can move
- * them back to the best candidate.
+ * True if the path may keep using a fallback instead of its best candidate. This requires that the path can be probed,
+ * because only a successful probe can move the traffic back.
  */
 const mayStay = ({ record, family }: Path, { bridge }: CoreConfig): boolean =>
   record.claims.some(({ prefix }) => prefix.family === family) &&

@@ -32,8 +32,8 @@ import {
 const incarnationsAhead = 16
 
 /**
- * Minimum interval between refutations of a clone's records. Otherwise two agents with one identity would keep raising
- * their incarnations in a tight loop.
+ * If another agent uses this node's identity, this node overrides its records at most once in this interval. Otherwise
+ * the two would keep raising their incarnations in a tight loop.
  */
 const refuteMs = 10_000
 
@@ -71,8 +71,8 @@ export class OwnRecord {
   staged: readonly StagedSetting[] = []
   #uplink: Uplink = { ifindex: 0, name: '', nextHops: [] }
   /**
-   * The incarnation that this node last published to override a record or eviction that it did not write. A record with
-   * our id and an even higher incarnation proves that another agent is using our identity.
+   * The incarnation with which this node last overrode an entry that someone else wrote under its id, such as an
+   * eviction. If a record with our id has a higher incarnation still, another agent is using our identity.
    */
   #refutedWith = Number.POSITIVE_INFINITY
   #refuteAgainAt: Millis = 0
@@ -220,12 +220,18 @@ export class OwnRecord {
     return true
   }
 
-  /** True if the record supersedes our last refutation, which means that another running agent wrote it. */
+  /**
+   * Checks a record that has our node id but that we did not write. True if its incarnation is higher than the one we
+   * last used to override such an entry, which proves that its author is still running.
+   */
   isOutbidBy({ version }: NodeRecord): boolean {
     return version.incarnation > this.#refutedWith
   }
 
-  /** True if this agent started later than the clone that wrote `twin`. */
+  /**
+   * `twin` is the record of another agent that uses this node's identity. True if this agent started later than that
+   * one.
+   */
   isYoungerThan(twin: NodeRecord): boolean {
     if (twin.bootedAtMs !== this.#bootedAtMs) return twin.bootedAtMs < this.#bootedAtMs
     // Clones may start in the same millisecond. Any tie-break works as long as both sides agree on it.

@@ -101,7 +101,8 @@ export class OwnStateStore {
   }
 
   /**
-   * Answers callers that have waited too long with an error. Their changes have been made and will still be written.
+   * Sends an error to callers that have waited too long for the disk. Their changes stay in effect, and will be
+   * written later.
    */
   #failReplies(error: string, since: Millis): void {
     const isLate = (held: Held) => held.since <= since

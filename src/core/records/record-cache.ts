@@ -10,8 +10,8 @@ import { isContainerListChangeOnly, recordOfEntry } from './record.ts'
 import type { RecordChange, RecordMap } from './record-map.ts'
 
 /**
- * Delay before storing records in which only container lists changed. That happens constantly in a large cluster, and
- * each write stores all records.
+ * The write delay when only the nodes' container lists have changed. It is long, because the lists change constantly
+ * in a large cluster and each write stores all records.
  */
 const listsStoreMs = 60_000
 /** Beyond this many records, the write delay grows proportionally, so that the disk load stays constant. */

@@ -21,8 +21,8 @@ import {
 } from './record.ts'
 
 /**
- * A prefix's fence (reclaim counter) and the tombstone that raised it. The tombstone is kept as proof even after it
- * expires.
+ * How often a prefix has been freed (its fence), and the tombstone that last freed it. The tombstone is kept as proof
+ * even after it expires.
  */
 interface FenceProof extends PrefixFencingToken {
   readonly proof: Entry
@@ -35,7 +35,10 @@ interface FenceProof extends PrefixFencingToken {
 export interface RecordChange {
   readonly node: NodeId
   readonly before: Entry | undefined
-  /** Undefined if the entry was removed. Equal to `before` if only fences (reclaim counters) changed. */
+  /**
+   * The node's new entry, or undefined if it was removed. Equal to `before` if the only change is that prefixes were
+   * marked as freed.
+   */
   readonly after: Entry | undefined
   readonly fences: readonly Prefix[]
 }
@@ -51,7 +54,10 @@ export interface MergeResult {
 export interface RecordMapLimits {
   /** Maximum number of live records. */
   readonly nodes: number
-  /** Maximum number of tombstones and, separately, of fences (reclaim counters). */
+  /**
+   * Maximum number of tombstones. The same limit applies separately to the number of freed prefixes that are
+   * remembered.
+   */
   readonly remembered: number
   isOurs(prefix: Prefix): boolean
 }
@@ -170,8 +176,8 @@ export class RecordMap {
   }
 
   /**
-   * Returns the prefix's fence, which counts how often this exact prefix was freed. A claim with a lower fence ranks
-   * below other claims.
+   * Returns the prefix's fence: the number of times that this exact prefix has been freed. A claim made before the
+   * prefix was last freed has a lower fence, and ranks below newer claims.
    */
   fenceOf(prefix: Prefix): number {
     return this.#fences.get(prefix.text)?.fence ?? 0
@@ -308,7 +314,7 @@ export class RecordMap {
   }
 
   /**
-   * Makes room for the fence (reclaim counter) of `prefix`, if necessary by dropping that of a prefix outside our
+   * Makes room in the table of freed prefixes for `prefix`. If the table is full, drops a prefix that is outside our
    * pools. Returns the dropped prefixes, or undefined if no room can be made.
    */
   #makeRoom(prefix: Prefix): readonly Prefix[] | undefined {
@@ -366,7 +372,10 @@ export function supersedes(a: Entry, b: Entry): boolean {
   return a.hash < b.hash
 }
 
-/** True if the record affects which subnets other nodes choose. */
+/**
+ * True if the record lists excluded ranges, or addresses still in use in a subnet that its node has lost. Other nodes
+ * take both into account when choosing a subnet.
+ */
 export const canAffectSubnetChoice = (record: NodeRecord | undefined): boolean =>
   record !== undefined && record.exclusions.length + record.kept.length > 0
 

@@ -71,7 +71,7 @@ export interface PrefixFencingToken {
  */
 export interface AdvertisedTunnel {
   readonly port: number
-  /** Hosts on the same LAN use the tunnel too. */
+  /** True if the tunnel is used even between hosts on the same LAN. */
   readonly isAlways: boolean
   /** True if the host has the gateway address of its subnet, and answers packets to that address. */
   readonly hasGateway: boolean
@@ -107,8 +107,8 @@ export interface NatLocation {
    */
   readonly isSeen?: true
   /**
-   * Earlier values of `site`. A dead host's record still has an old number, and these show that it belongs to this
-   * site.
+   * Earlier values of `site`. A dead neighbour cannot update its record when the number changes, so this list is
+   * needed to recognize it as part of the same site.
    */
   readonly former?: readonly number[]
 }
@@ -151,7 +151,8 @@ export interface ListVersionHeader {
   readonly name: string
   readonly root: string
   /**
-   * The recently set lines, separated by newlines. `removed` holds the keys of recently deleted lines in the same form.
+   * The list's recently added or changed lines, separated by newlines. `removed` holds the keys of recently deleted
+   * lines, also separated by newlines.
    */
   readonly added: string
   readonly removed: string
@@ -237,7 +238,7 @@ export interface Tombstone {
   readonly version: RecordVersion
   readonly reason: 'left' | 'evicted'
   readonly author: NodeId
-  /** The new fence (reclaim counter) of each subnet that the origin held. */
+  /** The subnets that this tombstone frees, each with its new fence: the number of times that it has been freed. */
   readonly fences: readonly PrefixFencingToken[]
   /**
    * The record that the tombstone replaces, as its origin signed it. `origin`, `version` and `fences` are derived from
@@ -384,7 +385,10 @@ export const recordLimits = {
   exclusions: 128,
   witnessed: 64,
   observed: 128,
-  /** Limits on the address lists in a record's `kept` field: their number and their total size. */
+  /**
+   * Limits on a record's `kept` field, which lists addresses still in use in subnets that the node has lost: the
+   * number of lists, and their total size.
+   */
   kept: 4,
   keptBytes: 4_096,
   copies: 8,
@@ -396,11 +400,11 @@ export const recordLimits = {
 } as const
 
 /**
- * Limits on version numbers. They are far below the encoding's maximum, so that a node can always refute an entry with
- * a higher number.
+ * Limits on version numbers. They are far below the encoding's maximum, so that a node always has a higher number
+ * available to override an entry.
  */
 export const versionNumberLimits = {
-  /** Limit on either part of a version. */
+  /** The maximum for both `incarnation` and `seqno`. */
   version: 2 ** 52,
   fence: 2 ** 32 - 1,
 } as const

@@ -8,7 +8,10 @@ const ringReach = 2
 /** Limit on the nodes visited on each side, in case most of the cluster is down. */
 const walkMax = 256
 
-/** Returns the ring neighbours on each side up to the `reach`-th live node, including failed nodes in between. */
+/**
+ * Walks the ring from `self` in both directions, until it has passed `reach` live nodes in each. Returns all nodes
+ * visited, including failed ones.
+ */
 export function ringNeighbours(
   self: NodeId,
   members: readonly NodeId[],

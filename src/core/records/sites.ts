@@ -31,8 +31,9 @@ export function inferExternalAddress(here: Place, all: readonly Place[]): Addres
   if (publicOf(here).length > 0 || here.nextHops.every(({ family }) => family === 6))
     return undefined
   const entrances = all.filter(({ nat }) => !nat).flatMap(publicOf)
-  // Look for a host behind NAT at another location. If a peer has confirmed its NAT, it counts even if its external
-  // address belongs to a public cluster host, because it may be on a separate guest network.
+  // Look for a host behind NAT at another location. A host whose external address belongs to a public cluster node is
+  // normally taken to be local. But it counts as remote if a peer has confirmed its NAT, because it may be on a
+  // separate guest network.
   const isRemote = ({ nat }: Place) =>
     nat && !isPrivate(nat.outside) && (nat.isSeen || !includesAddress(entrances, nat.outside))
   return all.some(isRemote) ? entrances.sort(compareAddresses)[0] : undefined
@@ -87,8 +88,9 @@ export class NatSites {
   }
 
   /**
-   * True if `from` should be able to dial `node`, so that a failed dial indicates a real failure. Behind NAT, the nodes
-   * must have the same site number, because one external address may serve several networks.
+   * True if `from` should be able to dial `node`, so that a failed dial indicates a real failure. If both are behind
+   * NAT, they must be on the same network (equal `nat.site`). Sharing an external address is not enough, because one
+   * address may serve several networks.
    */
   canDial(node: NodeId, from = this.#self): boolean {
     if (!this.isHidden(node)) return true
@@ -128,7 +130,8 @@ export class NatSites {
 
   /**
    * Returns the addresses and NAT state of both nodes. Hosts behind one NAT share a site number, which can change. If
-   * `node` still has an earlier number of the same site as `from`, the result has the current number.
+   * `node` still lists a former number of `from`, it is replaced with the current one, so that the two compare as the
+   * same site.
    */
   #places(...nodes: readonly [node: NodeId, from: NodeId]): [Place, Place] {
     const [there = unknown, here = unknown] = nodes.map((node) => this.#records.record(node))

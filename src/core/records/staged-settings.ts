@@ -2,8 +2,9 @@
  * Rolls out a setting in two stages, holding back its full effect until every node is ready for it.
  *
  * In the first stage, a node offers encryption without requiring it, or publishes its containers without isolating
- * them. Each node decides from the nodes' records alone when to enter the second stage. It stores that decision first,
- * so that neither a restart nor a newcomer without the setting can undo it.
+ * them. Each node decides for itself, from the nodes' records, when to enter the second stage. It writes that decision
+ * to disk before acting on it. The setting then stays in effect even after a restart, or if a node without the setting
+ * joins.
  */
 
 import type { Problem } from '../note.ts'

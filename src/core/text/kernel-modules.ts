@@ -2,8 +2,8 @@
 
 export interface MissingModules {
   /**
-   * The kernel release, as `uname -r` prints it. It also identifies the host's distribution, even from inside a
-   * container.
+   * The kernel release, as `uname -r` prints it. Its suffix reveals the host's distribution, even when the agent runs
+   * in a container.
    */
   readonly release: string
   readonly modules: readonly string[]
@@ -20,8 +20,8 @@ export function parseMissingModules(text: string): MissingModules | undefined {
 }
 
 /**
- * Returns advice for missing modules. It suggests modprobe, which prints why loading fails; the agent cannot see that
- * itself.
+ * Returns advice for missing modules. It suggests running modprobe, because modprobe prints why a module fails to
+ * load, which the agent cannot find out.
  */
 export const missingModulesAdvice = ({ release, modules }: MissingModules): string =>
   `on the host, run modprobe -a ${modules.join(' ')}; if that fails, reboot after a kernel upgrade, or ${moduleInstallAdvice(release)}`

@@ -47,7 +47,8 @@ export class WireguardHandshakeMonitor {
   }
 
   /**
-   * True if the path is checked through WireGuard's counters. Its peer then needs a keepalive to trigger handshakes.
+   * True if the path cannot be probed, and is checked by watching WireGuard's received-byte counter instead. The
+   * WireGuard peer then needs a keepalive, which triggers handshakes even when the path is idle.
    */
   isMonitored(path: Path): boolean {
     return path.current?.kind === 'wireguard' && !this.#paths.isTestable(path)

@@ -28,7 +28,7 @@ export interface WireguardPeerChange {
 
 interface History {
   readonly desired: WireguardPeer
-  /** The number of bytes that had been received from the peer at its last failure. */
+  /** WireGuard's received-byte counter for the peer at the time when the path to it last failed. */
   receivedBytes: number
   /** How often the peer was recreated since packets last arrived. */
   renewals: number
@@ -96,7 +96,8 @@ function updates(
   history: History,
 ): WireguardPeerChange[] {
   const { publicKey, allowed, endpoints, keepaliveSeconds, failures } = history.desired
-  // If there is a new endpoint, try it first when the peer is next recreated.
+  // If the peer has a new endpoint, try that one first when the peer is next recreated. `renewals` doubles as the
+  // index of the endpoint to try.
   const fresh = endpoints.findIndex((one) => !before.endpoints.some((old) => isEqual(old, one)))
   if (fresh >= 0) history.renewals = fresh
   if (failures > before.failures) {

@@ -8,9 +8,11 @@ import type { RouteLookup } from './lookup.ts'
 import { type TraceStep, traceStep } from './step.ts'
 
 export interface NftTraceContext extends OwnNftTableStates {
-  /** True for a reply. SNAT rules apply only to the first packet of a connection. */
+  /**
+   * True if the packet is a reply. Replies skip the SNAT rules, which apply only to the first packet of a connection.
+   */
   readonly isReply: boolean
-  /** True if a container of this host sends to an address that no node has. */
+  /** True if the packet goes from a local container to an address outside the cluster. */
   readonly leavesCluster: boolean
 }
 

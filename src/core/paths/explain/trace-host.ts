@@ -16,7 +16,7 @@ import { type NftTraceContext, traceOutboundNat, traceTunnelGuard } from './tabl
 export interface PacketTraceContext {
   readonly from: Address
   readonly to: Address
-  /** Which of the two addresses this host has. It may have both. */
+  /** Whether the packet's source (`from`) and destination (`to`) are on this host. Both may be. */
   readonly ends: { readonly from: boolean; readonly to: boolean }
   /** This host's subnet that contains `to`, or empty. */
   readonly subnet: string
@@ -27,7 +27,7 @@ export interface PacketTraceContext {
   readonly ahead: RouteLookup
   /** Whether the kernel accepts the packet from outside. Undefined if the kernel was not queried. */
   readonly input: InboundRouteLookupResult | undefined
-  /** Forwarding on the interface where the packet arrives. */
+  /** Whether IP forwarding is enabled on the interface where the packet arrives. */
   readonly forwarding: 'on' | 'off' | 'unknown'
   readonly firewall: FirewallVerdict
   /** The ARP or NDP state of the next hop, or of `to` itself if it is on-link. */
@@ -36,7 +36,10 @@ export interface PacketTraceContext {
   /** True if probes to the host of `to` get no answer. */
   readonly isPathSilent?: boolean
   readonly lease: string
-  /** Undefined if the container at `to` was not probed, or if its silence is inconclusive. */
+  /**
+   * The result of probing the destination container. Undefined if it was not probed, or if the lack of a reply proves
+   * nothing.
+   */
   readonly reply?: ContainerProbeResult | undefined
   /** The agent's problem with its route to `to`, and the suggested fix. Both are empty if there is no problem. */
   readonly routing: { readonly reason: string; readonly mend: string }
@@ -108,8 +111,8 @@ function subnetStep({ to, subnet, ahead, lease }: PacketTraceContext): TraceStep
   if (ahead.type === 'own')
     return traceStep('subnet', 'ok', `${to.text} is an address of this host`)
   if (subnet !== '') return traceStep('subnet', 'ok', `${to.text} lies in its subnet ${subnet}`)
-  // A lease shows that the address is on this host, even outside its subnet. A container keeps its address when its
-  // subnet passes to another node.
+  // The address is outside this host's subnet, but is leased to a local container. That happens when the subnet passes
+  // to another node, because containers keep their addresses.
   if (lease !== '') return traceStep('subnet', 'ok', lease)
   return traceStep('subnet', 'ok', `${to.text} lies in a further prefix that it announces`)
 }

@@ -31,11 +31,13 @@ const quickRetriesMax = 4
 /** Backoff after a failed dial-back. */
 const failedBackoff: Backoff = { minMs: 15_000, maxMs: 300_000 }
 /**
- * Backoff after a successful dial-back to a peer whose record still says that it is behind NAT. The dial is repeated in
- * case the peer missed the result. Other reachable peers are dialled back every `maxMs`.
+ * Backoff for a peer that we have dialled successfully, but whose record still says that it is behind NAT. The peer
+ * may have missed our result, so we dial it again. Other reachable peers are dialled every `maxMs`.
  */
 const passedBackoff: Backoff = { minMs: 15_000, maxMs: 1_800_000 }
-/** Minimum interval between repeated dial-backs across all peers, so that the cost does not grow with their number. */
+/**
+ * Minimum interval between repeated test dials. All peers share this limit, so that more peers do not mean more dials.
+ */
 const spacingMs = 2_000
 
 /** The state of the dial-backs for a peer's current connection. */

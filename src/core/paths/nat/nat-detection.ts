@@ -1,5 +1,6 @@
 /**
- * Determines from peers' dial-back results whether this host is hidden, that is, unreachable behind NAT or a firewall.
+ * Determines whether NAT or a firewall blocks inbound connections to this host (the host is then called hidden). Peers
+ * test this by dialling the host back, and report the result.
  */
 
 import { type Address, includesAddress } from '../../ip/address.ts'
@@ -25,9 +26,12 @@ const openAfterMs = 60_000
  * records whether it is behind NAT.
  */
 const verdictMs = 3_000
-/** Delay that batches record changes, because inferring the NAT status reads all records. */
+/**
+ * How long to wait after a record changes before inferring the NAT status again. Inferring it reads all records, so a
+ * burst of changes should trigger it only once.
+ */
 const burstMs = 100
-/** How often a host behind NAT rechecks that status. */
+/** How often a host checks whether it is still behind NAT. */
 const reviewMs = 20_000
 
 export class NatDetector {
@@ -64,8 +68,8 @@ export class NatDetector {
   }
 
   /**
-   * Discards a node's dial-back results when its addresses or incarnation change. A new incarnation may mean that other
-   * nodes could not dial it.
+   * Retests whether a node can be dialled when its addresses or incarnation change. The node may have raised its
+   * incarnation because others could not dial it and reported it as down.
    */
   changed({ node, before, after }: RecordChange): void {
     const [was, is] = [before, after]
@@ -115,8 +119,8 @@ export class NatDetector {
       this.#openSince = undefined
       return outside ? { outside, isSeen: true } : (before ?? this.#presumed())
     }
-    // Before concluding that this host is not behind NAT, wait for `openAfterMs`. Restart the wait while any public
-    // node is down, because that node might fail to dial us once it is back.
+    // Wait for `openAfterMs` before concluding that this host is not behind NAT. Restart the wait while any public
+    // node is down: once back, that node might report that it cannot dial us.
     if (this.#openSince === undefined || [...liveness.missed.keys()].some(isOpen))
       this.#openSince = now
     if (now >= this.#openSince + openAfterMs) return this.#presumed()

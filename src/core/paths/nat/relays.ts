@@ -28,7 +28,10 @@ export interface RelaySelectorDeps {
   changed(): void
 }
 
-/** Delay that batches changes, because choosing relays reads all records. */
+/**
+ * How long to wait after a change before choosing relays again. Choosing reads all records, so a burst of changes
+ * should trigger it only once.
+ */
 const reviewMs = 100
 
 export class RelaySelector {

@@ -29,7 +29,10 @@ export interface NatDetectorDeps extends DialBackProberDeps {
 
 export type ExternalAddress = Omit<NatLocation, 'site' | 'former'>
 
-/** How long the live hosts behind one NAT (a site) get to adopt the new number that identifies their site. */
+/**
+ * Hosts behind one NAT share a site number. When that number changes, the live hosts get this long to adopt the new
+ * one.
+ */
 const followMs = 10_000
 const abandonedNumbersMax = 16
 /**
@@ -57,8 +60,8 @@ export class NatSiteIdAllocator {
   }
 
   /**
-   * Sets this host's external address and chooses its site number. `isBehindNat` returns true for a peer that cannot
-   * dial this host.
+   * Sets this host's external address, and chooses its site number: the id shared by hosts behind NAT that reach each
+   * other directly. `isBehindNat(peer)` is true if that peer has failed to dial this host.
    */
   place(view: ExternalAddress | undefined, isBehindNat: (peer: NodeId) => boolean): void {
     const { own, peers, records } = this.#deps
@@ -76,9 +79,9 @@ export class NatSiteIdAllocator {
   }
 
   /**
-   * Takes a new site number if the other node has the same number but is behind a different NAT. Only hosts that reach
-   * each other directly may share a number. The check uses the node's record rather than a failed dial, because hosts
-   * with the same private address never dial each other.
+   * Hosts may share a site number only if they reach each other directly. If `there` has our number but is behind a
+   * different NAT, this host takes a new number. This is detected from the node's record and not from a failed dial,
+   * because hosts with the same private address never dial each other.
    */
   met(there: NodeRecord): void {
     const { own } = this.#deps
@@ -90,9 +93,9 @@ export class NatSiteIdAllocator {
   }
 
   /**
-   * Called when `node` is unreachable although it has our site number, which identifies hosts behind NAT that reach
-   * each other directly. Splits the group: this host picks a lower number, and the hosts that do reach it will adopt
-   * that number.
+   * Called when `node` is unreachable. Hosts behind NAT may share a site number only if they reach each other
+   * directly, so if `node` has our number, this host picks a lower one. The neighbours that can reach this host then
+   * adopt the lower number.
    */
   split(node: NodeId): void {
     const { own, records } = this.#deps
