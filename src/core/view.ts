@@ -56,7 +56,7 @@ export interface AgentView {
 }
 
 export interface AddressTranslation {
-  /** A description that completes the sentence "ADDRESS is ...". */
+  /** What the address is, worded so that it can be printed after "<address> is". */
   readonly text: string
   /** The addresses to which packets are redirected. Empty if they are rejected. */
   readonly targets: readonly Address[]
@@ -85,7 +85,7 @@ export interface IpamView {
   /** Returns the attachment's leases, IPv4 first. */
   of(attachment: ContainerAttachment): readonly Lease[]
   at(address: Address): Lease | undefined
-  /** Returns the last lease of a released address. */
+  /** Returns the lease that a released address had before its release. */
   lastAt(address: Address): ReleasedAddress | undefined
   /** How many addresses were granted again within a minute of their release. */
   readonly reusedEarly: number
@@ -100,7 +100,10 @@ export interface SubnetView {
   readonly gateway: Address
   readonly size: bigint
   readonly used: number
-  /** The number of addresses still used by containers of the subnet's previous holders. */
+  /**
+   * The number of addresses that cannot be granted, because containers on nodes that owned the subnet earlier still
+   * use them.
+   */
   readonly withheld: number
   readonly resting: number
   /** The number of addresses that were never used and are available for automatic allocation. */
@@ -111,7 +114,10 @@ export interface ConvergenceStatus {
   readonly claimed: boolean
   readonly digestsEqual: boolean
   readonly kernelEqual: boolean
-  /** True if no new path awaits its first test, and no failed path is still trying alternatives. */
+  /**
+   * True once the testing of network paths to other nodes has settled: every new path has been tested, and every
+   * failed path has finished trying its alternatives.
+   */
   readonly pathsTested: boolean
   readonly converged: boolean
 }
@@ -121,8 +127,10 @@ export interface ClaimView {
   readonly origin: NodeId
   readonly name: string
   /**
-   * Whether the claim wins its prefix. `yielding`: it loses to another claim. `fenced`: it loses, and was made before
-   * the prefix was last freed.
+   * The outcome of this claim to a subnet:
+   * - `winner`: the claim owns the subnet.
+   * - `yielding`: it lost to another claim.
+   * - `fenced`: it lost, and is also outdated, because it was made before the subnet was last freed.
    */
   readonly standing: 'winner' | 'yielding' | 'fenced'
   /** The winner's name and the rule that decided. Undefined if this claim won. */
@@ -140,13 +148,19 @@ export interface RouteView {
   readonly kernel: KernelRoute | undefined
   readonly state: RouteState
   readonly refusal: RouteRefusalReason | undefined
-  /** What a refused route conflicts with, if another node is involved. */
+  /**
+   * What the route conflicts with, if the agent refuses to install it. The conflict may be with another node, or with
+   * an address or network of this host. Empty if there is nothing to name.
+   */
   readonly refusedFor: string
   /** Why the route uses a tunnel. Undefined if it uses none. */
   readonly wrapped?: EncapsulationReason | undefined
   readonly path?: PathView | undefined
   readonly offLink?: OffLinkNextHop | undefined
-  /** Why packets do not take the route, if it is shadowed or dead. */
+  /**
+   * Why packets bypass the route. Set if another route takes them (`shadowed`), or if the route's link is down
+   * (`dead`).
+   */
   readonly shadow: RouteBypassReason | undefined
   /** The kernel's error, if writing the route failed. */
   readonly error: string
@@ -165,7 +179,7 @@ export type RouteState =
   | 'not-on-link'
   | 'refused'
   | 'failed'
-  /** A route of ours that is not wanted. It is removed once this node is in sync. */
+  /** Installed by starling, but no longer wanted. It is removed once this node is in sync with the cluster. */
   | 'leftover'
 
 export interface NodeView {
@@ -174,12 +188,12 @@ export interface NodeView {
   readonly connected: boolean
   readonly address: string
   /**
-   * True if the node's last digest equals ours, apart from recent changes of container lists. Undefined before the
-   * first comparison.
+   * True if that node has the same cluster state as we do, judging by the last digest that it sent. Recent changes to
+   * the nodes' container lists are ignored. Undefined before the first comparison.
    */
   readonly digestEqual: boolean | undefined
   readonly liveness: Liveness
-  /** When this node noticed the failure, in ms since 1970. 0 while the node is alive. */
+  /** When the local agent noticed that the node had failed, in ms since 1970. 0 while the node is alive. */
   readonly sinceMs: number
   readonly missedBy: readonly string[]
   /** One path for each address family that is routed to the node. */

@@ -50,8 +50,8 @@ export const agentCommand: Agent['agentCommand'] = async (args, stop) => {
   }, startedMs)
   const outcome = await agent.agentCommand(args, stop)
   clearTimeout(start)
-  // If the agent exited before the timer fired, cache what has been compiled so far. This happens when it is run during
-  // a container image build.
+  // The timer above normally saves the code cache. If the agent exited before it fired, save what has been compiled so
+  // far. The agent exits that early when it is run during a container image build.
   if (!isKnown && !isStarted) await keep(kept, script.createCachedData())
   return outcome
 }

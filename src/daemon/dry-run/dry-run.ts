@@ -89,8 +89,8 @@ const nothing: Awaited<ReturnType<Store['load']>> = {
 }
 
 /**
- * Returns the reasons why the agent would fail to start. An agent that is already running is not a reason, because it
- * would be stopped first.
+ * Returns the reasons why the agent would fail to start. If an agent is already running (`isRunning`), the port is not
+ * checked, because that agent would be stopped before a real start.
  */
 async function refusalsOf({ port, listen }: Config, isRunning: boolean): Promise<string[]> {
   const refusals: string[] = []

@@ -40,7 +40,10 @@ const calmMs = 700
 /** How long after joining to wait for a subnet before giving up. */
 const claimTimeoutMs = 6_000
 
-/** Runs the core until it settles. If `isRunning` is set, the agent on this host may also be queried as a peer. */
+/**
+ * Runs the agent's core until it stops making changes. `isRunning` means that a real agent is running on this host.
+ * The dry run may then query that agent like any other peer.
+ */
 export async function simulateAgentStart(
   deps: CoreDeps & { readonly isRunning: boolean },
   stop: AbortSignal,
@@ -71,8 +74,8 @@ export async function simulateAgentStart(
     ownTables: deps.features.ownTables,
     name: firewallTableName(config.protocol),
     clock: systemClock,
-    // Record firewall scripts instead of running them. A script's first line names its table or chain, so using that
-    // line in the key keeps only the latest script for each.
+    // Record firewall scripts instead of running them. Keep only the latest script for each table or chain. A script's
+    // first line names its table or chain, so that line is part of the key.
     write: async (words, input = '') =>
       record([...words, input.split('\n')[0]].join(' '), commandText(words, input)),
   })
@@ -126,7 +129,8 @@ export async function simulateAgentStart(
     const { convergence } = agent.view()
     const join = agent.joinProgress
     if (ended || failure !== undefined || stop.aborted) return true
-    // Stop if the join is on hold, because the agent would wait indefinitely.
+    // End the dry run if the join is `held`. In that state the agent knows that other hosts exist, and would wait for
+    // them indefinitely rather than start alone.
     if (join.state !== 'in-sync') return join.state === 'held'
     if (now - join.at >= claimTimeoutMs) return true
     return convergence.claimed && convergence.kernelEqual && now - changedAt >= calmMs
@@ -152,7 +156,7 @@ export async function simulateAgentStart(
 const commandText = (words: readonly string[], input: string): string =>
   input === '' ? words.join(' ') : `${words.join(' ')} <<'EOF'\n${input.trimEnd()}\nEOF`
 
-/** How many stored peer addresses are dialled, which is enough to find a live peer. */
+/** The most peer addresses from the last run to dial. This many are enough to find a live peer. */
 const rememberedMax = 16
 
 /**

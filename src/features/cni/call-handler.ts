@@ -54,7 +54,7 @@ interface PendingAdd {
   /** True once the DELs queued on disk have been executed, so that this ADD may proceed. */
   isReady: boolean
   isDeleted: boolean
-  /** Resolves when a later DEL arrives. */
+  /** Resolves if a later DEL for the same container interface cancels this ADD. */
   readonly deleted: PromiseWithResolvers<false>
 }
 
@@ -261,7 +261,10 @@ export class CniCallHandler {
     })
   }
 
-  /** Cancels the ADDs that started at or before `uptimeMs`, so that they stop waiting for their plugin processes. */
+  /**
+   * Cancels the ADDs that started at or before `uptimeMs`. A cancelled ADD stops waiting for the CNI plugin to
+   * acknowledge its response.
+   */
   #cancelAddsUntil(key: string, uptimeMs: number): void {
     for (const adding of this.#adding.get(key) ?? []) {
       if (adding.uptimeMs > uptimeMs) continue

@@ -29,10 +29,11 @@ export class CniDelQueue {
    * later. Rejects if the directory cannot be read.
    */
   async drain(): Promise<ReadonlySet<string>> {
-    // Fast path for an empty queue. It cannot overtake a running DEL, because a DEL's file stays in the directory until
-    // it has finished.
+    // Return at once if the queue directory is empty. No queued DEL can still be running then, because a DEL's file is
+    // removed only after the DEL has finished.
     if (isEmpty(this.#directory)) return nothing
-    // A caller that arrives during a run waits for the next run, because the current run may have missed newer files.
+    // If the queue is already being processed, this waits for another pass over it. The current pass may have missed
+    // the newest files.
     return this.#executeAll()
   }
 
@@ -46,8 +47,8 @@ export class CniDelQueue {
   }
 
   /**
-   * Executes one queued DEL. Renames its file first, because the plugin may write a newer DEL under the same name,
-   * which must survive.
+   * Executes one queued DEL. Renames its file first, because the plugin may meanwhile queue a newer DEL under the same
+   * name. Without the rename, removing the finished DEL's file would delete the newer one.
    */
   async #one(name: string): Promise<string | undefined> {
     const taken = name.endsWith(takenSuffix) ? name : `${name}${takenSuffix}`
@@ -74,7 +75,10 @@ export class CniDelQueue {
 
 const nothing: ReadonlySet<string> = new Set()
 
-/** A synchronous check is fast enough, because the directory is next to the sockets and so normally on tmpfs. */
+/**
+ * Checks the queue directory synchronously. That is fast, because the directory sits next to the agent's sockets,
+ * normally on tmpfs.
+ */
 const isEmpty = (directory: string): boolean =>
   !statSync(directory, { throwIfNoEntry: false }) || readdirSync(directory).length === 0
 

@@ -211,8 +211,8 @@ export async function inspectCniInstallation({
 }
 
 /**
- * Returns the network's name if nobody has edited its file, or else undefined. The file is compared with what `install`
- * writes when `dns` is off.
+ * Returns the name of the CNI network in the file at `path`, or undefined if someone has edited the file. A file
+ * counts as unedited if it equals what `install` writes with `dns` off.
  */
 export async function readNetworkNameIfFileUnmodified(
   path: string,
@@ -235,7 +235,7 @@ export async function compareWithBundledPlugin(
   return (await readFile(path)).equals(await readFile(pluginFile())) ? 'same' : 'other'
 }
 
-/** Returns the networks that runtimes read before `conflist`. Most use only the first one. */
+/** Returns the network files that sort before `conflist` in its directory. Most runtimes use only the first file. */
 export async function networkFilesTakingPrecedence(conflist: string): Promise<readonly string[]> {
   return (await networkFiles(dirname(conflist))).filter((path) => path < conflist)
 }

@@ -73,7 +73,8 @@ const isUninstalled = ({ binary, conflist }: Written): boolean =>
 
 /** Whether the plugin and the network are still in place. Upgrades of other packages may empty the plugin directory. */
 const isAsWritten = async ({ binary, conflist, text }: Written): Promise<boolean> =>
-  // Treat a read error as a difference. If the error persists, reinstalling reports it.
+  // Treat an unreadable file as changed, so that it is reinstalled. If the error persists, the reinstall fails and
+  // reports it.
   existsSync(binary) && (await readFile(conflist, 'utf8').catch(() => undefined)) === text
 
 /**

@@ -21,7 +21,7 @@ export class PluginConnection {
   constructor(socket: Socket) {
     this.#socket = socket
     socket.on('data', (chunk) => this.#read(chunk))
-    // A 'close' event follows, which marks the plugin as gone.
+    // Just destroy the socket on an error. That emits 'close', and the handler below marks the plugin as gone.
     socket.on('error', () => socket.destroy())
     for (const event of ['end', 'close'] as const) {
       socket.on(event, () => {

@@ -13,7 +13,9 @@ import {
 
 const storageConf = '/etc/containers/storage.conf'
 const usualRoot = '/var/lib/containers/storage'
-/** Retries for when podman has locked the database. They must fit within the plugin's 2 s timeout. */
+/**
+ * How to retry while podman has its database locked. All tries together must fit within the CNI plugin's 2 s timeout.
+ */
 const busy = { tries: 30, pauseMs: 10 }
 const sqlite = { unknownTable: 1, busy: 5 }
 

@@ -50,8 +50,9 @@ export function pollPodmanStates({
   let isWanted = false
 
   /**
-   * True until the labels of existing containers have been read. Project isolation needs them, but a container that
-   * started while it was off has no labels or project in its lease.
+   * True while the labels of existing containers still have to be read from podman. Isolating projects from each other
+   * requires the labels. A container that started while isolation was off has neither labels nor a project in its
+   * lease.
    */
   let lacksLabels = operator.view().isolate === 'projects'
   const completeLabels = async (): Promise<void> => {

@@ -158,8 +158,8 @@ export class MdnsDiscovery implements Discovery {
         this.#report()
       return
     }
-    // Postpone our own query: we also receive the responses to other nodes' queries (RFC 6762, 7.3), so one query
-    // serves the whole cluster.
+    // Another node has just sent the query that we would send, so postpone ours (RFC 6762, 7.3). Responses are
+    // multicast, so one query serves the whole cluster.
     if (asks && this.#pauseMs >= pauses.maxMs) this.#askAt = now + this.#spread(this.#pauseMs)
     this.#answerSoon(now)
     this.#arm()
@@ -202,7 +202,7 @@ export class MdnsDiscovery implements Discovery {
 
   #ask(now: Millis): void {
     void this.#socket?.send(encodeQuery(this.#names))
-    // The socket has lasted until its second query, so it works. Clear any earlier problem.
+    // Clear any reported failure from the second query on. A socket that has stayed open that long is working.
     if (this.#questions > 0) this.#reportFailure(undefined)
     this.#askAt = now + this.#spread(this.#pauseMs)
     this.#questions += 1

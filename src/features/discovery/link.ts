@@ -15,8 +15,9 @@ export interface MulticastLink {
 }
 
 /**
- * Chooses IPv4, or IPv6 if the link has no IPv4 address. One family is enough, because hosts that can route to each
- * other share one. Returns undefined if the link is missing or has no address.
+ * Chooses how to send multicast DNS on an interface: over IPv4 if it has an IPv4 address, or else over IPv6. One IP
+ * family is enough, because hosts that can route to each other have a family in common. Returns undefined if the
+ * interface is missing or has no address.
  */
 export function findMulticastLink(
   link: string,
@@ -41,8 +42,8 @@ export function findMulticastLink(
 }
 
 /**
- * Whether a sender is on our link. The kernel also delivers packets from other links on which another program has
- * joined the group.
+ * True if the sender is on our link. The check is needed because the socket also receives packets from other links, if
+ * another program has joined the multicast group there.
  */
 export function isOnLink({ link, networks }: MulticastLink, sender: string): boolean {
   const [plain = '', zone] = sender.split('%')

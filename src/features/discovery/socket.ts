@@ -22,7 +22,10 @@ export function openSocket(
     received,
     failed,
   }: {
-    /** `from` is `its-port` if the source port is 5353, which all mDNS responders use. */
+    /**
+     * Called for each packet. `from` is `its-port` if the packet came from the mDNS port, 5353, as all real mDNS
+     * responses do.
+     */
     readonly received: (
       bytes: Uint8Array,
       sender: string,

@@ -82,8 +82,8 @@ export class ContainerIndex {
   #build(): Tables {
     const { byAddress, byName }: Tables = { byAddress: new Map(), byName: new Map() }
     for (const { name, endpoints } of this.#containers.values()) {
-      // Index names only on the container's other networks. Skip Docker's default network too, because Docker resolves
-      // no names on it.
+      // Leave two networks out of the name index: starling's own, and Docker's default network, on which Docker
+      // resolves no names.
       const others = endpoints.filter((each) => !each.isDefault && !this.#leased(each))
       for (const endpoint of others) {
         for (const each of new Set([name, ...endpoint.aliases].map((one) => one.toLowerCase()))) {

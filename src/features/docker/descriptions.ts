@@ -46,7 +46,10 @@ export class ContainerMetadataSync {
   readonly refused = new Set<string>()
   readonly #deps: ContainerMetadataSyncDeps
   readonly #origins: LabelProvenanceStore
-  /** The time until which each container counts as stopping. Docker reports a stop signal only as an event. */
+  /**
+   * For each container that was sent a stop signal, the time until which it counts as stopping. This has to be
+   * remembered, because Docker reports the signal only as an event, not in the container's state.
+   */
   readonly #stopping = new Map<string, Millis>()
   /** For each container with a query in flight, the state changes that have arrived since the query was sent. */
   readonly #news = new Map<string, Partial<InspectedContainer>>()
@@ -183,7 +186,10 @@ export class ContainerMetadataSync {
     return isRunning
   }
 
-  /** Adds what the agent remembers about the container's current run, such as a stop signal, to Docker's response. */
+  /**
+   * Supplements Docker's description of a container with what the agent has seen since the container started, such as
+   * a stop signal.
+   */
   #withKnownState(container: InspectedContainer): InspectedContainer {
     const { id, startedAt, health } = container
     const indexed = this.index.of(id)
@@ -198,8 +204,8 @@ export class ContainerMetadataSync {
   }
 
   /**
-   * Separates a container's own labels from those inherited from its image. Docker can delete an image that is still in
-   * use. In that case, the result stored earlier for this container is used.
+   * Separates a container's own labels from those inherited from its image. That requires the image, which Docker can
+   * delete while it is still in use. If the image is gone, uses the result stored earlier for this container.
    */
   async #labelled(container: InspectedContainer): Promise<WorkloadLabels> {
     const keys = [...container.labels.keys()]

@@ -44,8 +44,9 @@ export async function findRootlessDockerSocket(): Promise<string | undefined> {
 
 /**
  * Checks whether daemon.json makes the agent the DNS server of all containers, and returns the offending JSON keys.
- * `gateways` are this host's bridge addresses. The cluster's search domain counts as evidence too, because the file may
- * name a bridge address that the host no longer has.
+ *
+ * Looks for this host's bridge addresses (`gateways`) and for the cluster's search domain. The domain catches a file
+ * that still names an old bridge address.
  */
 export async function findDaemonWideDnsSettings(
   gateways: readonly string[],

@@ -145,8 +145,8 @@ class Driver {
       ? await this.#deps.startGate?.([lease])
       : notServed(prefix.text, [lease.subnet])
     if (!refusal) return granted(lease.address, prefix)
-    // The request is refused, so release its lease. The exception is a valid lease that existed before: Docker replays
-    // requests at start-up, so a running container may be using it.
+    // Release the lease, because the request is refused. But keep a lease that existed before this request and is in
+    // the right subnet. A running container may be using it, since Docker replays old requests at start-up.
     if (!isServed || !isRepeated)
       await this.#operator.command({ type: 'release', attachment, address: lease.address })
     throw new DriverError(refusal)

@@ -116,7 +116,7 @@ export function createDockerClient(host: string, withinMs = answerMs) {
       const listed = await call('GET', `/containers/json?${new URLSearchParams({ filters })}`)
       return listOf(listed).map((each) => containerOf(each).id)
     },
-    /** The running containers. The list lacks their aliases. */
+    /** Lists the running containers. Docker omits their network aliases from this list. */
     containers: async (): Promise<
       Pick<InspectedContainer, 'id' | 'endpoints' | 'networkOwner'>[]
     > => listOf(await call('GET', '/containers/json')).map(containerOf),
@@ -180,7 +180,7 @@ function changeOf(event: unknown): DockerEvent | undefined {
   return Action === 'connect' ? { type: 'container', id } : { type: 'networks' }
 }
 
-/** The request timeout, which is a little longer than Docker waits for a missing driver. */
+/** The timeout for a request to dockerd. It is a little longer than dockerd's own wait for a missing driver plugin. */
 const answerMs = 45_000
 const answerBytesMax = 16 * 1_048_576
 
@@ -339,7 +339,7 @@ function labelsOf(inspected: unknown): DockerLabels {
 const bodyOf = (network: DockerNetwork): object => ({
   Name: network.name,
   Driver: network.driver,
-  // Before Docker 25, two networks can have the same name without this option.
+  // Make Docker reject a duplicate network name. Before version 25, it allows duplicates by default.
   CheckDuplicate: true,
   ...(network.families.includes(4) ? {} : { EnableIPv4: false }),
   EnableIPv6: network.families.includes(6),

@@ -23,8 +23,8 @@ export class DockerHealthMonitor {
   readonly #reportDns: Reporter
   #reportNetwork: Reporter = () => undefined
   /**
-   * The names of the containers that Docker failed to restart for lack of an address, by id. Docker does not retry
-   * them.
+   * Maps container id to name, for each container that Docker failed to restart because it got no address. Docker does
+   * not try again.
    */
   readonly #down = new Map<string, string>()
   /** The last known name of starling's Docker network. Empty if the network never existed. */
@@ -53,7 +53,8 @@ export class DockerHealthMonitor {
     const { engine, operator, stateDir, driver } = this.#deps
     const gateways = operator.view().ipam.subnets.map(({ gateway }) => gateway.text)
     this.#reportDns(await findDaemonWideDnsSettings(gateways))
-    // If the file is missing or unreadable, the only consequence is that a removed network is not reported.
+    // Load the saved name of starling's Docker network. Ignore read errors: at worst, the agent fails to report that
+    // the network was removed.
     this.#rename((await readFile(networkNameFile(stateDir), 'utf8').catch(() => this.#name)).trim())
     await this.readNetworks()
     for (const id of this.#name === '' ? [] : await engine.stopped(this.#name)) {

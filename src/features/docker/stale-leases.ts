@@ -15,8 +15,9 @@ export interface StaleLeaseDeps {
 }
 
 /**
- * Releases the leases of containers that no longer exist. A starting container is not listed by Docker yet, so one
- * listing proves nothing. A container must be missing from two listings, and must not answer a probe in between.
+ * Releases the leases of containers that no longer exist. Docker does not list a container that is still starting, so
+ * absence from one listing proves nothing. This function lists the containers, probes the unlisted addresses, and
+ * lists again. It releases a lease only if all three steps find nothing.
  */
 export async function releaseStaleLeases(deps: StaleLeaseDeps): Promise<void> {
   const { engine, operator, silent, signal } = deps

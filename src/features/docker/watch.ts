@@ -58,18 +58,18 @@ export class DockerEventWatcher implements ClosableListener, DockerContainers {
   readonly #unsubscribe: () => void
   readonly #checking: ReturnType<typeof runRepeatedly>
   /**
-   * The leased addresses whose container Docker has not reported yet. DNS queries from each address are delayed, at
-   * most until the given time.
+   * Maps a leased address to a deadline while Docker has yet to report which container uses it. DNS queries from the
+   * address wait for that report, or for the deadline.
    */
   readonly #unnamed = new Map<string, Millis>()
   /**
-   * The requests to Docker that are in flight. Their responses may identify a DNS client, so queries from unknown
-   * addresses are delayed, at most until `until`.
+   * The requests to Docker that are in flight. A DNS query from an unknown address waits for them, because a response
+   * may reveal which container sent the query. `until` is the deadline for that wait.
    */
   readonly #pendingRequests = new Set<{ readonly until: Millis }>()
   #connection: AbortController | undefined
   #hasListed = false
-  /** The dockerd instance of the last connection attempt, and the earliest time for another attempt. */
+  /** Which dockerd process we last tried to connect to, and the earliest time to try again. */
   #tried = { instance: '', againAt: 0 }
   /** True if Docker has requested an address but has not yet reported which container uses it. */
   #isExpected = false
@@ -118,8 +118,8 @@ export class DockerEventWatcher implements ClosableListener, DockerContainers {
     const now = clock.now()
     const address = parseAddress(text)
     if (address && operator.view().ipam.at(address)) return now < (this.#unnamed.get(text) ?? 0)
-    // The address has no lease, but may belong to a starting container that sends its DNS query from another Docker
-    // network. So it counts as pending while details of any container are awaited from Docker.
+    // The address has no lease, but may be a starting container's address on another Docker network. If the address is
+    // unknown, delay its DNS query while we are waiting for Docker to describe any container.
     const untils = [
       ...this.#unnamed.values(),
       ...[...this.#pendingRequests].map(({ until }) => until),
@@ -140,8 +140,8 @@ export class DockerEventWatcher implements ClosableListener, DockerContainers {
     const lease = this.#deps.operator.view().ipam.at(address)
     if (lease) this.#expect(lease)
     if (attachment.door === 'docker') this.#isExpected ||= !this.#isConnected
-    // Docker sends no event for a container that the agent discovered on its bridge, so reconnect to list all
-    // containers again.
+    // Docker did not request this lease: the agent found the address in use on its bridge. No Docker event will
+    // identify the container, so drop the connection. Reconnecting lists all containers again.
     else if (this.#isConnected) this.#connection?.abort()
     this.#tried.againAt = 0
     void this.#check()

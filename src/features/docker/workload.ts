@@ -44,7 +44,10 @@ export function workloadLabelsOf(
   })
 }
 
-/** Detects Compose from the container's name or aliases, which an image cannot forge. */
+/**
+ * Guesses from a container's name and aliases whether Compose created it. Unlike labels, these cannot come from the
+ * image.
+ */
 function isNamedByCompose({ name, labels, endpoints }: InspectedContainer): boolean {
   const [project, service = ''] = ['project', 'service'].map((key) => labels.get(compose(key)))
   return (

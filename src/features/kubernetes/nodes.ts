@@ -17,7 +17,10 @@ import {
 export interface KubernetesNode extends InventoryHost {
   readonly fullName: string
   readonly podsMax: number
-  /** True if the Node's agent has set the `networkIsUp` condition. */
+  /**
+   * True if the agent on this Node has marked its network as ready, by setting the NetworkUnavailable condition to
+   * False.
+   */
   readonly isMarked: boolean
 }
 
@@ -36,7 +39,10 @@ export const nodeResourceKind: ResourceKind<Node, KubernetesNode> = {
 export class KubernetesNodes {
   readonly #server: KubernetesClient
   readonly #reflector: Reflector<Node, KubernetesNode>
-  /** The names of Nodes that disappeared because etcd was restored from a backup, until they register again. */
+  /**
+   * The names of Nodes that disappeared because etcd was restored from a backup. A name is removed when its Node
+   * registers again.
+   */
   readonly #lost = new Set<string>()
   /** The resource version of our Node at the time of the last patch. */
   #patched: string | undefined
@@ -57,8 +63,8 @@ export class KubernetesNodes {
   }
 
   /**
-   * The cluster's hosts. Includes Nodes lost in an etcd restore, because the agent evicts any host that drops off this
-   * list.
+   * The cluster's hosts. Nodes that vanished when etcd was restored from a backup stay on the list. Otherwise the
+   * agent would evict them, as it does any host that drops off the list.
    */
   get hosts(): InventoryHost[] {
     const lost = [...this.#lost].map(
@@ -78,8 +84,8 @@ export class KubernetesNodes {
   }
 
   /**
-   * Sets the `networkIsUp` condition on a Node once `serves` returns true. The watch may be slow to show our patch, so
-   * each resource version is patched only once to avoid repeats.
+   * Marks a Node's network as ready (NetworkUnavailable=False) once `serves` returns true. Our copy of the Node may be
+   * slow to show the patch. To avoid sending it again meanwhile, each resource version is patched only once.
    */
   async mark(name: string, serves: () => boolean): Promise<void> {
     const own = this.#present.find(({ facts }) => facts.name === name)
@@ -115,7 +121,7 @@ function factsOf({ metadata, spec, status }: Node): KubernetesNode {
       .flatMap(({ address }) => parseAddress(address)?.text ?? []),
     subnets: (spec?.podCIDRs ?? []).flatMap((text) => parsePrefix(text) ?? []),
     state: !isReady ? 'unready' : isMarked ? 'serving' : 'ready',
-    // Kubernetes writes 1000 as 1k.
+    // Expand the suffix `k`, because Kubernetes writes a capacity of 1000 as `1k`.
     podsMax: Number(capacity?.pods?.replace(/k$/, '000')) || 0,
     isMarked,
   }

@@ -41,7 +41,10 @@ export async function readDeclaredPodNetwork(server: KubernetesClient): Promise<
   return []
 }
 
-/** Returns the /16 or /48 around the Nodes' podCIDRs, or a broader prefix if they need it. */
+/**
+ * Guesses the Pod network from the Nodes' podCIDRs. Returns the enclosing /16 for IPv4 and /48 for IPv6, widened if
+ * necessary to contain all podCIDRs.
+ */
 export function guessPodNetwork(nodes: readonly NodeFacts[]): Prefix[] {
   const byFamily = Map.groupBy(
     nodes.flatMap(({ subnets }) => subnets),

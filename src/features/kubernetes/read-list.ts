@@ -5,7 +5,7 @@
 
 import type { ListMeta } from 'kubernetes-types/meta/v1.d.ts'
 
-/** The nesting depth of an item: inside the top-level object, and inside its only array. */
+/** The JSON nesting depth of a list item. In `{"items": [ITEM]}`, it is inside one object and one array. */
 const itemDepth = 2
 
 /** Calls `take` for each item, and returns the list's metadata. Rejects if the JSON is truncated. */

@@ -60,8 +60,8 @@ type Step =
   | 'start-over'
 
 /**
- * The minimum timeout that we request for a watch. Each watch uses a random value between one and two times this. If
- * the server has not ended the watch after that timeout, the connection counts as dead.
+ * The minimum timeout that we ask the server to apply to a watch. Each watch picks a random timeout between this value
+ * and twice this value. If a watch stays open beyond its timeout, the connection counts as dead.
  */
 const watchSecondsMin = 120
 /** A watch that ends sooner than this counts as failed, even if it delivered events. */
@@ -177,8 +177,8 @@ export class Reflector<T extends ApiObject, Facts> {
     }
     const lastedMs = clock.now() - openedAt
     if (lastedMs < openMs) throw new Error('the server ends each watch at once')
-    // A watch that ended well before its timeout counts as interrupted. A server that shuts down ends its watches this
-    // way, without an error.
+    // If the watch ended well before its timeout, treat it as interrupted, and leave the checks for an etcd restore
+    // scheduled. A server that shuts down ends its watches early, without an error.
     if (lastedMs < seconds * 1_000 - requestTimeoutMs) return
     this.#auditAt = auditAt
     if (auditAt !== undefined && clock.now() >= auditAt) this.#next = 'audit'

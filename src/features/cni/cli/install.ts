@@ -38,7 +38,8 @@ export async function install(options: InstallOptions): Promise<number> {
   }
   const cniSocket = nonDefaultCniSocket(options.socket)
   if (options.pluginOnly) {
-    // `--bin-dir` is required here, because there may be no other plugins yet from which to detect the directory.
+    // Require `--bin-dir`. The directory is normally found by looking for other CNI plugins, but with `--plugin-only`
+    // there may be none yet.
     const { binDir } = options
     if (binDir === undefined)
       return reportFailure(options, 'usage', '--plugin-only needs --bin-dir')
@@ -92,11 +93,14 @@ async function report(
     printJson({
       /** Path of the plugin. */
       binary,
-      /** Paths of the networks. */
+      /** Paths of the CNI network configuration files. */
       conflists,
       /** The highest CNI version that all plugins support. */
       cniVersion,
-      /** Features that containers will lack, and other files that runtimes may prefer. */
+      /**
+       * Warnings about features that containers will lack, and about other network files that runtimes may use instead
+       * of starling's.
+       */
       warnings: all,
     })
   else {

@@ -32,6 +32,9 @@ export function isLeaseNewerThanCall(
 
 const clockStepMs = 20
 
-/** True if these are two different namespaces, whatever their paths. */
+/**
+ * True if `a` and `b` are known to be different network namespaces. Compares their inodes and boot ids, not their
+ * paths.
+ */
 export const areDifferentNamespaces = (a: NamespaceIdentity, b: NamespaceIdentity): boolean =>
   a.inode !== '' && b.inode !== '' && (a.inode !== b.inode || a.bootId !== b.bootId)

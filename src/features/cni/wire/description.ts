@@ -50,9 +50,11 @@ export function parseContainerDescription(
 }
 
 /**
- * Extracts the container's Nomad job, if any. The job id becomes the project, the group of containers that network
- * policy isolates together. Nomad omits a job id that contains a semicolon. The allocation id is then used instead, so
- * that the container is still isolated.
+ * Extracts the container's Nomad job, if any. The job id is used as the container's project. (Network policy isolates
+ * projects from each other.)
+ *
+ * Nomad does not pass a job id that contains a semicolon. In that case the allocation id is used, so that the
+ * container is still isolated.
  */
 function jobIn(given: CniArguments): Workload | undefined {
   const job = given.get('NOMAD_JOB_ID') || given.get('NOMAD_ALLOC_ID')

@@ -36,8 +36,8 @@ export function formatCniFailure({ kind, message }: CniFailure, version: string)
 }
 
 /**
- * Rewords the phrases "not found" and "no such file" in a DEL error, because containerd treats such errors as success.
- * The phrases can come from configuration that the error quotes.
+ * Rewrites "not found" and "no such file" in a DEL error, because containerd takes an error with either phrase for
+ * success. The phrases can appear when our message quotes the network configuration.
  */
 export const rewordNotFoundErrors = ({ kind, message }: CniFailure): CniFailure =>
   new CniFailure(

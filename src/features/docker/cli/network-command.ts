@@ -20,7 +20,7 @@ export const ipamDriver = 'starling'
 
 export interface DockerOptions extends CommonOptions {
   readonly dockerHost: string
-  /** Only prints the command. */
+  /** Print the `docker network create` command instead of creating the network. */
   readonly print?: true
 }
 
@@ -41,8 +41,10 @@ async function onBridge(place: NetworkParameters, options: DockerOptions): Promi
 }
 
 /**
- * Returns Docker's version. Assumes 28 if dockerd is unreachable, for example from inside the agent's container. The
- * network options for 28 also suit versions before 27, which ignore them, so only users of 27 need a warning.
+ * Returns Docker's version. Assumes 28 if dockerd is unreachable, for example from inside the agent's container.
+ *
+ * That guess adds the `gateway_mode` options to the network. Versions before 27 ignore them, but Docker 27 does not
+ * accept their value, so a warning tells its users to leave them out.
  */
 async function versionOrRecent(engine: DockerEngine): Promise<string> {
   try {

@@ -38,7 +38,8 @@ type Config = InstalledAgent<DockerSettings>['config']
 async function find({ dockerPlugin }: Config): Promise<RuntimeSetupPlan | false> {
   const host = process.env.DOCKER_HOST || 'unix:///var/run/docker.sock'
   const refusal = { skipped: `${rootlessDockerMessage.cause}; ${rootlessDockerMessage.fix}` }
-  // Search for a rootless Docker's socket, because sudo drops the DOCKER_HOST that points to it.
+  // Detect rootless Docker by searching for its socket. DOCKER_HOST normally points there, but sudo removes that
+  // variable.
   const ofUser = (await findRootlessDockerSocket()) !== undefined && refusal
   // Skip a host that has only podman. It can answer on Docker's socket, but does not support IPAM drivers.
   if (isInstalled('podman') && !isInstalled('dockerd')) return ofUser
@@ -120,8 +121,8 @@ async function ownNetworks(
     const networks = await engine.networks()
     return networks.flatMap(({ name, ipamDriver }) => (ipamDriver === driver ? name : []))
   } catch (thrown) {
-    // An unreachable Docker is an error only if it is known to have starling's network. That network would survive, and
-    // Docker would recreate the bridge at its next start.
+    // Ignore a Docker error, unless the agent has recorded that starling's Docker network exists. In that case fail:
+    // the network would be left behind, and Docker would recreate the bridge at its next start.
     if (!(thrown instanceof DockerEngineError) || existsSync(networkNameFile(stateDir)))
       throw thrown
     return []
