@@ -35,7 +35,10 @@ declare module '../core/view.ts' {
   }
 }
 
-/** The labels that each feature reads, so that a feature does not mistake the other feature's labels for typos. */
+/**
+ * The container labels that the policy and services features read. Each feature needs the other's list, or it would
+ * report those labels as typos.
+ */
 export const labelKeysByFeature: Readonly<Record<'policy' | 'services', readonly string[]>> = {
   policy: ['starling.allow', 'starling.routes'],
   services: ['starling.address', 'starling.check', 'starling.lan'],

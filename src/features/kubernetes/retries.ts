@@ -51,7 +51,10 @@ export class ApiRetryBackoff {
   }
 }
 
-/** Returns the server's Retry-After delay plus up to 50% jitter, because all agents receive the same value. */
+/**
+ * Returns the server's Retry-After delay plus up to 50% jitter. All agents receive the same delay, so without jitter
+ * they would all retry at once.
+ */
 export const retryAfterDelayMs = (thrown: unknown, rng: Rng): number =>
   thrown instanceof KubernetesStatusError
     ? Math.min(thrown.retryAfterMs, retryAfterMsMax) * (1 + rng() / 2)

@@ -83,7 +83,10 @@ export async function fetchClusterWideSettings(
   }
 }
 
-/** Updates the local copy of the shared settings. A node without earlier settings retries until `stop` aborts. */
+/**
+ * Updates the local copy of the shared settings. A node that has no settings from an earlier run keeps retrying until
+ * it succeeds or `stop` aborts.
+ */
 async function updateCopy(loaded: LoadedConfig, log: Log, stop: AbortSignal): Promise<void> {
   const { schema } = loaded
   const place = { directory: loaded.config.stateDir, name: kubernetesSettingsFile }
@@ -165,8 +168,8 @@ async function propose(
   if (former && (isConfigured || hasOwnPool)) return former
   const nodes = await listOnce(server, nodeResourceKind)
   if (await isAgentAmong(nodes, port)) {
-    // Other agents are running, so the existing address pool must be kept. Only a node that has run before knows that
-    // pool (`former`), so no other node proposes one.
+    // Other agents are running, so the cluster must keep its address pool. If this node has run before, propose its
+    // earlier settings (`former`). A new node does not know the pool, so it proposes nothing.
     if (former || isConfigured) return former ?? {}
     throw new Error(
       'agents run, but the Secret starling-cluster was empty: if that lasts, delete the Pod of one',

@@ -32,7 +32,7 @@ export interface ScrapeData
   readonly linesLost: number
   readonly software: string
   readonly isReady: boolean
-  /** The time since a scrape last saw `convergence.converged` change. */
+  /** How long `convergence.converged` has had its current value. Changes are noticed only during scrapes. */
   readonly convergedMs: number
 }
 

@@ -84,8 +84,8 @@ export async function start(
   await following.first
   offers.dns = {
     settingsFor(leases) {
-      // Give the container its subnets' gateways as nameservers. It reaches them directly, whereas it would need a
-      // default route to reach the cluster-wide resolver address.
+      // Use the gateways of the container's subnets as its nameservers. The container can reach its gateways directly,
+      // but would need a default route to reach the cluster-wide resolver address.
       const all = new Set(leases.map(({ subnet }) => gatewayOf(subnet).text))
       const nameservers = [...all].filter((gateway) => !isFailure(listeners.get(gateway)))
       if (nameservers.length === 0 || names.lacksRedirect) return undefined

@@ -11,8 +11,8 @@ import type { ResolverOptions } from './resolv-conf.ts'
 /** How long to wait before also querying the next resolver, unless resolv.conf sets a timeout. */
 const failoverMs = 1_000
 /**
- * The timeout of one query, which is below the 5 s after which glibc retries. A longer timeout in resolv.conf overrides
- * it.
+ * The timeout of one query. It is shorter than glibc's 5 s retry interval. If resolv.conf sets a longer timeout, that
+ * is used instead.
  */
 const queryTimeoutMs = 4_000
 /**
@@ -119,8 +119,8 @@ export class DnsForwarder {
   }
 
   /**
-   * Marks a resolver as suspect after a query times out. The resolver may be healthy and only that name slow, so an
-   * immediate probe decides whether it is down.
+   * Marks a resolver as suspect after a query times out, and probes it at once to see whether it is down. A timeout
+   * alone does not prove that, because a single name may be slow to resolve.
    */
   #suspect(resolver: Resolver): void {
     if (resolver.state !== 'down') resolver.state = 'suspect'

@@ -41,8 +41,9 @@ export const soa: NonAddressRecordData = {
 }
 
 /**
- * Addresses that accept no connections. They are returned in place of NXDOMAIN when the client must not keep searching.
- * Otherwise it would next try the bare name, which Docker may resolve to another project's container.
+ * Addresses that accept no connections. The agent returns them instead of NXDOMAIN to end a client's search. After
+ * NXDOMAIN, the client would retry without the search domain, and Docker might answer with another project's
+ * container.
  */
 const deadEndAddresses = ['255.255.255.255', 'ff01::1'].flatMap((text) => parseAddress(text) ?? [])
 
@@ -134,13 +135,13 @@ function addressesOf(
   const { project, services } = asker
   const ofProject =
     project === '' ? undefined : services?.answerFor(`${name}.${project}`, asker.turn)
-  // A running service in the client's project takes precedence over the project's Docker network, which knows only the
-  // containers on this host.
+  // Prefer a running service in the client's project to the containers on the project's Docker network. That network
+  // has only this host's containers.
   if (ofProject?.isFirm) return ofProject.addresses
   const own = asker.onOwnNetworks(name)
-  // Otherwise, prefer containers with this name on the client's other networks. The exception is when the project has
-  // such a service and these containers are all on starling's network too: they are about to join the service, so it
-  // wins.
+  // Next, prefer containers with this name on the client's non-starling networks. But skip them if they are about to
+  // join the project's service of the same name. We assume so if that service exists and they all have starling
+  // addresses.
   if (own.length > 0 && !(ofProject && own.every(asker.isLeased))) return own
   const found = isDnsName(name) ? names.resolve({ name, project, services }, asker.turn) : []
   if (found.length > 0) return found

@@ -81,7 +81,8 @@ const securityHeaders: Readonly<Record<string, string>> = {
 
 function isForeign({ headers }: IncomingMessage): boolean {
   const site = headers['sec-fetch-site']
-  // Allow requests without this header, because only browsers send it.
+  // Allow requests that have no Sec-Fetch-Site header. Only browsers send it, so clients such as curl would otherwise
+  // be rejected.
   return site !== undefined && site !== 'same-origin' && site !== 'none'
 }
 
@@ -110,7 +111,10 @@ function watch(
 
 const full = `${viewersMax} viewers are already connected: close one of them.`
 
-/** How long a cluster health result is cached for all viewers, because each query contacts every host. */
+/**
+ * How long a cluster health result is cached and shared among viewers. Checking the health is expensive, because it
+ * contacts every host.
+ */
 const healthMs = 5_000
 
 function healthSharer({

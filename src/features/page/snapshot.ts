@@ -138,8 +138,8 @@ export function createSnapshotBuilder(
           { phase, links: [...links] },
           {
             key: ({ prefix, origin = '', kind, wanted, kernel }) =>
-              // The row key of an unwanted route includes its metric, because the kernel may have several such routes
-              // for one prefix.
+              // The kernel may have several routes for one prefix that the agent does not want. Use their metrics to
+              // give them distinct row keys.
               `${prefix.text} ${origin} ${wanted ? kind : kernel?.metric}`,
             row: (route) => toRouteMessage(route, phase, links),
           },
@@ -187,8 +187,8 @@ const differingFirst = (routes: readonly RouteView[]): readonly RouteView[] =>
     : routes.toSorted((a, b) => Number(a.state === 'installed') - Number(b.state === 'installed'))
 
 /**
- * Collects the prefixes that nodes have excluded from the pools, and which other nodes therefore avoid claiming. An
- * exclusion of a whole pool is omitted, because it affects only the host that declares it.
+ * Collects the prefixes that nodes have excluded from the address pools. Other nodes avoid claiming subnets in these
+ * prefixes. An exclusion of a whole pool is omitted, because it affects only the host that declares it.
  */
 function exclusionsOf(
   { nodes, own }: AgentView,

@@ -21,8 +21,8 @@ export interface WebPageDataSource {
   /** Converts a log event to the form that the page shows. Returns undefined if the page omits it. */
   event(noted: TimestampedNote): object | undefined
   /**
-   * Returns up to `count` recent log events, oldest first. An event is already included when the `watch` listeners are
-   * called for it.
+   * Returns up to `count` recent log events, oldest first. Each event is added to this history before the `watch`
+   * listeners receive it.
    */
   recent(count: number): readonly TimestampedNote[]
   watch(listener: (note: Note) => void): () => void
@@ -68,7 +68,8 @@ export class WebPageEventStream {
       this.#beatAt = clock.now() + beatMs
       this.#arm()
     }
-    // Send the last broadcast state, because the next diff is relative to it.
+    // Give the new viewer the snapshot as of the last broadcast, not a fresh one. The next diff will be relative to
+    // that snapshot.
     this.#whole ??= message('snapshot', formatFullSnapshot(this.#written))
     const recent = this.#source
       .recent(recentMax)
@@ -160,8 +161,8 @@ const message = (event: string, data: string): Buffer =>
 
 const paceMs = 1_000
 /**
- * The pause after an update is this multiple of its duration, which limits updates to 1% of a CPU. `pauseMsMax` caps
- * the pause.
+ * After each update, pause for this many times as long as the update took, up to `pauseMsMax`. The aim is to use at
+ * most 1% of a CPU.
  */
 const restPerWork = 100
 const pauseMsMax = 5_000

@@ -48,7 +48,10 @@ export class ConnectedViewers {
     }
   }
 
-  /** Disconnects viewers that have read nothing since the last call although messages were waiting. */
+  /**
+   * Disconnects stalled viewers. A viewer is stalled if it has messages waiting and has read none since the last
+   * sweep.
+   */
   sweep(): void {
     for (const [stream, viewer] of [...this.#viewers]) {
       if (viewer.waiting > 0 && !viewer.hasTaken) this.#drop(stream)

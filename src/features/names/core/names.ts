@@ -30,8 +30,9 @@ import { DnsRedirector } from './redirect.ts'
 /** The most containers that one lookup examines. */
 const containersMax = 128
 /**
- * Used to make successive lookups of a name start at different pages (chunks of the published name lists). The
- * fractional parts of this number's multiples spread evenly, however many pages there are.
+ * Spreads successive lookups of a name over the pages (chunks of the published name lists) that contain it. Lookup
+ * number `n` starts at the fraction `(n * goldenRatio) % 1` of the way through those pages. This gives an even spread
+ * for any number of pages.
  */
 const goldenRatio = (1 + Math.sqrt(5)) / 2
 
@@ -202,7 +203,10 @@ class Names implements FeaturePart, ContainerNamesView {
   }
 }
 
-/** Returns the full names to try, in order: in the client's project, in each parent project, and unqualified. */
+/**
+ * Returns the full names to try, most specific first. For the name `db` and a client in the project `shop.prod`, these
+ * are `db.shop.prod`, `db.prod` and `db`.
+ */
 function candidateNames({ name, project }: NameQuery): string[] {
   if (project === '') return [name]
   const labels = project.split('.')

@@ -15,11 +15,11 @@ import {
   nftFamilyKeyword,
 } from '../../../core/kernel/tables/table.ts'
 
-/** The port on which the agent listens, which leaves port 53 free for other programs. */
+/** The port of the agent's DNS server. Queries are redirected to it, so port 53 stays free for other programs. */
 export const dnsListenPort = 7853
 /**
- * How long after a heartbeat queries still go to the agent. This outlasts an agent restart, so that clients retry
- * during one instead of getting NXDOMAIN from the fallback resolver.
+ * How long the kernel keeps sending queries to the agent after its last heartbeat. This is longer than an agent
+ * restart takes. During a restart, clients therefore retry instead of getting NXDOMAIN from the fallback resolver.
  */
 const aliveSeconds = 12
 /**
@@ -27,7 +27,10 @@ const aliveSeconds = 12
  * entry, so NAT is evaluated again. That switches even clients that reuse one socket, such as nginx, to the fallback.
  */
 const zone = 8353
-/** The bit offset of the original destination port within an ICMP error. */
+/**
+ * An ICMP error quotes the packet that caused it. This is the bit offset of that packet's destination port, counted
+ * from the ICMP header.
+ */
 const quotedPort = { 4: 240, 6: 400 } as const
 const icmp = { 4: 'icmp', 6: 'icmpv6' } as const
 
@@ -123,7 +126,8 @@ function natChains({ gateways, fallbacks, bridge }: DnsRedirectConfig): NftTable
   })
   return [
     { name: 'destination', rules: destinations },
-    // Match our own bridge first, so that with several agents on a host each gets its own containers' queries.
+    // Handle our own bridge at an earlier priority than other bridges. If a host runs several agents, each then gets
+    // the queries of its own containers.
     entry('own-bridge', 'prerouting priority -111', `iifname "${bridge}"`),
     entry('other-bridges', 'prerouting priority -110', fromContainer),
     entry('host', 'output priority -110', ''),

@@ -96,7 +96,8 @@ function connect(): void {
       former: formerSubnetHolders.value,
     }
     streamState.value = { state: 'live' }
-    // Clear the events to avoid duplicates, because the agent resends the recent ones after each full snapshot.
+    // Clear the log events. The agent resends the recent ones after each full snapshot, so they would otherwise appear
+    // twice.
     events.value = []
   })
   on<SnapshotChange>('change', (change) => {

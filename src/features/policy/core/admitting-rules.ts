@@ -80,9 +80,9 @@ function peerMatches(peer: PolicyPeer, scope: RuleCompilerContext): string[] {
   if (peer.kind === 'group') return [`${scope.peer} @${peer.group.name}_${scope.v}`]
   if (peer.kind === 'blocks') return blockMatches(peer.blocks, scope)
   if (peer.kind === 'anyone') return ['']
-  // Match connections to published ports: DNAT whose original destination is outside the container pool, or is this
-  // host's own address. Any other destination in the pool is a service address, and connecting through a service grants
-  // no access.
+  // Match connections to published ports. These have been through DNAT, and were originally addressed either outside
+  // the container pool or to this host. DNAT from any other pool address means a connection to a service, which must
+  // not count as a published port.
   const called = `ct status dnat ct original ${nftFamilyKeyword[scope.v]} daddr`
   return [`${called} != ${scope.pool}`, `${called} @${hostSetName(scope.v)}`]
 }
@@ -115,8 +115,8 @@ interface GatewayEvaluation {
   readonly gateways: readonly NodeGateway[]
   readonly admitted: HashedNftSet
   /**
-   * True if the policy's IP blocks treat some host's bridge (gateway) address differently from its main address. The
-   * verdict for the main address must apply to both, so bridge addresses then need a separate rule.
+   * True if the IP blocks give the wrong verdict for some host's address on its container bridge. That address must
+   * get the same verdict as the host's main address. If true, bridge addresses are matched by a separate rule.
    */
   readonly isAnyWrong: boolean
 }

@@ -103,8 +103,8 @@ const servedIn = ({ pools }: PolicyRuleInputs): Family[] =>
   families.filter((v) => pools.some(({ family }) => family === v))
 
 /**
- * Builds and caches the rules per hash bucket of containers. Containers on the same bridge port share nftables set
- * elements, so hashing by port keeps them in one bucket.
+ * Splits the containers into hash buckets, and builds and caches each bucket's rules. The hash key is the bridge port:
+ * containers on one port share nftables set elements, so they must be in the same bucket.
  */
 const blocksOfContainers = memoizeInShards(
   ({ port, addresses }: ContainerWithPolicy) => port?.name ?? addresses[0]?.text ?? '',
@@ -177,8 +177,8 @@ function sourceCheck(layout: PolicyRuleInputs): NftTableChain[] {
       base: 'type filter hook prerouting priority -199',
       rules: [
         `iifname "${bridge}" goto from_bridge`,
-        // Check the reverse path only in the original direction, because a container on two networks may reply through
-        // the other network.
+        // Drop packets that fail the reverse path check. Replies are exempt, because a container on two networks may
+        // receive a request on one and reply on the other.
         ...pools.map(
           ({ family, text }) =>
             `meta iifkind "bridge"${notUplink} ${nftFamilyKeyword[family]} saddr ${text} ct direction original fib saddr . iif oif missing drop`,
@@ -289,9 +289,9 @@ function unleasedDrops({ bridge, subnets, containers }: PolicyRuleInputs): strin
 }
 
 /**
- * Drops traffic between other hosts and local containers whose addresses were just reused. When isolating projects,
- * only remote addresses in the container pool are blocked. In Kubernetes mode all are, because Pods can also be reached
- * through host ports.
+ * Cuts a local container off from other hosts if its address was just reused, because they may mistake it for the
+ * previous holder. In `projects` mode, this blocks only remote addresses in the container pool. In Kubernetes mode it
+ * blocks all remote addresses, because Pods can also be reached through host ports.
  */
 function reusedAddressDrops({ mode, bridge, pools, containers }: PolicyRuleInputs): string[] {
   const held = containers.flatMap(({ isHeld, addresses }) => (isHeld ? addresses : []))

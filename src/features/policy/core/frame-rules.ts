@@ -43,8 +43,8 @@ export function buildBridgeRules(layout: PolicyRuleInputs): NftTableObjects {
       ...sets.map((each) => (each.name === 'known' ? { ...each, elements: others } : each)),
       set('trusted', 'ifname', others),
       ...families.flatMap((v) => sideSets(layout, v)),
-      // When a container sends to these destinations from another network, policy treats the packet as coming from its
-      // starling address.
+      // The destinations for which a container's address on another network counts as its starling address. Packets
+      // from such an address to these destinations are therefore checked for spoofing.
       ...buildNftPrefixSets({
         remote:
           reserved.length > 0 ? outermostPrefixes([...remote, ...reserved, ...subnets]) : remote,
@@ -221,8 +221,8 @@ function delivering(layout: PolicyRuleInputs): NftTableChain[] {
     {
       name: 'new_source',
       rules: [
-        // Drop advertisements and redirects from a container whose bridge port is not known yet. It can do without
-        // them, because neighbours learn its MAC address from its solicitations.
+        // Drop ICMPv6 advertisements and redirects from a container whose bridge port is not known yet. Neighbours can
+        // still learn the container's MAC address from its neighbour solicitations.
         'icmpv6 type { nd-neighbor-advert, nd-router-advert, nd-redirect } drop',
         ...isExpected('saddr').map((match) => `${match} return`),
         'ether saddr . arp saddr ip @expected4 return',
@@ -257,8 +257,8 @@ function delivering(layout: PolicyRuleInputs): NftTableChain[] {
       name: 'forward',
       base: 'type filter hook forward priority -200',
       rules: [
-        // The IP-level rules (connection-rules.ts) clear this mark, so a frame that still has it has bypassed them.
-        // That happens to VLAN-tagged frames, and to all frames without br_netfilter.
+        // Catch frames that have bypassed the IP-level rules (connection-rules.ts), which would have cleared this
+        // mark. VLAN-tagged frames bypass those rules, and so do all frames if br_netfilter is off.
         `meta mark & ${verifiedSourceFwmark} != 0 jump unjudged`,
         'iifname != @known oifname @known jump new_source',
         ...toOwner,

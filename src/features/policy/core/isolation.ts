@@ -27,7 +27,10 @@ export interface ContainerIsolation {
   readonly routes?: readonly Prefix[]
   /** The first error in the container's labels. */
   readonly mistake?: string
-  /** The keys of labels that are ignored because they come from the container's image, which may not grant access. */
+  /**
+   * The keys of the labels that come from the container's image. They are ignored, because an image is not allowed to
+   * grant access.
+   */
   readonly ignored?: readonly string[]
 }
 

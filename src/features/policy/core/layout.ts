@@ -80,8 +80,8 @@ export function buildLocalContainer(
 ): LocalContainer {
   const { port, siblings, isHeld } = found
   const [{ mac, workload }] = leases
-  // Ignore the container's addresses on other networks while its starling address is blocked after reuse (`isHeld`), so
-  // that they are not translated to the blocked address.
+  // `isHeld` means that the container's starling address was just reused and is temporarily blocked. Meanwhile, leave
+  // out its addresses on other networks, or SNAT would rewrite them to the blocked address.
   const otherAddressStrings = (port && !isHeld ? workload?.sideAddresses : undefined) ?? []
   const isExpected = mac !== '' && !isolation.egress.rules && leases.every((each) => !each.port)
   return {
@@ -98,7 +98,10 @@ export function buildLocalContainer(
   }
 }
 
-/** The packet mark bit with which the bridge table tells the `inet` table that it has verified the source. */
+/**
+ * A packet mark bit. The bridge table sets it after verifying a packet's source address, and the `inet` table checks
+ * it.
+ */
 export const verifiedSourceFwmark = 0x1000
 
 export const nftMatchForNeighbourDiscovery =

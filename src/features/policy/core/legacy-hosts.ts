@@ -1,7 +1,7 @@
 /**
- * Keeps projects connected to hosts that run one particular build of 0.2.0. That build identifies projects by their DNS
- * names. If a project's name is not valid in DNS, it publishes the containers as having no project. Local containers of
- * such a project must therefore admit all project-less containers on those hosts.
+ * Keeps projects connected to hosts that run one particular build of 0.2.0. That build identifies projects by their
+ * DNS names. If a project's name is not valid in DNS, those hosts publish its containers without a project. The
+ * project's containers on this host must therefore admit all project-less containers on those hosts.
  */
 
 import { hostPrefix } from '../../../core/ip/prefix.ts'

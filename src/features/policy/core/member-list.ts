@@ -111,7 +111,7 @@ function namesOf({ workload, naming }: Lease): readonly string[] {
   const plain = naming?.names ?? []
   const exact = workload?.name ? encodeContainerNames(workload) : plain
   if (exact.every(isDnsName) && plain.every((name) => exact.includes(name))) return exact
-  // Names in the runtime's exact spelling get a leading `=`. If there are none, emit a bare `=`, so that other nodes
-  // still ignore the DNS spellings that follow.
+  // Prefix each name in the runtime's exact spelling with `=`. Any `=` name tells other nodes to ignore the DNS
+  // spellings that follow, so emit a bare `=` if there are no exact names.
   return [...(exact.length > 0 ? exact : ['']).map((name) => `=${name}`), ...plain]
 }

@@ -31,7 +31,10 @@ import { decodeNameForAllowLabel, formatProject, isExactNameMatch } from './memb
 interface Spelling {
   /** The member list pages that contain a container with exactly this name. */
   readonly places: Set<PageId>
-  /** True if such a container exists. The label then admits only exact matches, and no similar spellings. */
+  /**
+   * True if some container has exactly the name in the `starling.allow` label. The label then admits only exact
+   * matches, and not similar spellings such as `Web` for `web`.
+   */
   isBinding: boolean
 }
 
@@ -75,8 +78,8 @@ export class ProjectAddressGroups {
   }
 
   /**
-   * Acquires the address group for a name in a label. The name may refer to containers or to a project. Similar
-   * spellings match only if nothing matches exactly.
+   * Acquires the address group for a container or project name in a `starling.allow` label. Similar spellings, such as
+   * `Web` for `web`, match only if nothing matches exactly.
    */
   useName(name: string): AddressGroupReference {
     const group = this.groups.hold(name)

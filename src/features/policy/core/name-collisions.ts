@@ -1,6 +1,6 @@
 /**
- * Finds distinct projects whose DNS name collides with that of a project on this host. After a collision, a DNS lookup
- * may return the other project's container, which does not admit the caller.
+ * Finds other projects that have the same DNS name as a project on this host. A lookup of that name may return the
+ * wrong project's container, whose policy then rejects the caller.
  */
 
 import { type LineDiff, splitPageIntoLines } from '../../../core/lists/pages.ts'

@@ -29,7 +29,7 @@ export class ContainerToBridgePortMatcher {
    * order as `containers`.
    */
   unsettled: ReadonlySet<LocalContainer> = new Set()
-  /** The bridge ports that remain after excluding the veths of containers with leases. */
+  /** All bridge ports except the veths of containers that have a lease. */
   otherPorts: readonly ObservedBridgePort[] = []
   readonly #reuse: Holds
   readonly #recheck: Pick<Timer, 'dueBy'>

@@ -26,8 +26,8 @@ export class PodIndex {
   /** For each address, the newest Pod whose status has it. */
   readonly #reported = new Map<string, Pod>()
   /**
-   * Older Pods that still report the same address, newest first. This happens because the API server may keep a dead
-   * Pod while its node is down.
+   * For each address, the Pods other than the newest whose status has it, newest first. Several Pods can report one
+   * address, because the API server may keep a dead Pod while its node is down.
    */
   readonly #rivals = new Map<string, Pod[]>()
   readonly #published = new Map<string, PodReference>()

@@ -92,8 +92,8 @@ export class PodAddressPublisher {
       if (isNeeded) this.#own.set(address, { text, sentAt: old?.sentAt })
       else if (old) this.#own.set(address, { agreedAt: this.#context.now, ...old })
     }
-    // Publish a new line with the top priority, `stop`, because it also revokes the permissions of the address's
-    // previous Pod.
+    // If the list has a new entry, publish it at the top priority (`stop`). Until other nodes receive the entry, they
+    // may give the address the permissions of its previous Pod.
     this.#publish(isUrgent ? 'stop' : 'cleanup')
   }
 
@@ -157,8 +157,8 @@ export class PodAddressPublisher {
         endsAt = Math.max(endsAt ?? 0, agreedAt + lingerMs)
       }
     }
-    // Entries stay published for a while after the API server has caught up. Set the timer for the last of them to
-    // expire, so that a single update removes them all.
+    // Entries expire `lingerMs` after the API server shows the same Pod as we publish. Set the timer for the latest
+    // expiry rather than the earliest, so that one update removes them all.
     this.#expiry.dueAt(endsAt ?? Number.POSITIVE_INFINITY)
     this.#list.set([...needed, ...lingering])
     this.#list.publish(urgency)

@@ -106,8 +106,8 @@ export class PodPolicySource implements PolicySource {
     let isConcerned = !this.isKnown
     for (const change of event.changes) isConcerned = this.#apply(change) || isConcerned
     this.isKnown = true
-    // A policy that exceeds the size limits may fit again when Pods on other nodes go away. Recounting is slow, so do
-    // it only once per `recountChanges` changes.
+    // A policy that was left out for being too large may fit once Pods on other nodes are deleted. Measuring the
+    // policies is slow, so count the changes and measure again only after `recountChanges` of them.
     if (this.#oversized.size > 0) this.#changes += event.changes.length
     const isResized =
       this.groups.size > policyLimits.members.most || this.#changes >= recountChanges
@@ -153,8 +153,8 @@ export class PodPolicySource implements PolicySource {
   }
 
   /**
-   * For a Pod's lease, returns a placeholder policy identity that equals no container's. The real identity depends on
-   * the Pod's labels, which the lease does not store.
+   * Returns the "unknown" placeholder for a Pod's lease, and undefined for other leases. A Pod's real identity (the
+   * key shared by containers that all policies treat alike) depends on its labels, which the lease does not store.
    */
   identityOf(lease: Lease): string | undefined {
     return podKeyOf(lease) && unknownContainerIdentity
@@ -253,8 +253,8 @@ export class PodPolicySource implements PolicySource {
   }
 
   /**
-   * Compiles a policy rule. `server` is the Pod against which named ports are resolved. It is undefined for egress,
-   * where they depend on the destination.
+   * Compiles a NetworkPolicy rule. For ingress, `server` is the local Pod, which supplies the numbers of named ports.
+   * For egress it is undefined, because each destination Pod has its own numbers.
    */
   #ruleOf(
     { peers, ports }: PolicyRule,
@@ -277,7 +277,10 @@ export class PodPolicySource implements PolicySource {
 
 type Selecting = readonly (readonly [key: string, policy: NetworkPolicy])[]
 
-/** Returns a lease's NAMESPACE/POD, if it belongs to a Pod. Leases with DNS names come from other runtimes. */
+/**
+ * Returns `NAMESPACE/POD` if the lease belongs to a Pod. A CNI lease that has DNS names (`naming`) does not: it comes
+ * from a runtime other than Kubernetes.
+ */
 const podKeyOf = ({ attachment, naming, name }: Lease): string | undefined =>
   attachment.door === 'cni' && !naming ? /^[^/]+\/[^/]+/.exec(name)?.[0] : undefined
 
