@@ -39,8 +39,8 @@ export interface KernelRouteScope {
   /** The route protocol number that marks our routes. No other route is ever changed. */
   readonly protocol: number
   /**
-   * The prefixes within which other programs' routes are reported. This covers every routing table that a routing rule
-   * refers to. Routes outside these prefixes are only counted, which keeps unrelated route churn cheap.
+   * Other programs' routes are reported only if they fall within these prefixes. The rest are just counted, which
+   * keeps unrelated route churn cheap. This applies to every routing table that a routing rule refers to.
    */
   readonly interest: readonly Prefix[]
 }

@@ -1,10 +1,10 @@
-/** Reports the transactions of nftables, whichever program commits them. */
+/** Reports every nftables transaction, no matter which program commits it. */
 
 export interface NftChange {
   /** The table's family and name, such as `inet starling`. */
   readonly table: string
   readonly of: 'elements' | 'base chain' | 'other'
-  /** The set that was declared, deleted, or whose elements changed. Empty for other objects. */
+  /** The name of the set that was declared, deleted or modified. Empty if the change does not concern a set. */
   readonly set: string
 }
 
@@ -16,7 +16,9 @@ export interface NftHandlers {
 }
 
 export interface NftListener {
-  /** Resolves when every finished transaction has been reported, or with false if the kernel does not answer. */
+  /**
+   * Resolves with true once every finished transaction has been reported, or with false if the kernel does not answer.
+   */
   catchUp(): Promise<boolean>
   stop(): Promise<void>
 }

@@ -27,8 +27,8 @@ export interface Store {
 
 export interface LeaseStore {
   /**
-   * Writes the changes in order. Resolves once all are durable, rejects if none is, and stays pending while a hung disk
-   * leaves the outcome unknown. Calls must not overlap. The rest of the process is never blocked.
+   * Writes the changes in order, without blocking the process. Resolves once all are durable, and rejects if none was
+   * stored. If the disk hangs, the result stays pending until the outcome is known. Calls must not overlap.
    */
   commit(changes: readonly LeaseChange[]): AsyncResult<void>
   /** Like `commit`, but first moves the unreadable lease store aside and starts with an empty one. */

@@ -90,8 +90,8 @@ async function readLinks(
   }: { leases: readonly Lease[]; subnets: readonly Prefix[]; dueMs: number },
 ): Promise<{ links: BridgeLinkSnapshot; unbound: Lease[] }> {
   const taken = new Set(leases.map(({ port }) => port?.name))
-  // With CNI, the bridge port exists before the lease is requested. Docker creates it afterwards, so its leases get
-  // some time.
+  // Whether a lease without a known bridge port should have one by now. With CNI, the port exists before the lease is
+  // requested. Docker creates the port afterwards, so its leases get a grace period.
   const isExpected = ({ port, mac, attachment, sinceMs }: Lease) =>
     !port && mac !== '' && (attachment.door === 'cni' || sinceMs < dueMs)
   const found = await reader.read({
@@ -159,8 +159,8 @@ async function askNeighbours(
 }
 
 /**
- * Returns the addresses in `subnets` that machines behind each bridge port use, keyed by the port's ifindex. They come
- * from the host's neighbour table, in which a machine appears once it has resolved the host as its gateway.
+ * Returns the addresses of the machines behind each bridge port, keyed by the port's ifindex and limited to `subnets`.
+ * They come from the host's neighbour table. A machine appears there once it has resolved the host as its gateway.
  */
 async function addressesBehind(
   socket: RequestSocket,

@@ -23,8 +23,8 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
     )
   }
   const unsubscribe = context.effects.subscribe({ 'load-services': load })
-  // Load the feature now if the stored state has a service. The core would emit `load-services` only later, once it has
-  // started.
+  // If the stored state has a service, load the feature now. Do not wait for the `load-services` effect, which the
+  // core state machine emits only after it has started.
   if (view.needsServices?.()) load()
   await running
   offers.services = {

@@ -41,7 +41,7 @@ interface Route {
 type Words<Names extends string> = { readonly [Name in Names]: string }
 type Empty = Readonly<Record<never, never>>
 
-/** Implements every call of the service. The methods reject with a CallRefusedError. */
+/** Implements Stellar's gRPC network service. On failure, a method rejects with a CallRefusedError. */
 export class StellarNetwork {
   readonly #operator: AgentControl
   readonly #forward: StellarCallForwarder

@@ -30,7 +30,10 @@ export function formatConnectionState({ connected, digest, draining }: PeerMessa
   return `${draining ? 'leaving' : 'connected'}, ${agrees}`
 }
 
-/** Returns the count and label of each failure state that has nodes, the worst first. */
+/**
+ * Counts the unresponsive nodes by state, such as `[2, 'hosts down']`. The worst state comes first, and states without
+ * nodes are omitted.
+ */
 export function unresponsiveNodeCounts(missed: MissedMessage): (readonly [number, string])[] {
   const { hostDown, agentDown, displaced, suspect } = missed
   const counts = [

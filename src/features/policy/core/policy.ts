@@ -50,10 +50,10 @@ declare module '../../../core/event.ts' {
 
 declare module '../../../core/effect.ts' {
   interface FeatureEffects {
-    policy: /** Asks for another check of the containers whose start is delayed until their rules are written. */
+    policy: /** Rechecks whether waiting containers may start. A container waits until its policy rules are written. */
       | { readonly type: 'recheck-starts' }
       /**
-       * Signals that the kernel now has rules for these addresses, which containers have on networks other than
+       * Signals that the kernel now has policy rules for these container addresses. They belong to networks other than
        * starling's.
        */
       | { readonly type: 'other-addresses-covered'; readonly addresses: readonly Address[] }
@@ -72,7 +72,7 @@ export interface PolicySource extends Pick<FeaturePart, 'touched'> {
   readonly groups: AddressGroups
   /** True once the source has enough data to generate rules. Until then, the previous run's rules remain. */
   readonly isKnown: boolean
-  /** True while the source is still loading and the delay has not been reported as a problem. */
+  /** True while the source is loading. Becomes false early if loading is so slow that it is reported as a problem. */
   readonly isAwaited?: boolean
   /** Handles an event. Returns true if `classify` must be called again. */
   handle?(event: FeatureEvent): boolean
@@ -134,7 +134,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
   #gateways = { all: [] as readonly NodeGateway[], isStale: true }
   #coveredOtherAddresses = new Set<string>()
   #readError: string | undefined
-  /** True if we still have to request that netfilter be enabled on the bridge, in case it is off. */
+  /** True if we need to enable netfilter on the bridge. Set at start-up, and whenever netfilter is found to be off. */
   #needsFlags = true
   #failure: PolicyView['obstacle']
   #conntrackLack: string | undefined
@@ -231,8 +231,8 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
   changed(change: RecordChange): void {
     this.#gateways.isStale ||= hasUnderlayChanged(change)
     if (this.source.changed(change)) this.#reclassify()
-    // A new Pod's start is delayed until this node has published its address, so check again when our own record
-    // changes.
+    // When this node's record changes, recheck the Pods that are waiting to start. Each waits until this node has
+    // published the Pod's address.
     if (change.node === this.#context.config.self) this.#recheckStarts()
     this.#context.wake('host')
   }

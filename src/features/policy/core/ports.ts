@@ -18,9 +18,12 @@ export interface ObservedBridgePort {
   readonly isVeth: boolean
   /** The MAC address of the veth's container end. It may be up to a minute old if the port has a lease. */
   readonly mac?: string
-  /** For a port that is not a veth, the addresses that the machines behind it use in this host's subnets. */
+  /**
+   * The addresses of the machines behind this port, limited to this host's subnets. Set only if the port is not a
+   * veth.
+   */
   readonly addresses?: readonly string[]
-  /** The host's other links into the same network namespace. */
+  /** The host's other interfaces that lead into the same network namespace as this port. */
   readonly siblings: readonly string[]
 }
 

@@ -139,8 +139,8 @@ class Projects implements PolicySource {
   }
 
   problems(): Problem[] {
-    // Report the nodes that do not isolate projects. Skip this while the `isolate` setting waits for them before taking
-    // effect, because another problem then names them.
+    // Report the nodes that do not isolate projects. Skip the report while the `isolate` setting is postponed until
+    // all nodes are ready, because a separate problem already lists those nodes.
     const nodes = this.#base.staged.isWaiting('isolate') ? [] : [...this.#differing.values()].sort()
     const hasDns = this.#base.offered.names !== undefined
     const { leftOut } = this.#list
@@ -176,8 +176,8 @@ class Projects implements PolicySource {
     if (this.#firstLeases && this.#firstLeases !== leasesText(this.#base.ipam.view().leases()))
       this.#firstLeases = undefined
     const change = this.#list.set(fastFlatMap(containers, formatProjectMemberLines))
-    // Publish removals with the top priority, `stop`, because other hosts admit an address for as long as it is in our
-    // member list.
+    // Publish removals with the top priority, `stop`. Other hosts keep accepting traffic from a removed container's
+    // address until they receive the updated list.
     this.#list.publish(change.removed.length > 0 ? 'stop' : 'start')
     this.#update(this.#context.config.self, this.#list.current)
     this.#collisions.ownLinesChanged(change)
@@ -216,8 +216,8 @@ function isolationOf(
     rules.unshift({ peers, ports: 'all', by: 'its project' })
     if (!formatLegacyProjectTag(lease)) rules.push(...earlier.rules)
   }
-  // Labels inherited from the image are normally ignored, so that an image cannot grant access. A container without a
-  // project is open by default, so its image's `starling.allow` can only restrict access and is safe to apply.
+  // Honour the image's `starling.allow` label only if the container has no project. Image labels must never grant
+  // access. A container without a project is open by default, so the label can only restrict it.
   const closing = project ? [] : imageLabels.filter(([key]) => key === 'starling.allow')
   const labels = parseLabels(
     own.some(([key]) => key === 'starling.allow') ? own : [...own, ...closing],

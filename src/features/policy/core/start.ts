@@ -37,7 +37,7 @@ export function decideContainerStart(
   if (obstacle && !isOpen) {
     const cause = formatEnforcementObstacle(obstacle.why, obstacle.error)
     const refusal = `this host cannot isolate the container, because ${cause}: starling status says what to do`
-    // Keep waiting for a Pod that is not known yet, because it may turn out to need no isolation.
+    // If a Pod's metadata has not arrived yet, the refusal is not final: the Pod may turn out to need no isolation.
     return { isFinal: wanted?.identity !== undefined || lease.attachment.door !== 'cni', refusal }
   }
   if (conntrackError && !isOpen)

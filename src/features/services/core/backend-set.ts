@@ -24,8 +24,9 @@ export interface BackendSet {
 }
 
 /**
- * The maximum number of backend maps, limited because the kernel searches its maps linearly on each change to the
- * nftables table. A service with more backends than this gets its own chain instead.
+ * The maximum number of nftables maps for backends. The n-th map holds every service's n-th backend, and a service
+ * with more backends gets its own chain instead. The number is limited because the kernel searches its list of maps
+ * linearly on each change to the table.
  */
 const mapsMax = 32
 

@@ -16,13 +16,13 @@ import type { Backend, ServiceContainer } from './listing.ts'
 export interface ServiceAddressBackends {
   readonly service: string
   readonly backendSet: BackendSet
-  /** The addresses of the backends, ready or not, whose existing connections are kept. */
+  /** The addresses of all backends, ready or not. Existing connections to these addresses are kept. */
   readonly living: ReadonlySet<bigint>
 }
 
 type Placed = ServiceContainer & { readonly node: NodeId }
 
-/** How long existing connections to a host that is down are kept, in case it returns. */
+/** How long to keep existing connections after their backend's host goes down, in case the host returns. */
 const lostMs = 15_000
 
 export class ServiceBackends {

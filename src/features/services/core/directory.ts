@@ -62,8 +62,8 @@ export class ServiceDirectory {
   readonly #contests = new Map<string, Contest>()
 
   /**
-   * `isUsable` says whether a service may have an address. It is false outside the pools, and inside any host's
-   * container subnet.
+   * `isUsable` says whether a given address may be assigned to a service. The address must be inside a pool, and
+   * outside every host's container subnet.
    */
   constructor(isUsable: (address: Address) => boolean) {
     this.#isUsable = isUsable

@@ -71,8 +71,8 @@ class Dormant implements FeaturePart {
       base.kernel.keepTable(
         nftTableResource(context, table, () => (this.#isNeeded ? 'undecided' : undefined)),
       )
-    // Load the feature if this node published services before it restarted. That list stays published unchanged until
-    // the feature is loaded.
+    // Load the feature if this node published services before it restarted. Only the loaded feature can update or
+    // withdraw them.
     if (base.lists.own(servicesListDefinition).current.size > 0) this.#need()
     this.flush()
   }

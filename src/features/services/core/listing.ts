@@ -21,8 +21,8 @@ export interface ServiceListing {
   /** When this listing expires, or 0 while the service has containers on the node. */
   readonly until: number
   /**
-   * A cutoff time set by `starling services --forget`. A node that no longer has containers of this service keeps
-   * publishing it until an expiry time (`until`). All nodes ignore such listings if they expire by the cutoff.
+   * A cutoff time set by `starling services --forget`. All nodes ignore any listing of this service that has no
+   * containers and whose expiry time (`until`) is at or before the cutoff.
    */
   readonly forgets: number
 }
@@ -94,8 +94,8 @@ export const isOwnershipConfirmed = ({ since }: LanAddressOwnership): boolean =>
 export const serviceIdLengthMax = 400
 
 /**
- * How long a service without containers is assumed to be restarting, and keeps its addresses against competing
- * services.
+ * How long a service is assumed to be restarting after it loses its last container. During this time, it keeps its
+ * addresses even if other services are waiting for them.
  */
 export const emptyServiceGraceSeconds = 600
 
@@ -170,7 +170,6 @@ export function parseServiceLine(line: string): ServiceListing | undefined {
   return { service, claims, containers: [], lan, requests, until, forgets }
 }
 
-/** Reads the line of a container. */
 export function parseContainerLine(line: string): ServiceContainer {
   const words = line.split(' ', wordsMax).slice(1)
   const [name = ''] = (words.find((word) => word.startsWith('#')) ?? '').slice(1).split(',', 1)

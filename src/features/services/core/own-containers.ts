@@ -35,8 +35,8 @@ export interface TcpReadinessCheck {
 export interface HostNetworkSettings {
   readonly pools: readonly Prefix[]
   /**
-   * True if network policy is enabled. That feature then reports unknown labels, and temporarily blocks reused
-   * addresses.
+   * True if network policy is enabled. In that case, reporting unknown labels is left to network policy. A container
+   * is also not ready while network policy blocks its recently reused address.
    */
   readonly isolates: boolean
 }
@@ -47,7 +47,7 @@ export interface ContainerCheckResults {
   isAbandoned(lease: Lease): boolean
 }
 
-/** A pair of a container's address on another network and its address on the starling network. */
+/** Two addresses of one container: the first on another network, the second on the starling network. */
 export type SecondaryAddressMapping = readonly [otherAddress: Address, own: Address]
 
 interface Evaluated {

@@ -76,7 +76,7 @@ export class LocalServicePublisher {
     return this.#listings.has(service)
   }
 
-  /** Marks changed services for review. Returns true if this node publishes any of them. */
+  /** Marks the services so that the next `update` recomputes them. Returns true if this node publishes any of them. */
   touch(services: readonly string[]): boolean {
     const own = services.filter((service) => this.has(service))
     for (const service of own) this.#stale.add(service)
@@ -182,8 +182,8 @@ export class LocalServicePublisher {
   }
 
   /**
-   * Drops the oldest services without containers, so that they do not accumulate. The limit grows with the recent
-   * number of running services, so that stopping all containers at once forgets nothing.
+   * Drops the oldest services without containers, so that they do not accumulate. The limit is `rememberedMax` plus
+   * the recent peak number of running services. Stopping all containers at once therefore drops no service.
    */
   #forgetOldest(served: number): void {
     const { now } = this.#context
@@ -214,8 +214,8 @@ export class LocalServicePublisher {
     const isServed = directory.get(service)?.listings.some(([, each]) => each.containers.length > 0)
     const isOver = until <= now || until <= directory.forgetsOf(service)
     const isInGrace = this.#isInGrace(until)
-    // Stop publishing this service, which has no local containers, once its listing has expired. If it still runs on
-    // other nodes, stop as soon as the grace period for restarts ends, since those nodes keep its address.
+    // The service has no containers on this host. Stop publishing it once its expiry time has passed. If it still runs
+    // on other nodes, they keep its address reserved, so stop as soon as the grace period for restarts ends.
     if (isOver || (isServed && !isInGrace)) return undefined
     return { ...old, containers: [], lan: [], requests: isInGrace ? old.requests : [], until }
   }
@@ -252,7 +252,8 @@ export class LocalServicePublisher {
 
   /**
    * True if the service must wait because another service owns the requested address. If the owner has no containers,
-   * only a brand-new service may take the address, since it is probably the owner under a new name.
+   * a newcomer may take the address at once, since it is probably the owner under a new name. A service that was
+   * refused earlier keeps waiting while the owner may be restarting.
    */
   #mustWait(service: string, address: Address): boolean {
     const { directory } = this.#deps

@@ -106,8 +106,9 @@ export class ServiceAddressRanges {
       let last = pool.prefix.last
       for (let count = 0; count < blocksMax && last >= pool.prefix.first; count += 1) {
         const block = prefix(family, last, length)
-        // Nodes publish ranges that others should not claim. Ignore those ranges in a block that already has service
-        // addresses: every node excludes such a block to keep host subnets out, but new services may still use it.
+        // `excluded` holds the ranges that nodes have asked others not to claim. Ignore it if this block already has
+        // service addresses. Every node excludes service blocks to keep host subnets out, but new services may still
+        // use them.
         const others = reserved.some((each) => contains(each, block)) ? [] : excluded
         const obstacle =
           cluster.holder(block)?.claim.prefix ??

@@ -18,7 +18,9 @@ export interface ServiceRuleInputs {
   readonly families: readonly Family[]
   readonly ranges: readonly Prefix[]
   readonly backendSets: readonly BackendSet[]
-  /** The LAN addresses that this host may hold. Their rules apply only while it does. */
+  /**
+   * The floating LAN addresses that this host may hold. The rules for an address apply only while the host holds it.
+   */
   readonly lan: readonly LanLayout[]
   readonly localCalls: readonly LocalBackendRule[]
   /** The addresses of this host's containers that belong to services, ready or not. */
@@ -197,8 +199,9 @@ const hostCallMap = (v: Family, calls: readonly LocalBackendRule[]) => ({
 })
 
 /**
- * Builds the rules that keep connections on a local backend. In the common case the host is the caller and there is one
- * backend. That case uses a map element instead of a rule, so that the lookup takes constant time.
+ * Builds the rules that send a service's connections to a backend on this host. Usually the caller is the host itself
+ * and there is one local backend. That case uses a map element instead of a rule, so that the lookup takes constant
+ * time.
  */
 const blocksOfCalls = memoizeInShards(
   ({ address }: LocalBackendRule) => address.text,

@@ -12,15 +12,15 @@ import { type ConntrackFlow, isFlowStale, type LocalServiceRuleInputs } from './
 import { type RevisionedTableState, servicesTable } from './table.ts'
 
 interface Written {
-  /** The revision of the local rule inputs from which these rules were built. */
+  /** The revision of this host's own state, such as its containers, from which these rules were built. */
   readonly ownRevision: number
   /**
    * A counter that increases when conntrack entries may have become stale, for example because a backend was removed.
    */
   readonly removals: number
   /**
-   * A counter that increases when the rules cover different addresses. Existing connections to a newly covered address
-   * bypass NAT.
+   * A counter that increases when the NAT rules cover different addresses. Existing connections to a newly covered
+   * address bypass NAT, so their conntrack entries must be removed.
    */
   readonly coverage: number
   readonly lan: readonly Address[]
@@ -67,7 +67,7 @@ export class ServiceRuleset {
     return this.#isWanted && !this.written && !this.#hasFailed
   }
 
-  /** True while a change to the local rule inputs is waiting to be written. */
+  /** True while a change on this host, such as a new container, is waiting to be written to the nftables rules. */
   get isLayoutPending(): boolean {
     const canWrite = this.#isWanted && !this.#hasFailed && this.#base.lists.isInSync
     return canWrite && this.written?.ownRevision !== this.#ownRevision

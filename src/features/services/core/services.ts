@@ -222,8 +222,8 @@ class Services implements FeaturePart {
   }
 
   /**
-   * Takes over publishing the services that only a departed node had published. Only the live node with the lowest id
-   * does this.
+   * Takes over publishing a departed node's services, unless another node already publishes them. Only the live node
+   * with the lowest id does this.
    */
   #inherit(listings: readonly ServiceListing[]): void {
     if (!this.#support.hasLowestId) return

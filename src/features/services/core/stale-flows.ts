@@ -66,8 +66,8 @@ function mustMove(
 }
 
 /**
- * Returns the local backends if the flow is restricted to them. The flow may have begun before they existed, and be
- * stuck at a remote backend whose policy rejects it.
+ * Returns this host's backends if the flow is unanswered and must use one of them. The flow may have begun before they
+ * existed, and be stuck at a remote backend whose network policy rejects it.
  */
 function localTargets(
   { family, original, isAnswered }: FamilyFlow,

@@ -105,8 +105,8 @@ export class ServiceViewBuilder {
   }
 
   /**
-   * Returns the nodes that most likely hold a LAN address. Prefers live nodes on which a LAN client has used the
-   * address, because other nodes' claims to hold it are probably outdated.
+   * Returns the nodes that most likely hold a LAN address. If several nodes claim to hold it, prefer live nodes that a
+   * LAN client has actually reached at the address. The other claims are probably outdated.
    */
   #holdersAmong(offers: readonly (OfferToHoldLanAddress & { readonly node: NodeId })[]): NodeId[] {
     const { base, requests } = this.#sources

@@ -18,7 +18,7 @@ interface ElectionDeps {
 interface Running {
   readonly address: Address
   readonly election: LanAddressElection
-  /** The candidacy that was passed to the election's last step. */
+  /** The `candidacy` argument of the last call to `election.step`. */
   candidacy: LanAddressCandidacy | undefined
   observedAt: Millis
   /**

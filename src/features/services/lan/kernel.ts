@@ -51,8 +51,8 @@ interface Neighbour {
 }
 
 /**
- * The NTF_USE flag, shifted past the state field in the header's last word. It makes the kernel resolve the neighbour
- * as if a packet were waiting.
+ * The NTF_USE flag, which makes the kernel resolve a neighbour as if a packet were waiting. It is shifted by 16 bits
+ * because `ndm_flags` follows `ndm_state` in the last 32-bit word of `struct ndmsg`.
  */
 const useWord = 1 << 16
 /** The tolerance when comparing the ages of nftables set elements, which the kernel measures in clock ticks. */

@@ -27,11 +27,14 @@ export interface LanAddressCandidacy {
   /** How many other hosts are ahead of this host in line to take the address. */
   readonly rank: number
   readonly rivals: readonly RivalLanAddressCandidate[]
-  /** True if another node could serve more of the services that share the address, and should take it over. */
+  /**
+   * True if this host should hand the address over. Several services can share an address, and another node could
+   * serve more of them.
+   */
   readonly hasSuccessor: boolean
   /**
-   * True if this host may take the address. That requires its firewall rules to be in place, and that no machine
-   * outside the cluster is known to use the address.
+   * True if this host may take the address: the firewall rules for the address are installed, and no machine outside
+   * the cluster is known to use it.
    */
   readonly mayTake: boolean
   readonly isCutOff: boolean
@@ -96,8 +99,8 @@ const vacatedMs = 5_000
  */
 const conflictMs = 2_000
 /**
- * How long a host that holds the address still counts as cut off after it rejoins the cluster. It needs this time to
- * learn whether another node has taken the address.
+ * After the holder of a LAN address regains contact with the cluster, it still counts as cut off for this long. It
+ * needs the time to learn whether another node has taken the address.
  */
 const rejoinedMs = 10_000
 /**
@@ -110,7 +113,7 @@ const never = Number.NEGATIVE_INFINITY
 export class LanAddressElection {
   /** The interface on which the host has the address, or last had it. */
   ifindex: number
-  /** When `step` must next be called. A change to this host's candidacy needs an earlier call. */
+  /** When `step` must next be called. Call it earlier if its `candidacy` argument changes. */
   dueAt: Millis = never
   readonly #foreignMachines: ForeignAddressHolderTracker
   readonly #wallOffsetMs: number
@@ -211,8 +214,8 @@ export class LanAddressElection {
     if (claims.length > 0) this.#silentSince = undefined
     if (claims.length > 0 || isBarred) this.#burstProbes = 0
     const state = this.#stateOf(candidacy, now)
-    // Probe more often just after another host has released the address. That host may still answer once, which
-    // restarts the silence timer.
+    // Probe more often just after another host has released the address. One last answer from that host restarts our
+    // wait for silence, and the new wait begins only with the next probe.
     const pauseMs = state === 'vacated' && !isBarred ? probeMs.vacated : probeMs.answered
     // Hosts further back in line probe less often, to reduce LAN traffic.
     if (this.#silentSince === undefined || isBarred)
@@ -357,8 +360,9 @@ const holdersOf = ({ rivals }: LanAddressCandidacy): LanAddressOwnership[] =>
   rivals.flatMap(({ tenure, isAway }) => (tenure && !isAway ? tenure : []))
 
 /**
- * Decides between two hosts that hold the same address, in favour of the host that clients most likely use. That is a
- * host that never lost contact with the cluster, or else the more recent holder. Returns true if `a` wins.
+ * Resolves a conflict between two hosts that hold the same address. Returns true if `a` wins. The winner should be the
+ * host that clients most likely use, so prefer one that never lost contact with the cluster, and then the more recent
+ * holder.
  */
 const isBetter = (a: LanAddressOwnership, b: LanAddressOwnership): boolean =>
   (Number(a.wasCutOff) - Number(b.wasCutOff) ||

@@ -35,7 +35,7 @@ export type LanEvent =
 export interface LanInterfaceInfo {
   /** The MAC address of each interface, by ifindex. */
   readonly macs: ReadonlyMap<number, string>
-  /** The requested LAN addresses that this host's routes use as a next hop. */
+  /** The addresses that services request on the LAN, but that are gateways in this host's routing table. */
   readonly gateways: readonly Address[]
 }
 
@@ -43,7 +43,7 @@ export interface LanInterfaceInfo {
 export interface LanAddressElectionInput {
   readonly address: Address
   readonly candidacy: LanAddressCandidacy | undefined
-  /** The state from which a new election starts, as left by the previous run. */
+  /** The election's initial state, carried over from before the agent restarted. */
   readonly earlier: LanAddressElectionOutcome & { readonly ifindex: number }
 }
 
@@ -117,8 +117,8 @@ export class LanAddressPlanner {
   }
 
   /**
-   * The LAN addresses that need firewall rules. Every address that the host still has is included, because the host's
-   * own ports would otherwise be exposed on it.
+   * The LAN addresses that need firewall rules. This includes every address that is still on an interface, even if no
+   * service uses it. Without rules, the host's own ports would be exposed on that address.
    */
   get layout(): ServiceRuleInputs['lan'] {
     const held = this.held.map(({ address }) => address)

@@ -1,4 +1,7 @@
-/** Finds the interface on which this host could hold a LAN address, or why it must never have that address. */
+/**
+ * Finds the interface on which this host could hold a floating LAN address. Also detects addresses that must never be
+ * taken, such as the LAN's broadcast address.
+ */
 
 import type { Base } from '../../../../core/feature-part.ts'
 import { type Address, addressBits, includesAddress } from '../../../../core/ip/address.ts'

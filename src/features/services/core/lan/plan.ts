@@ -86,8 +86,8 @@ export function planLanAddress(situation: LanAddressPlanInput, deps: PlanDeps): 
   const contenders = contendersIn(published, deps)
   const present = contenders.filter(({ isAway }) => !isAway)
   const holders = situation.outcome?.tenure ? [] : present.filter(({ tenure }) => tenure)
-  // Find the services that are reachable at this address: those that its holder serves. If no node holds it, use the
-  // node that is best suited to.
+  // Find the services that are reachable at this address, which are those served by the node that holds it. If no node
+  // holds the address, use the best candidate's services.
   const [best = []] = (holders.length > 0 ? holders : [...present, { served }])
     .map((each) => each.served)
     .sort((a, b) => compareElectionCandidates(sharing, { a, b }))
@@ -137,8 +137,8 @@ function ownRequests(
 ): Pick<LanAddressPlan, 'requests'> & { sharing: LanPortAllocation } {
   const { self } = context.config
   const requests = new Map<string, LanAddressRequest>()
-  // Treat this node's published requests as not running, because they may be out of date. The loop below adds a current
-  // request for each service that runs here.
+  // Clear `isRunning` on the requests that this node published earlier, because they may be out of date. The loop
+  // below adds a current request for each service that runs here.
   const applicants: LanAddressRequester[] = published
     .filter(({ node }) => all.keepsPlace(node))
     .map((each) => (each.node === self ? { ...each, isRunning: false } : each))

@@ -1,6 +1,6 @@
 /**
- * Collects the requests for LAN addresses that nodes have published. Only nodes at this host's site count: those behind
- * the same NAT, or all nodes without NAT.
+ * Collects the requests for LAN addresses that nodes have published. Only nodes behind the same NAT as this host
+ * count. If this host is not behind NAT, all nodes without NAT count.
  */
 
 import type { PortRange } from '../../../../core/addresses/label-text.ts'

@@ -22,9 +22,9 @@ export interface LanPortAllocation {
 }
 
 /**
- * Assigns the address's ports to services, oldest request first. A service that has just lost its containers may be
- * restarting, so it keeps its ports. Only a brand-new service can take them, since that is probably the same service
- * renamed.
+ * Assigns a LAN address's ports to services, oldest request first. A service that has just lost its containers may be
+ * restarting, so its existing competitors do not get its ports. A newcomer may take them, since it is probably the
+ * stopped service under a new name.
  */
 export function allocateLanPorts(requests: readonly LanAddressRequester[]): LanPortAllocation {
   const all = byAge(requests)
@@ -60,8 +60,8 @@ export function seniorityOfLanRequest(
 }
 
 /**
- * Decides which of two hosts should hold a LAN address, given the services that each runs. The oldest service that runs
- * on only one of them decides in favour of that host. The result is negative if `a` wins.
+ * Decides which of two hosts should hold a LAN address. `a` and `b` list the services that each host runs. Ignoring
+ * the services that run on both, the host with the oldest service wins. The result is negative if `a` wins.
  */
 export function compareElectionCandidates(
   { admitted }: LanPortAllocation,
