@@ -22,8 +22,8 @@ if (Number(process.versions.node.split('.')[0]) < neededMajor) {
   // The same as `exitCode.usage`, which cannot be imported here.
   process.exitCode = 2
 } else {
-  // If the event loop runs empty before start-up has finished, Node would exit with 0. Use 13 instead, Node's code for
-  // an unsettled top-level await. Do not set it in advance, because commander reads `process.exitCode`.
+  // Default to exit code 13, Node's code for an unsettled top-level await. Otherwise Node would report success if the
+  // event loop ran empty during start-up. Set the default only on exit, because commander reads `process.exitCode`.
   process.on('exit', () => {
     if (process.exitCode === undefined) process.exitCode = 13
   })

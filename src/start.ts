@@ -43,8 +43,8 @@ async function agent(args: readonly string[], loadList: LoadList): Promise<numbe
 
 /**
  * Exits by re-raising the signal that stopped the agent. systemd treats that as a clean stop. Docker sees a non-zero
- * exit code, which it requires to start the container again at the next boot. Only an agent that has left the cluster
- * exits with 0, so that it stays down.
+ * exit code, and therefore starts the container again at the next boot. Exit code 0 is reserved for an agent that has
+ * left the cluster and should stay down.
  */
 function endBy(signal: NodeJS.Signals): never {
   flushCompileCache()

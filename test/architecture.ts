@@ -94,7 +94,7 @@ const closed: readonly Rule[] = [
     from: '^src/features/page/browser/',
     to: [
       '^src/(features/page/browser|messages/status|core/ip|core/text)/',
-      // These files provide only message types.
+      // The browser code may import these files for their message types.
       '^src/(features/page/(messages|pool-map)|wire/proto/starling)[.]ts$',
       ...['preact', '@preact'].map(folderOf),
     ],

@@ -27,7 +27,7 @@ async function main(command: string): Promise<number> {
   }
   const directory = await mkdtemp(join(tmpdir(), 'starling-bare-'))
   registerCleanup(() => rm(directory, { recursive: true, force: true }))
-  // Debian's essential packages, and the library that Node needs.
+  // Install Debian's essential packages plus libstdc++, which Node needs.
   const { root } = await BareDebian.make(join(directory, 'root'), ['libstdc++6'])
   await cp(node, join(root, 'usr/local/bin/node'), { dereference: true })
   await cp(dirname(dirname(npm)), join(root, 'usr/local/lib/npm'), { recursive: true })

@@ -5,8 +5,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 
 const lanesMin = 2
 /**
- * The maximum number of test files that run at once. Idle tests can all become busy together. With more than three,
- * their agents would then get too little CPU to meet their deadlines.
+ * The maximum number of test files that run at once, however idle the CPU is. Waiting tests can all become busy at the
+ * same moment. With more than three files, their agents would then miss deadlines for lack of CPU.
  */
 const lanesMax = 3
 /** How many cores must be idle before a third file starts. A slow or busy machine therefore stays at two. */
@@ -18,9 +18,7 @@ export type MeasureIdleCores = () => Promise<number>
 
 export interface Job {
   readonly run: () => Promise<void>
-  /**
-   * True if at most one other job may run alongside this job, because it measures speed or starts many agents at once.
-   */
+  /** True for a job that measures speed or starts many agents at once. At most one other job may run alongside it. */
   readonly needsCore: boolean
 }
 

@@ -55,8 +55,8 @@ export interface Transport {
    */
   connect(peers: readonly WantedPeer[]): void
   /**
-   * Sets the complete list of agents discovered on the LAN. Like seeds, they are dialled until connected, provided that
-   * `dialNetworks` allows their address.
+   * Replaces the list of agents discovered on the LAN. The transport keeps dialling each agent until it connects, as
+   * it does with seeds. Addresses outside the `dialNetworks` setting are not dialled.
    */
   seek(neighbours: readonly DiscoveredHost[]): void
   /**
@@ -64,7 +64,10 @@ export interface Transport {
    * the peer does not respond, its existing connection is closed before that event.
    */
   probe(peer: NodeId, addresses: readonly string[]): void
-  /** Like `probe`, but always keeps the existing connection and discards the new one. Emits `dialled-back`. */
+  /**
+   * Tests whether a peer accepts a new connection, and emits `dialled-back` with the result. Unlike `probe`, it always
+   * keeps the existing connection and discards the new one.
+   */
   dialBack(peer: NodeId, addresses: readonly string[]): void
   disconnect(peer: NodeId): void
   stop(): Promise<void>

@@ -88,7 +88,7 @@ export class EffectRunner {
           () => ({ type: 'containers-inspected', answers: [] }),
         )
       case 'probe-addresses':
-        // Probing takes seconds, so it bypasses the kernel queue.
+        // Probing takes seconds. Run it outside the queue of kernel requests, so that it does not delay them.
         return this.#deliverResult(
           kernel.probeNeighbours(effect.questions),
           ({ silent }) => ({ type: 'addresses-probed', silent }),
@@ -137,8 +137,8 @@ export class EffectRunner {
         return this.#enqueueKernelRequest(
           () => kernel.lookUpNextHops(effect.questions),
           (answers) => ({ type: 'next-hops-looked-up', answers }),
-          // Do not report a failed lookup as `kernel-overrun`. That event triggers a kernel dump and another lookup,
-          // which would loop endlessly.
+          // Report a failed lookup as `kernel-unreadable`, not as `kernel-overrun`. An overrun triggers a kernel dump
+          // and another lookup, so a lookup that keeps failing would loop endlessly.
           unreadable,
         )
       case 'look-up-usage':
@@ -148,7 +148,8 @@ export class EffectRunner {
           unreadable,
         )
       case 'locate-uplink':
-        // Resolving a seed's name may take seconds, so this bypasses the kernel queue.
+        // Locating the uplink may spend seconds resolving a seed's host name. Run it outside the queue of kernel
+        // requests, so that it does not delay them.
         return this.#deliverResult(
           kernel.locateUplink(effect.subnets),
           (uplink) => ({ type: 'uplink-located', uplink }),
@@ -186,7 +187,7 @@ export class EffectRunner {
       outcome,
     })
     const ended = (error: string | undefined): Event => answered({ error })
-    // nft is slow, so it bypasses the kernel queue.
+    // nft is slow. Run it outside the queue of kernel requests, so that it does not delay them.
     if (request.table) return this.#deliverResult(firewall.reconcile(request), answered, ended)
     switch (request.resource) {
       case 'bridge':
@@ -202,7 +203,7 @@ export class EffectRunner {
           ended,
         )
       case 'wireguard':
-        // wireguard-go may hang, so it bypasses the kernel queue.
+        // wireguard-go may hang. Call it outside the queue of kernel requests, so that it cannot block them.
         return this.#deliverResult(kernel.configureWireguard(request.desired), answered, ended)
       case 'forwarding': {
         const { families, links } = request.desired
@@ -298,8 +299,8 @@ const unwritable = (reason: string | undefined): Event => ({
 })
 
 /**
- * True for the effects that run last in a batch. `stop` is one of them, so that it does not overtake the log event that
- * gives the reason for stopping.
+ * True for the effects that run last in a batch. `stop` is deferred along with log events (`note`), so that the agent
+ * logs its reason for stopping before it stops.
  */
 const isDeferred = ({ type }: Effect): boolean =>
   type === 'feature' || type === 'note' || type === 'stop'

@@ -50,7 +50,8 @@ export class EventLoop {
   push(event: Event): void {
     if (this.#state === 'closed') return
     this.#waiting.push(event)
-    // Events that arrive together form one batch, so the timer is set once.
+    // Process the queue a moment later, so that events that arrive together form one batch. The deadline timer is then
+    // set only once for the whole batch.
     this.#drainSoon()
   }
 

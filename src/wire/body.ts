@@ -80,7 +80,10 @@ export function encodeEntryBody(body: EntryBody): Uint8Array {
 
 export interface EntryDecodingContext {
   readonly parsed: AddressParseCache
-  /** Decodes the signed record that a tombstone embeds and revokes. Throws on malformed input. */
+  /**
+   * Decodes the signed node record inside a tombstone. This is the record that the tombstone revokes. Throws on
+   * malformed input.
+   */
   ended(envelope: Uint8Array): Entry<NodeRecord>
 }
 
@@ -340,8 +343,8 @@ function claimFrom(value: unknown, parsed: AddressParseCache): SubnetClaim {
 }
 
 /**
- * Decodes `witnessed`: for each prefix that several nodes claim, the node that the author saw holding it first. The
- * field is omitted if there is no such prefix.
+ * Decodes the record's `witnessed` field. When several nodes claim the same prefix, this field says which of them the
+ * record's author saw holding it first. The field is omitted if no prefix is contested.
  */
 function allWitnessedFrom(value: unknown, parsed: AddressParseCache): PrefixWitnessReport[] {
   const all = expectList(value ?? [], recordLimits.witnessed, 'witnessed', (each) =>
@@ -378,8 +381,8 @@ function observedFrom(value: unknown): FailureReport {
 }
 
 /**
- * Decodes `kept`: the addresses that the node's containers still use in subnets that it has lost. The field is omitted
- * if there are none.
+ * Decodes the record's `kept` field. After a node loses a subnet, its containers may still use addresses in that
+ * subnet. This field lists those addresses, and is omitted if there are none.
  */
 function allKeptFrom(value: unknown, parsed: AddressParseCache): PackedAddressList[] {
   const all = expectList(value ?? [], recordLimits.kept, 'kept', (each) => {
@@ -392,8 +395,8 @@ function allKeptFrom(value: unknown, parsed: AddressParseCache): PackedAddressLi
 }
 
 /**
- * Decodes `awarded`: the node's decisions on who gets which addresses in its subnets. The field is present only while
- * other nodes still use addresses in those subnets.
+ * Decodes the record's `awarded` field. Other nodes may still use addresses in a subnet that this node now owns. While
+ * they do, this field lists the owner's decisions on which node gets which address.
  */
 function allAwardedFrom(value: unknown, parsed: AddressParseCache): AddressOwnershipDecision[] {
   const all = expectList(value ?? [], recordLimits.awarded, 'awarded', (each) => {

@@ -336,7 +336,7 @@ export const packEntryWithTtl = ({ entry, remainMs }: EntryWithTtl): unknown => 
 
 /**
  * The inverse of `packEntryWithTtl`. Throws MalformedError if `value` is not an [envelope, lifetime] pair. Returns
- * undefined if only the envelope's content cannot be decoded.
+ * undefined if the pair is well formed but the record or tombstone in it cannot be decoded.
  */
 export function decodeEntryWithTtl(
   value: unknown,

@@ -49,8 +49,13 @@ export function createKeyChange({ changes }: KeyHistory, request: RotationReques
 }
 
 /**
- * How a key change relates to the changes that a host has already applied. `next` follows directly from the current
- * key. A rival comes from a concurrent rotation, and wins if it has the higher serial number.
+ * How a key change relates to a host's key history:
+ * - `next`: it replaces the host's current key.
+ * - `applied`: its new key is the host's current key.
+ * - `earlier`: its new key is one of the host's previous keys.
+ * - `winning-rival`, `losing-rival`: it comes from a concurrent rotation, and replaces one of the host's previous
+ *   keys. It wins if its serial number is higher than that of the host's latest change.
+ * - `foreign`: it replaces no key in the host's history.
  */
 export type KeyChangeClassification =
   | 'next'
@@ -74,8 +79,8 @@ export function classifyKeyChange(
 }
 
 /**
- * Adds a key change to the history, and drops earlier changes whose previous key is no longer accepted. `keyIds` lists
- * the accepted keys. It is undefined if no agent is running, and then nothing is dropped.
+ * Adds a key change to the history, and drops finished rotations. A rotation is finished when its old key is no longer
+ * in `keyIds`, the keys that the agent accepts. If no agent is running, `keyIds` is undefined and nothing is dropped.
  */
 export function applyKeyChange(
   { key, changes }: KeyHistory,

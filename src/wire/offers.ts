@@ -64,7 +64,7 @@ const packedWireguard = (offer: AdvertisedWireguard) => [
 ]
 
 function tunnelFrom(value: unknown): AdvertisedTunnel {
-  // Later versions may append fields.
+  // Allow extra elements in the tuple, because later versions may append fields.
   const [port, isAlways, hasGateway] = expectTuple(value, 16, 'a tunnel')
   return {
     port: expectIntegerAtMost(port, 65_535, 'a port'),

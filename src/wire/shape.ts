@@ -52,7 +52,9 @@ export function expectPrintable(value: unknown, lengthMax: number, what: string)
 export const isPrintable = (value: string): boolean =>
   !/[\p{C}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}\u2800]/u.test(value)
 
-/** Accepts only `/ip4/10.0.1.71/tcp/7871` and its IPv6 form, in canonical spelling. */
+/**
+ * Accepts only a canonically spelled TCP multiaddr with an IPv4 or IPv6 address, such as `/ip4/10.0.1.71/tcp/7871`.
+ */
 export function expectMultiaddr(value: unknown, what: string): string {
   const written = expectString(value, 64, what)
   const [, family, address, port] =

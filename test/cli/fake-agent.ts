@@ -196,7 +196,7 @@ export function fakeInstalledRoute(index: number, origin: NodeId, name: string):
   }
 }
 
-/** Returns one sample limitation, of the kind that an agent in a container reports. */
+/** Returns a sample report of a missing privilege, as an agent in a container might give. */
 export const sampleMissingPrivileges = async () => [
   { code: 'see-processes', message: 'containers of ctr are not noticed', mend: 'use --pid host' },
 ]

@@ -10,7 +10,8 @@ import type { LabProgramResult } from '../../simulations/lab/programs.ts'
 import { type BareDebian, runAndCapture } from './bare-debian.ts'
 
 /**
- * The targets whose default units are disabled. Those units would change this machine's sysctls and slow down the boot.
+ * The systemd targets whose default units are disabled before booting. Those units would change the real machine's
+ * sysctls and slow down the boot.
  */
 const wants = ['sysinit', 'sockets', 'timers', 'multi-user', 'graphical', 'local-fs', 'getty']
 const units = '/usr/lib/systemd/system'
@@ -93,7 +94,10 @@ export class BootedSystem {
 /** Reads a file. Returns an empty string on failure, as for the /proc files of a process that has exited. */
 const present = (file: string): Promise<string> => readFile(file, 'latin1').catch(() => '')
 
-/** Lists the cgroup hierarchies that a process can join without further setup, which excludes cpuset. */
+/**
+ * Lists the mount points of the cgroup hierarchies. Skips cpuset, because a process cannot join a new cpuset group
+ * without further setup.
+ */
 async function controlGroups(types: RegExp): Promise<string[]> {
   const mounts = (await readFile('/proc/self/mounts', 'utf8')).split('\n')
   return mounts

@@ -19,7 +19,10 @@ export interface JsonField {
   readonly shape?: JsonShape
 }
 
-/** Returns the differences between `value` and `shape`. Adds each field of `value` to `seen`. */
+/**
+ * Returns the differences between `value` and its documented `shape`. Also collects in `seen` the documented fields
+ * that `value` contains.
+ */
 export function findShapeMismatches(
   shape: JsonShape,
   value: unknown,

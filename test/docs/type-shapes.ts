@@ -138,8 +138,8 @@ function meaningOf(symbol: ts.Symbol, values: readonly ts.Type[]): string {
 }
 
 /**
- * A field's allowed values are listed in its description only up to this number. Longer lists, such as the names of
- * settings, have their own page in the docs.
+ * The maximum number of allowed values to list in a field's description. Longer lists, such as the names of settings,
+ * have their own page in the docs.
  */
 const wordsMax = 10
 

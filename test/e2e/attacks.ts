@@ -11,8 +11,8 @@ import {
 import { requireRootAndIproute } from '../../simulations/lab/iproute.ts'
 
 /**
- * Registers a test for each attack on the part of the agent that `fixes` names. Attacks that share a test cluster are
- * selected as a group, by the group's first attack.
+ * Registers a test for each attack against one part of the agent. `fixes` names the part: `core` or `transport`.
+ * Attacks that share a test cluster stay together, under the part that the first of them targets.
  */
 export function registerAttackTests(fixes: AttackCase['fixes']): void {
   suite(`an attacker, and the ${fixes}`, () => {

@@ -115,7 +115,8 @@ async function nameSeed({ hosts }: Lab, ...addresses: readonly string[]): Promis
 }
 
 /**
- * Diverts all of a host's traffic to its router, as another VPN's exit node would, and checks that no plaintext leaks.
+ * Checks that no plaintext leaks when another VPN takes over the routing of the host `far`. Simulates that VPN's exit
+ * node with a policy rule that sends all traffic to the host's router.
  */
 async function startExitNode({ lab, near, far }: UnderlayTestContext): Promise<void> {
   await using captured = await startCanaryPacketCapture(lab)

@@ -28,11 +28,11 @@ export interface UnderlayScenario extends UnderlayScripts {
   readonly lan: 1 | 2 | ((lab: Lab) => Promise<unknown>)
   readonly seed?: string
   readonly options?: readonly string[]
-  /** Extra options for the first host, used in place of its `--seed`. */
+  /** If set, the first host's agent starts with these options instead of `--seed`. */
   readonly firstOptions?: readonly string[]
   /**
-   * A disruption to apply once traffic flows between the two tested hosts, `near` and `far`. If it replaces the
-   * container on `far`, it resolves with that host and its new container.
+   * Disrupts the network once traffic flows between the two tested hosts, `near` and `far`. If the function replaces
+   * the container on `far`, it must return `far` with the new container.
    */
   readonly event?: (scene: UnderlayTestContext) => Promise<HostWithContainer> | Promise<void>
   /**
@@ -46,7 +46,7 @@ export interface UnderlayScenario extends UnderlayScripts {
   readonly mend?: UnderlayScripts
   /** A pattern that the IPv4 routes of the first tested host (`near`) must match at the end of the test. */
   readonly route: RegExp
-  /** The name of the host that must finally relay between the two tested hosts. */
+  /** The name of the host that must be relaying traffic between the two tested hosts when the test ends. */
   readonly relay?: string
   /**
    * An extra connection to test. `host` connects to the second tested host's own address. `service` connects to a

@@ -9,8 +9,8 @@ export const commandToFetchHostname = (name: string): string =>
 
 /**
  * Asserts that the container `db` is reachable by name within 2 s of starting, and returns the delay in ms. `start`
- * starts `db` and resolves with its host name. `exec` is the command prefix for the client container on `machine`,
- * which polls throughout.
+ * starts `db` and resolves with its host name. Meanwhile, a client container on `machine` keeps trying to reach `db`.
+ * `exec` is the command prefix that runs a program in that client.
  */
 export async function assertNameResolvesQuickly(
   machine: IsolatedMachine,

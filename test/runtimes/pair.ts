@@ -63,7 +63,10 @@ export async function observedSourceAddress(
 export const containerIpv4Address = (machine: IsolatedMachine, exec: string): Promise<string> =>
   eventually(machine, `${exec} ip -4 address show eth0 | grep -oP 'inet \\K[0-9.]+'`)
 
-/** Runs `line`, then starts the agent command that it prints, as a user would on a host without systemd. */
+/**
+ * Runs the shell command `line`, whose output suggests a `starling agent` command. Then starts that agent, as a user
+ * would on a host without systemd.
+ */
 export async function runSetupAndStartAgent(
   machine: IsolatedMachine,
   line: string,

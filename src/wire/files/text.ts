@@ -33,8 +33,8 @@ export const normalizeEnvironment = (
   Object.fromEntries(Object.entries(env).map(([name, value = '']) => [name.trim(), unquote(value)]))
 
 /**
- * Detects the encoding. Without a byte-order mark, UTF-16 is recognized by the zero byte of its first character, which
- * is always ASCII in starling's files.
+ * Detects the encoding. Without a byte-order mark, a zero in the first two bytes means UTF-16. This works because
+ * starling's files always start with an ASCII character, which has one zero byte in UTF-16.
  */
 function encodingOf([first, second]: Uint8Array): string {
   if (first === 0xff && second === 0xfe) return 'utf-16le'

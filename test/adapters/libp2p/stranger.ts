@@ -14,8 +14,8 @@ const topic = '/starling/test/records/1'
 export class RoguePeer extends TestNode {
   readonly node: Libp2pNode
   /**
-   * The sync stream that the node under test opened to this peer. In `mute` mode, the first incoming stream of any
-   * protocol.
+   * Resolves with the sync stream that the node under test opens to this peer. If this peer is `mute` (it never
+   * responds), resolves with the first incoming stream of any protocol.
    */
   readonly incoming: Promise<Stream>
   connection: Connection | undefined

@@ -94,7 +94,10 @@ export async function ipBatch(commands: readonly string[], family: 4 | 6 = 4): P
   })
 }
 
-/** Creates the test host, after cleaning up from earlier tests. For `reader`, see `NetlinkOptions`. */
+/**
+ * Creates the test host, after cleaning up from earlier tests. `reader` selects the program that receives kernel
+ * notifications (see `NetlinkOptions`).
+ */
 export async function makeHost(
   uplink: Partial<UplinkOptions> = {},
   reader?: string,

@@ -78,8 +78,8 @@ export class AgentInvariants {
   }
 
   /**
-   * Whether the state on disk holds a confirmed claim to the subnet of this gateway (bridge) address, so that the claim
-   * would survive a crash.
+   * Whether the node has saved a confirmed claim for the subnet of `gateway`, the bridge's address. Only a claim on
+   * disk survives a crash.
    */
   #holds(gateway: Address, length: number): boolean {
     const body = this.#stored.entry?.body

@@ -578,8 +578,8 @@ export class TestCluster {
   }
 
   /**
-   * Simulates `host` probing `addresses` for another host with the same node id, and returns the outcome. If such a
-   * twin exists, it also learns of the clash.
+   * Simulates `host` probing `addresses` for a twin, another host with the same node id, and returns the outcome. If
+   * the probe reaches a twin, the twin learns of the duplicate id through a `self-met` event.
    */
   twinAt(host: TestHost, addresses: readonly string[]): PeerProbeResult['type'] {
     const isThere = ({ place }: TestHost) => addresses.some((at) => at.includes(`/${place.text}/`))

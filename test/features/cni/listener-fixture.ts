@@ -40,7 +40,7 @@ export class CniListenerFixture {
   readonly commands: Command[] = []
   /** While true, disk writes stay pending. */
   isHeld = false
-  /** If set, loading the stored leases fails with this reason from the next start on. */
+  /** If set, simulates damaged storage: when the agent next starts, loading the leases fails with this reason. */
   damage: string | undefined
   /** If set, disk writes fail with this error. */
   diskError: string | undefined

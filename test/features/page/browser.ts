@@ -8,7 +8,8 @@ import { path } from '../../../setup/machine.ts'
 export const launchBrowser = (): Promise<Browser> =>
   chromium.launch({
     executablePath: programNamed('chromium'),
-    // Chromium's sandbox refuses to run as root. The browser only visits this machine.
+    // Disable Chromium's sandbox, which refuses to run as root. This is acceptable because the browser only visits
+    // this machine.
     args: ['--no-sandbox', '--disable-background-networking', '--disable-component-update'],
   })
 

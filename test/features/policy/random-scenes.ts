@@ -109,8 +109,8 @@ const scene: fc.Arbitrary<KubernetesClusterState> = fc
 const parts = ['namespaces', 'policies', 'policies', 0, 1] as const
 
 /**
- * Generates a sequence of cluster states, with only one change from each state to the next. If the policy compiler
- * overlooked a change, a simultaneous second change could make it recompile and so hide the bug.
+ * Generates a sequence of cluster states, with only one change per step. Two changes at once could hide a bug: the
+ * policy compiler might overlook one change, but recompile anyway because of the other.
  */
 export const anyClusterStateSequence = (length: number): fc.Arbitrary<KubernetesClusterState[]> =>
   fc

@@ -4,8 +4,8 @@ import type { ChaosLogLine } from '../../../simulations/chaos/evaluation/record.
 import type { FaultName } from '../../../simulations/chaos/plan/catalogue.ts'
 
 /**
- * Returns the log of a run with four hosts. The fault starts on `hosts` at 10 s, takes effect at 11 s and lasts
- * `forMs`. `witnessed` is how often its effect was observed.
+ * Returns the log of a run with four hosts. The fault starts on `hosts` at 10 s, takes effect at 11 s and ends at 10 s
+ * + `forMs`. `witnessed` is how often its effect was observed.
  */
 export function logWithOneFault(
   name: FaultName,

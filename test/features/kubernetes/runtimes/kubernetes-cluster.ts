@@ -21,7 +21,10 @@ export interface KubernetesWorker {
 
 const pki = '/etc/kubernetes/pki'
 const kubeconfig = '/srv/.kube/config'
-/** Sysctls that are not namespaced. Copies are mounted over them, so that kubelet cannot change the real machine. */
+/**
+ * Sysctls that are not namespaced. The test mounts a copy over each of their files, so that kubelet's writes do not
+ * affect the real machine.
+ */
 const globalSysctls =
   'vm/{overcommit_memory,panic_on_oom} kernel/{panic,panic_on_oops,keys/root_max{keys,bytes}}'
 

@@ -62,8 +62,8 @@ export async function assertPoliciesHold(
           name,
           image: webImage,
           args: ['sh', '-c', `${calls.join('\n')}\necho ended; sleep inf`],
-          // kubelet reports a Pod's address only after its postStart hook ends. Connecting from the hook therefore
-          // tests that the policy admits a Pod whose address the API server does not know yet.
+          // Connect from a postStart hook, to test that the policy admits a Pod before the API server knows the Pod's
+          // address. kubelet reports the address only after the hook ends.
           ...(app === 'friend' && {
             lifecycle: {
               postStart: {

@@ -58,8 +58,8 @@ export function makeNomadWorkload(
 }
 
 /**
- * Starts a container and returns its address. A `name` of the form GROUP.JOB makes it part of a Nomad job. With a plain
- * name, it belongs to no job or other project.
+ * Starts a container and returns its address. A `name` of the form GROUP.JOB makes it part of a Nomad job. A name
+ * without a dot gives a standalone container.
  */
 export function runContainer(
   [cluster, host]: [TestCluster, TestHost],

@@ -46,8 +46,8 @@ export class PolicyTestRuntime {
   }
 
   /**
-   * Starts a container. A `name` of the form GROUP.JOB makes it part of a Nomad job. With a plain name, it belongs to
-   * no job or other project.
+   * Starts a container. A `name` of the form GROUP.JOB makes it part of a Nomad job. A name without a dot gives a
+   * standalone container.
    */
   run(name: string, args = '', more: Partial<CniAttachment> = {}): Promise<PolicyTestContainer> {
     const [group, job] = name.split('.')
