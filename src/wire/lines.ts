@@ -1,6 +1,9 @@
 /** Splits a stream of text into lines. */
 
-/** Yields each complete line, truncated to roughly `lengthMax`. A final line without a newline is dropped. */
+/**
+ * Yields each complete line. To bound memory, at most `lengthMax` characters of an unfinished line are kept between
+ * chunks. A final line without a newline is dropped.
+ */
 export async function* splitLines(
   chunks: AsyncIterable<string>,
   lengthMax?: number,
