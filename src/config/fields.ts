@@ -64,7 +64,7 @@ const cluster = withSettingGroup('Cluster', {
   }),
   dialNetworks: defineListSetting(prefixParser, 64, {
     defaultText:
-      'private, shared (100.64.0.0/10) and link-local networks, the /24 or /64 of each seed, and the Nodes of Kubernetes; with publicAddress, all',
+      'private, shared (100.64.0.0/10) and link-local networks, the /24 or /64 of each seed, and the Nodes of Kubernetes; with publicAddress or encrypt, all',
     about: 'Networks in which this node connects to addresses that others name.',
     trade: 'Broader: a compromised node can make every host connect to a stranger.',
     bounds: 'up to 64; seeds may be anywhere',

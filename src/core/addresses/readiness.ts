@@ -10,9 +10,10 @@ export interface ReadinessProblem {
 }
 
 /**
- * Returns why this node cannot serve containers, or undefined if it can. Only problems that affect all containers
- * count, because a failed CNI STATUS is drastic: Kubernetes marks the node as not ready, and eventually evicts its
- * Pods.
+ * Returns why this node cannot serve containers, or undefined if it can.
+ *
+ * Only problems that affect all containers count, because a failed CNI STATUS is drastic: Kubernetes eventually evicts
+ * the node's Pods, and Nomad stops calling DEL. A full subnet does not count, and makes only ADD fail.
  */
 export function findReadinessProblem(view: AgentView): ReadinessProblem | undefined {
   if (view.phase === 'left') return { reason: 'this node has left the cluster', isTemporary: false }
