@@ -51,7 +51,7 @@ export class AgentHost {
     this.socket = join(directory, 'starling.sock')
   }
 
-  /** Calls the agent's API directly, which is faster than running a command. Rejects with an ApiError. */
+  /** Calls the agent's API directly, which is faster than running a command. Rejects with an ApiError on failure. */
   async ask<Name extends keyof Calls>(
     name: Name,
     request: Partial<Calls[Name][0]> = {},

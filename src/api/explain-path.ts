@@ -12,7 +12,7 @@ import { CallRefusedError, toCallRefusedError } from './grpc-handlers.ts'
 
 /**
  * Asks a node's agent, possibly the local one, how its host would handle a flow's packets and their replies. Rejects
- * with a `CallRefusedError`.
+ * with a `CallRefusedError` on failure.
  */
 export type FlowInspector = (node: NodeRecord, ends: InspectedFlow) => Promise<InspectResponse>
 

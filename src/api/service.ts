@@ -24,7 +24,7 @@ export interface FeatureGrpcService {
   readonly tcp?: (() => TcpServiceBinding) | undefined
 }
 
-/** Handles a unary call. Rejects with a `CallRefusedError`. */
+/** Handles a unary call. Rejects with a `CallRefusedError` on failure. */
 export type UnaryHandler = (request: never) => Promise<object>
 
 export interface TcpServiceBinding {

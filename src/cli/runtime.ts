@@ -22,7 +22,7 @@ export interface ContainerRuntime<FeatureFields extends SettingFields = Record<n
   reword?(problem: ProblemMessage): Promise<ProblemMessage>
   /**
    * Finds the networks and plugins that `starling down` must remove, without changing anything. Rejects with a
-   * CodedError.
+   * CodedError on failure.
    */
   findLeftovers(agent: InstalledAgent<FeatureFields>): Promise<RuntimeLeftovers>
 }

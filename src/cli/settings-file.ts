@@ -32,7 +32,7 @@ export interface SettingsFile {
   readonly isServed: boolean
   /**
    * Loads the settings as the agent would at start-up, optionally with `text` as the file's contents. Throws a
-   * CommandError.
+   * CommandError on failure.
    */
   load(text?: string): LoadedConfig
   /** Throws a CommandError if a flag or a variable overrides one of these settings. */

@@ -53,7 +53,9 @@ export async function evaluateForwardedPacket(
 
 export type RulesetCommandRunner = (words: readonly [string, ...string[]]) => Promise<string>
 
-/** Reads other programs' base chains from iptables and nftables, in hook order. Rejects with a ProgramError. */
+/**
+ * Reads other programs' base chains from iptables and nftables, in hook order. Rejects with a ProgramError on failure.
+ */
 export async function readBaseChains(
   family: Family,
   ownTables: readonly NftTableDefinition[],
@@ -72,7 +74,10 @@ export async function readBaseChains(
   return chains.sort((a, b) => netfilterHooks.indexOf(a.hook) - netfilterHooks.indexOf(b.hook))
 }
 
-/** Reads the nftables base chains that do not appear in the output of `iptables-save`. Rejects with a ProgramError. */
+/**
+ * Reads the nftables base chains that do not appear in the output of `iptables-save`. Rejects with a ProgramError on
+ * failure.
+ */
 export async function readNftBaseChains(
   families: readonly Family[],
   shown: IptablesTableNames,

@@ -53,7 +53,7 @@ export const tablesManagedByIptables = (
 
 /**
  * Reads the rules of each installed iptables variant. Skips the legacy variant unless its tables are loaded, because
- * running it would load them. Rejects with a ProgramError.
+ * running it would load them. Rejects with a ProgramError on failure.
  */
 export async function readIptablesVariants(
   family: Family,

@@ -42,7 +42,7 @@ export async function findFirewallLeftovers(
   return { hasOpening, hasTable, filtersBridge, hasAny }
 }
 
-/** Removes all of the agent's tables and rules. Rejects with a ProgramError. */
+/** Removes all of the agent's tables and rules. Rejects with a ProgramError on failure. */
 export async function removeOwnFirewallRules(
   name: string,
   ownTables: readonly NftTableDefinition[],

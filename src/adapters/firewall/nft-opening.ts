@@ -124,7 +124,7 @@ export class NftAcceptRuleInstaller {
   }
 
   /**
-   * Removes the chains that we added through nft. Rejects with a ProgramError.
+   * Removes the chains that we added through nft. Rejects with a ProgramError on failure.
    *
    * Also removes a chain that we added through iptables, if iptables can no longer read that chain's table. `shown`
    * lists the tables that iptables can read.

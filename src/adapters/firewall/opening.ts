@@ -46,7 +46,7 @@ export class AcceptRuleInstaller {
     this.#inNftables = new NftAcceptRuleInstaller(name, ownTables, write)
   }
 
-  /** Installs the accept rules wherever forwarding is restricted. Rejects with a ProgramError. */
+  /** Installs the accept rules wherever forwarding is restricted. Rejects with a ProgramError on failure. */
   async keep(opening: ForwardAcceptRules): Promise<TableWriteOutcome> {
     const { families } = opening
     const flavours = (await Promise.all(families.map(filtersOf))).flat()
@@ -73,7 +73,10 @@ export class AcceptRuleInstaller {
     return kept === 'restored' ? kept : (inNftables ?? kept)
   }
 
-  /** Removes the accept rules. Does nothing if neither iptables nor nft is installed. Rejects with a ProgramError. */
+  /**
+   * Removes the accept rules. Does nothing if neither iptables nor nft is installed. On any other error, rejects with
+   * a ProgramError.
+   */
   async remove(): Promise<void> {
     this.#installedIn.clear()
     const flavours = (await Promise.all(([4, 6] as const).map(filtersOf))).flat()

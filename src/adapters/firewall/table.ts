@@ -211,8 +211,8 @@ async function listObjects(table: string): Promise<string | undefined> {
 }
 
 /**
- * Lists a table, such as `inet starling`, without its set elements. Returns undefined if it does not exist. Rejects
- * with a ProgramError.
+ * Lists a table, such as `inet starling`, without its set elements. Returns undefined if it does not exist. On any
+ * other error, rejects with a ProgramError.
  */
 async function listTable(table: string): Promise<string | undefined> {
   const outcome = await tryRunProgram(['nft', '-st', 'list', 'table', ...table.split(' ')])
@@ -225,7 +225,9 @@ async function listTable(table: string): Promise<string | undefined> {
 export const kernelTableNames = (name: string, { suffix, frames }: NftTableDefinition): string[] =>
   ['inet', ...(frames ? [frames] : [])].map((family) => `${family} ${name}${suffix}`)
 
-/** Deletes a table if it exists. Does nothing if nft is not installed. Rejects with a ProgramError. */
+/**
+ * Deletes a table if it exists. Does nothing if nft is not installed. On any other error, rejects with a ProgramError.
+ */
 export async function removeTable(
   name: string,
   table: NftTableDefinition,

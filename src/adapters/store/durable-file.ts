@@ -28,7 +28,7 @@ export class DurableFile {
 
   /**
    * Replaces the file's contents with the result of `encode`. Overlapping calls are coalesced, and the newest wins.
-   * Resolves once the write would survive a power cut. Rejects with a StoreError.
+   * Resolves once the write would survive a power cut. Rejects with a StoreError on failure.
    */
   replace(encode: () => Uint8Array): Promise<void> {
     this.#encodeNewest = encode
@@ -54,7 +54,7 @@ export interface FileLocation {
 
 export const pathOf = (place: FileLocation): string => join(place.directory, place.name)
 
-/** Returns undefined if the file does not exist. Rejects with a StoreError. */
+/** Returns undefined if the file does not exist. On any other error, rejects with a StoreError. */
 export const readIfPresent = (place: FileLocation): Promise<Buffer | undefined> =>
   ifPresent(pathOf(place), (path) => readFile(path))
 
@@ -85,7 +85,7 @@ export async function removeStaleTemporaryFiles(directory: string): Promise<void
   }
 }
 
-/** Lists a directory. A missing directory counts as empty. Rejects with a StoreError. */
+/** Lists a directory. A missing directory counts as empty. On any other error, rejects with a StoreError. */
 export const listDirectory = async (directory: string): Promise<readonly string[]> =>
   (await ifPresent(directory, (path) => readdir(path))) ?? []
 

@@ -16,7 +16,7 @@ import { invalidContentError, StoreError, unwritableError } from './store-error.
 
 /**
  * Loads the identity, or creates it if the directory has no state at all. If several processes start together, one
- * creates it and all get the same. `random` returns 32 bytes for a new key. Rejects with a StoreError.
+ * creates it and all get the same. `random` returns 32 bytes for a new key. Rejects with a StoreError on failure.
  */
 export async function loadOrCreateIdentity(
   directory: string,
@@ -41,7 +41,7 @@ export async function loadOrCreateIdentity(
   return parse(first.toString('latin1'), pathOf(place))
 }
 
-/** Returns the stored identity, if any, and never creates one. Rejects with a StoreError. */
+/** Returns the stored identity, if any, and never creates one. Rejects with a StoreError on failure. */
 export async function readIdentity(directory: string): Promise<KeyPair | undefined> {
   const place: FileLocation = { directory, name: 'identity' }
   const stored = await readIfPresent(place)

@@ -18,7 +18,10 @@ import { unwritableError } from './store-error.ts'
 export const containerListsDirectory = (stateDirectory: string): string =>
   join(stateDirectory, 'lists')
 
-/** Stores one node's published container lists, or removes its file if it has none. Rejects with a StoreError. */
+/**
+ * Stores one node's published container lists, or removes its file if it has none. Rejects with a StoreError on
+ * failure.
+ */
 export async function writeContainerLists(
   stateDirectory: string,
   owner: NodeId,
@@ -39,7 +42,7 @@ export async function writeContainerLists(
 /**
  * Reads the stored container lists of all nodes. A file counts as empty if it is damaged, or was written by a newer
  * version or under another node identity. That is safe, because the lists can be rebuilt from the leases and from
- * peers. Rejects with a StoreError.
+ * peers. On any other error, rejects with a StoreError.
  */
 export async function readContainerLists(
   stateDirectory: string,

@@ -31,7 +31,7 @@ import { invalidContentError } from './store-error.ts'
 
 /**
  * Opens the store of the node `self`. Call `loadOrCreateIdentity` first, which creates the directory. Rejects with a
- * StoreError.
+ * StoreError on failure.
  */
 export async function openStore(directory: string, self: NodeId): Promise<Store> {
   await removeStaleTemporaryFiles(directory)
@@ -52,7 +52,7 @@ export async function openStore(directory: string, self: NodeId): Promise<Store>
   }
 }
 
-/** Reads the stored records without creating or removing anything. Rejects with a StoreError. */
+/** Reads the stored records without creating or removing anything. Rejects with a StoreError on failure. */
 export async function readStoredState(
   directory: string,
   self: NodeId,

@@ -36,8 +36,8 @@ export interface Installation extends InstalledAgent {
 }
 
 /**
- * Determines the installed agent's settings and status. `others` lists the command's own flags, which are not settings.
- * Throws a CommandError.
+ * Determines the installed agent's settings and status. `others` lists the command's own flags, which are not
+ * settings. Throws a CommandError on failure.
  */
 export async function findInstallation(
   schema: SettingsSchema,

@@ -75,8 +75,8 @@ export class LostSubnetAddressTracker {
   readonly #context: Context
   readonly #deps: LostSubnetAddressTrackerDeps
   /**
-   * The addresses that local containers were using before the restart, in subnets that this node had lost to other
-   * nodes. While the stored leases are unreadable, this list cannot be recomputed, so it is published unchanged.
+   * The addresses in lost subnets that this node published in its previous run. Normally the list is recomputed from
+   * the leases. If the lease file is unreadable, this copy is published instead.
    */
   readonly #keptBeforeRestart: readonly PackedAddressList[]
   #kept: Kept = { leases: [], lists: [] }

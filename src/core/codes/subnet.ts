@@ -98,7 +98,9 @@ export const subnetEventDefinitions = {
         'to claim one again, call AllocateSubnet for this node or restart the agent',
       ),
   }),
-  /** `wider` is the enclosing pool of twice the size, or empty if that would not be a private range. */
+  /**
+   * The message suggests a pool of twice the size (`wider`). `wider` is empty if doubling would add public addresses.
+   */
   'pool-full': defineProblem<FullPool>({
     meaning:
       'Every subnet of the pool is claimed, so this host gets none. It takes the first one that becomes free.',

@@ -38,7 +38,7 @@ export class RouteStateTracker {
   readonly #deps: NodeLookupDeps
   readonly #reported = new Map<string, RouteState>()
   readonly #changed = new Set<string>()
-  /** The routes that the kernel has not been confirmed to use since they last changed. */
+  /** Routes that have changed. Each stays in this set until a lookup confirms that the kernel uses it. */
   readonly #unused = new Set<string>()
   #isFull = false
 

@@ -302,9 +302,9 @@ export function makeBeforeBreak(
   const add = changes.at(-1)
   if (add?.type !== 'add' || !before) return changes
   const targets = [before, add.target]
-  // A temporary route is needed only if the old route may still carry traffic. That is possible if the old or new
-  // route uses a tunnel or sets an MTU. A plain `via` route changes only when its next hop has moved, so the old route
-  // no longer works anyway.
+  // Traffic needs a temporary route only if the old route still works. A change that involves a tunnel or an MTU may
+  // replace a working route. In contrast, a change between two plain `via` routes means that the next hop has moved,
+  // so the old route is already dead.
   const isLive =
     targets.every(({ type }) => type === 'via' || type === 'tunnel') &&
     targets.some((target) => target.type === 'tunnel' || 'mtu' in target)

@@ -58,7 +58,10 @@ export interface CniInstallResult {
   readonly warnings: readonly string[]
 }
 
-/** Installs the plugin and the networks, skipping files that are unchanged. Rejects with an InstallationError. */
+/**
+ * Installs the plugin and the networks, skipping files that are unchanged. Rejects with an InstallationError on
+ * failure.
+ */
 export async function install(wanted: CniInstallRequest): Promise<CniInstallResult> {
   const warnings: string[] = []
   const { confDir, networks, bridge, dns } = wanted

@@ -20,7 +20,10 @@ const folder = 'starling-plugins'
 /** This directory exists only in starling's container image. */
 const imagePlugins = '/opt/starling/cni-plugins'
 
-/** Installs the missing plugins. `launcher` is the path of starling's own plugin. Rejects with an InstallationError. */
+/**
+ * Installs the missing plugins. `launcher` is the path of starling's own plugin. Rejects with an InstallationError on
+ * failure.
+ */
 export async function addMissingPlugins(
   binDir: string,
   { launcher, source = imagePlugins }: { readonly launcher: string; readonly source?: string },

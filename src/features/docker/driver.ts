@@ -18,7 +18,7 @@ export type UnresponsiveAddressFinder = (
   questions: readonly NeighbourQuery[],
 ) => Promise<readonly Address[]>
 
-/** Handles one request from Docker. Rejects with a `DriverError`. */
+/** Handles one request from Docker. Rejects with a `DriverError` on failure. */
 export type DriverHandler = (body: JsonObject) => Promise<object>
 
 export interface DriverDeps {
@@ -271,7 +271,7 @@ function leasesOf(result: CommandResult): readonly Lease[] {
 /** An error whose message Docker shows to the user. */
 export class DriverError extends Error {}
 
-/** Parses a request body. An empty string counts as an empty object. Throws a `DriverError`. */
+/** Parses a request body. An empty string counts as an empty object. Throws a `DriverError` on invalid input. */
 export function parseBody(text: string): JsonObject {
   if (text.trim() === '') return {}
   const parsed = parseJson(text)
@@ -279,7 +279,7 @@ export function parseBody(text: string): JsonObject {
   return checkedObject(parsed.value, 'the request')
 }
 
-/** Returns a string field, or an empty string if it is missing. Throws a `DriverError`. */
+/** Returns a string field, or an empty string if it is missing. Throws a `DriverError` on invalid input. */
 function textIn(body: JsonObject, name: string): string {
   const value = body[name] ?? ''
   if (typeof value !== 'string') throw new DriverError(`${name} is not text`)

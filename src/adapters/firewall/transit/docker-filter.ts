@@ -31,8 +31,8 @@ export async function applyFilterTableChanges(
 }
 
 /**
- * Reads the `filter` table for IPv4, and for IPv6 if wanted. Returns none if iptables is not installed. Rejects with a
- * ProgramError.
+ * Reads the `filter` table for IPv4, and for IPv6 if wanted. Returns none if iptables is not installed. On any other
+ * error, rejects with a ProgramError.
  */
 export async function readFilterTables(wanted: readonly Family[]): Promise<FilterTable[]> {
   const usual = await readFilter(4, 'iptables').catch(ignoreMissingProgram)

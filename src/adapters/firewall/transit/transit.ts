@@ -69,7 +69,10 @@ export class ForwardPolicyInstaller {
     return this.#hasChain === true
   }
 
-  /** Updates the FORWARD policy, and the chain that exempts cluster traffic from it. Rejects with a ProgramError. */
+  /**
+   * Updates the FORWARD policy, and the chain that exempts cluster traffic from it. Rejects with a ProgramError on
+   * failure.
+   */
   async keep(transit: ForwardPolicyState): Promise<void> {
     const owed = families.filter((family) => isPolicyUndecided(family, transit))
     for (const family of owed) this.#mark(family, 'switched-on')
@@ -176,7 +179,8 @@ export const hasSetIpv6DropPolicy = (): boolean => readForwardingChangeMarker(6)
 
 /**
  * Removes our chain that accepts cluster traffic, and undoes our changes to IPv6 forwarding and its policy. For IPv4,
- * forwarding stays on and the policy stays DROP, as they would with Docker alone. Rejects with a ProgramError.
+ * forwarding stays on and the policy stays DROP, as they would with Docker alone. Rejects with a ProgramError on
+ * failure.
  */
 export async function removeForwardPolicyRules(name: string): Promise<void> {
   const chain = passThroughChainName(name)

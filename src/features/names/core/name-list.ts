@@ -44,7 +44,7 @@ export function extractNameIndexKeys(page: string): string[] {
   return words
 }
 
-/** Returns the key under which names below the domain `parent` are indexed, such as `.shop` for `shop`. */
+/** Returns the index key that finds all subdomains of `parent`, such as `.shop` for `shop`. */
 export const indexKeyForSubdomains = (parent: string): string =>
   suffixesOf(`.${parent}`).at(-1) ?? ''
 

@@ -21,7 +21,10 @@ export class NameCollisionDetector {
   readonly #stale = new Set<PageId>()
   /** For each DNS name, the local projects that use it and their container counts. */
   readonly #own = new Map<string, Map<string, number>>()
-  /** For each page of a member list, the remote projects whose DNS names collide with local names. */
+  /**
+   * Projects on other hosts whose DNS names collide with local names. Hosts publish their container lists in chunks
+   * (pages), and the key is the page that mentions the project.
+   */
   readonly #rivals = new Map<PageId, readonly Holding[]>()
 
   constructor(index: ListPageSearchIndex) {
