@@ -28,7 +28,7 @@ import { type SyncMessage, syncLimits } from '../src/core/sync-message.ts'
 import { systemClock } from '../src/ports/system-clock.ts'
 import { emptyTrafficCounters } from '../src/ports/traffic.ts'
 import type { Transport } from '../src/ports/transport.ts'
-import { healthCodec } from '../src/wire/health.ts'
+import { createHealthCodec } from '../src/wire/health.ts'
 import type { KeyPair } from '../src/wire/signature.ts'
 import { CrowdNodes, playedAddress, port } from './crowd-nodes.ts'
 import { cluster } from './records.ts'
@@ -153,7 +153,7 @@ function healthOfShare(query: string, place: number): SyncMessage[] {
   const report = { query, convergence, problems: [], problemCount: 0 }
   const unsent = nodes.played
     .filter((_, at) => at % nodes.neighbours.length === place)
-    .map((keys) => healthCodec(keys, () => warn('', '')).seal({ ...report, node: keys.id }))
+    .map((keys) => createHealthCodec(keys, () => warn('', '')).seal({ ...report, node: keys.id }))
   const messages: SyncMessage[] = []
   while (unsent.length > 0)
     messages.push({ type: 'health', query, reports: unsent.splice(0, syncLimits.healthReports) })

@@ -7,7 +7,11 @@ import type { DockerCli } from '../lab/docker.ts'
 import { type IpRouteEntry, ip } from '../lab/iproute.ts'
 import { until } from '../lab/poll.ts'
 import { childPidsOf, measureProcessOrZero } from '../lab/processes.ts'
-import { agentServiceName, hostLanAddress, pauseContainerServiceName } from './compose-file.ts'
+import {
+  composeServiceOfAgent,
+  composeServiceOfPauseContainer,
+  hostLanAddress,
+} from './compose-file.ts'
 import { ChaosContainer } from './container.ts'
 import { chaosAddressPool } from './pool.ts'
 
@@ -55,11 +59,11 @@ export class ChaosHost extends AgentHost {
 
   /** The name of the Docker container that runs the agent. */
   get agent(): string {
-    return `${this.#project}_${agentServiceName(this.number)}_1`
+    return `${this.#project}_${composeServiceOfAgent(this.number)}_1`
   }
 
   get holder(): string {
-    return `${this.#project}_${pauseContainerServiceName(this.number)}_1`
+    return `${this.#project}_${composeServiceOfPauseContainer(this.number)}_1`
   }
 
   // Observations

@@ -28,8 +28,8 @@ export interface AgentContainerOverrides {
   readonly environment?: Readonly<Record<string, string>>
 }
 
-export const agentServiceName = (host: number): string => `agent${host}`
-export const pauseContainerServiceName = (host: number): string => `line${host}`
+export const composeServiceOfAgent = (host: number): string => `agent${host}`
+export const composeServiceOfPauseContainer = (host: number): string => `line${host}`
 export const runDirectoryOf = (directory: string, host: number): string =>
   join(directory, `run${host}`)
 export const stateDirectoryOf = (directory: string, host: number): string =>
@@ -43,8 +43,8 @@ export const hostLanAddress = (host: number): string => `192.168.77.${10 + host}
 export function buildComposeFile(project: ChaosComposeProject): string {
   const hosts = Array.from({ length: project.hosts }, (_, host) => host)
   const services = hosts.flatMap((host) => [
-    [pauseContainerServiceName(host), holder(project, host)],
-    [agentServiceName(host), agent(project, host)],
+    [composeServiceOfPauseContainer(host), holder(project, host)],
+    [composeServiceOfAgent(host), agent(project, host)],
   ])
   return JSON.stringify({
     version: '2.4',
@@ -77,7 +77,7 @@ const agent = (
   host: number,
 ) => ({
   image: changes.get(host)?.image ?? image,
-  network_mode: `service:${pauseContainerServiceName(host)}`,
+  network_mode: `service:${composeServiceOfPauseContainer(host)}`,
   environment: {
     STARLING_SEED: 'host',
     STARLING_NAME: `host${host}`,

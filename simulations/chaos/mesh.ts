@@ -6,7 +6,7 @@
 import { parsePrefix } from '../../src/core/ip/prefix.ts'
 import type { ChaosHost } from './chaos-host.ts'
 import { EchoClient } from './echoes.ts'
-import { type ChaosLogLine, pseudoHostForUnclaimedSubnet } from './evaluation/record.ts'
+import { type ChaosLogLine, hostNumberForUnclaimedSubnet } from './evaluation/record.ts'
 import { LeaseChecker } from './lease-book.ts'
 
 /**
@@ -49,7 +49,7 @@ export class TrafficMesh {
     report({ type: 'free', prefix })
     if (network)
       for (const { probes } of this.#ends.values())
-        probes.towards(pseudoHostForUnclaimedSubnet, network)
+        probes.towards(hostNumberForUnclaimedSubnet, network)
   }
 
   async #add(host: ChaosHost): Promise<void> {

@@ -14,11 +14,11 @@ import { addWireguardDevice } from '../lab/wireguard.ts'
 import { ChaosHost } from './chaos-host.ts'
 import {
   type AgentContainerOverrides,
-  agentServiceName,
   buildComposeFile,
   type ChaosComposeProject,
   clockOffsetFile,
-  pauseContainerServiceName,
+  composeServiceOfAgent,
+  composeServiceOfPauseContainer,
   runDirectoryOf,
   stateDirectoryOf,
 } from './compose-file.ts'
@@ -111,7 +111,7 @@ export class ChaosCluster {
     }
     await this.#describe()
     const up = (...services: string[]) => this.compose('up', '--detach', '--no-build', ...services)
-    await up(...this.hosts.map(({ number }) => pauseContainerServiceName(number)))
+    await up(...this.hosts.map(({ number }) => composeServiceOfPauseContainer(number)))
     for (const host of this.hosts) await this.attach(host)
     await up()
   }
@@ -131,7 +131,7 @@ export class ChaosCluster {
   /** Recreates the agent's container. */
   async recreate({ number }: ChaosHost): Promise<void> {
     const how = ['--detach', '--no-build', '--no-deps', '--force-recreate']
-    await this.compose('up', ...how, agentServiceName(number))
+    await this.compose('up', ...how, composeServiceOfAgent(number))
   }
 
   /** Deletes the stored state of the host's agent. */

@@ -15,7 +15,11 @@ import { RouteMonitor } from '../lab/route-monitor.ts'
 import { Lab } from '../lab/topology.ts'
 import { prefixOf } from '../literal.ts'
 import type { AttackCase, PostAttackObservations } from './cases.ts'
-import { type AttackerConfig, attackFinishedMessage, decoyContactedMessage } from './facts.ts'
+import {
+  type AttackerConfig,
+  linePrintedWhenAttackIsDone,
+  linePrintedWhenDecoyIsHit,
+} from './facts.ts'
 
 export interface AttackResult {
   /** Describes each failed check. */
@@ -280,8 +284,8 @@ class Arena implements PostAttackObservations {
     const { promise, resolve } = Promise.withResolvers<number>()
     const ended = () => resolve(Math.round(performance.now() - from))
     createInterface({ input: attacker.stdout }).on('line', (line) => {
-      if (line === attackFinishedMessage) ended()
-      if (line === decoyContactedMessage) this.hits += 1
+      if (line === linePrintedWhenAttackIsDone) ended()
+      if (line === linePrintedWhenDecoyIsHit) this.hits += 1
     })
     attacker.once('exit', ended)
     return Promise.race([promise, sleep(attackMsMax, undefined, { ref: false })])

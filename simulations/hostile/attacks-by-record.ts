@@ -5,9 +5,9 @@ import { createServer } from 'node:net'
 import type { Entry } from '../../src/core/records/record.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
 import { EntryForger, nthSubnetFromPoolEnd } from '../insider/forge.ts'
-import { type RecordAttack, recordAttacks } from '../insider/record-attacks.ts'
+import { type AttackUsingRecords, attacksUsingRecords } from '../insider/record-attacks.ts'
 import { prefixOf } from '../literal.ts'
-import { type AttackerConfig, decoyContactedMessage } from './facts.ts'
+import { type AttackerConfig, linePrintedWhenDecoyIsHit } from './facts.ts'
 import { credentialsFromJoinToken, HostileMember } from './member.ts'
 
 export type Attack = (facts: AttackerConfig) => Promise<void>
@@ -20,7 +20,7 @@ const many = { open: 1_500, admitted: 50 } as const
 
 export const forgedRecordAttacks: Readonly<Record<string, Attack>> = {
   ...Object.fromEntries(
-    Object.entries(recordAttacks).map(([name, make]) => [name, reported(() => make)]),
+    Object.entries(attacksUsingRecords).map(([name, make]) => [name, reported(() => make)]),
   ),
   'addresses-of-a-victim': reported((facts) => {
     const [, sink = ''] = facts.addresses
@@ -59,7 +59,7 @@ export function createEntryForger(facts: AttackerConfig, keys?: KeyPair): EntryF
  * Creates an attack that fetches the cluster's node records from the first victim. It uses them to forge records or
  * tombstones, which it sends to all victims.
  */
-function reported(wordsOf: (facts: AttackerConfig) => RecordAttack): Attack {
+function reported(wordsOf: (facts: AttackerConfig) => AttackUsingRecords): Attack {
   return async (facts) => {
     const make = wordsOf(facts)
     const member = await HostileMember.start(facts)
@@ -70,7 +70,8 @@ function reported(wordsOf: (facts: AttackerConfig) => RecordAttack): Attack {
     const victims = facts.victims.flatMap(
       ({ name }) => known.find((record) => record.name === name) ?? [],
     )
-    const received: Parameters<RecordAttack>[0]['received'] = (node) => member.received.get(node)
+    const received: Parameters<AttackUsingRecords>[0]['received'] = (node) =>
+      member.received.get(node)
     const scene = {
       forge: createEntryForger(facts, member.keys),
       self: member.keys,
@@ -126,5 +127,5 @@ async function replayed(facts: AttackerConfig): Promise<void> {
 
 /** Poses as a third party that agents could be tricked into dialling, and reports every connection that it receives. */
 function sinkPort(host: string, port: number): void {
-  createServer(() => console.log(decoyContactedMessage)).listen(port, host)
+  createServer(() => console.log(linePrintedWhenDecoyIsHit)).listen(port, host)
 }

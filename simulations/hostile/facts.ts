@@ -20,7 +20,7 @@ export interface Victim {
 }
 
 /** The line that the attacker prints when the attack is done. It then keeps its connections open until stdin closes. */
-export const attackFinishedMessage = 'done'
+export const linePrintedWhenAttackIsDone = 'done'
 
 /** The line that the attacker prints whenever an agent connects to its decoy address, which poses as a third party. */
-export const decoyContactedMessage = 'hit'
+export const linePrintedWhenDecoyIsHit = 'hit'

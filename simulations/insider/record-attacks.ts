@@ -33,9 +33,9 @@ export interface AttackContext {
   readonly many: number
 }
 
-export type RecordAttack = (scene: AttackContext) => Iterable<Entry>
+export type AttackUsingRecords = (scene: AttackContext) => Iterable<Entry>
 
-export const recordAttacks: Readonly<Record<string, RecordAttack>> = {
+export const attacksUsingRecords: Readonly<Record<string, AttackUsingRecords>> = {
   'extra-inside-another': ({ forge, self, victims }) => [
     forge.record(self, {
       claims: [forge.claim(nthSubnetFromPoolEnd(0))],

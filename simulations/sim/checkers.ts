@@ -17,7 +17,7 @@ import { encodeEntryBody } from '../../src/wire/body.ts'
 import { expectedPerContainerRoutes } from './lease-checkers.ts'
 import type { ConnectedHostGroup, HostSnapshot, Violation } from './observed.ts'
 import { formatRouteKey } from './route-table.ts'
-import { bestRouteTarget, isRouteToHost } from './underlay.ts'
+import { expectedRouteTarget, isRouteToHost } from './underlay.ts'
 
 /** Checks that connected nodes have the same state digest, and agree on which claim wins each subnet. */
 export function checkNodesAgree({ hosts }: ConnectedHostGroup): Violation[] {
@@ -320,7 +320,7 @@ export function checkNoRouteRemovedBeforeSync(
 }
 
 /** Checks that a node never publishes two different records with the same version, even if its process is killed. */
-export class RecordVersionReuseChecker {
+export class UniqueVersionChecker {
   readonly #hashes = new Map<string, string>()
   readonly #exempt = new Set<NodeId>()
 
@@ -360,7 +360,7 @@ function expectedRoutes(island: ConnectedHostGroup, host: HostSnapshot): Map<str
   for (const { origin, claim, standing } of island.standings) {
     if (standing !== 'winner' || claim.state !== 'confirmed' || origin === host.id) continue
     const { prefix } = claim
-    const target = bestRouteTarget(host, island.recordOf(origin), prefix.family)
+    const target = expectedRouteTarget(host, island.recordOf(origin), prefix.family)
     if (!target || isLocal(prefix, aliens, host.config.pools)) continue
     const key = { prefix, metric: host.config.metric[prefix.family] }
     expected.set(formatRouteKey(key), island.isGone(origin) ? { type: 'unreachable' } : target)

@@ -10,7 +10,7 @@ import type { EntryWithTtl } from '../../src/core/sync-message.ts'
 
 const originals = new WeakMap<Entry, Entry>()
 
-export const legacyEntrySigner =
+export const entrySignerOfLegacyVersion =
   (seal: EntrySigner): EntrySigner =>
   (body) =>
     seal(withoutLists(body))

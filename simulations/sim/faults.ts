@@ -1,6 +1,6 @@
 /** The faults that the simulator can inject. */
 
-import { recordAttacks } from '../insider/record-attacks.ts'
+import { attacksUsingRecords } from '../insider/record-attacks.ts'
 import { prefixOf } from '../literal.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import type { AdapterFault, SimulatedHost } from './host.ts'
@@ -25,7 +25,7 @@ const connectedMs = 2_000
  * The attacks that must fail even while other faults are active. The filter leaves out attacks that a fault can make
  * succeed. For example, an attacker can evict a node that is down.
  */
-const forbiddenAttacks = Object.entries(recordAttacks).flatMap(([name, publish]) =>
+const forbiddenAttacks = Object.entries(attacksUsingRecords).flatMap(([name, publish]) =>
   /^(eviction|backdated|fenced|addresses)/.test(name) ? [] : [publish],
 )
 

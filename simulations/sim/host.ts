@@ -18,7 +18,11 @@ import { EventLoop } from '../../src/runtime/event-loop.ts'
 import { createKeyring } from '../../src/wire/cluster-key.ts'
 import type { KeyHistory } from '../../src/wire/key-history.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
-import { handleEventAsLegacyAgent, legacyEntrySigner, toLegacyState } from './earlier-version.ts'
+import {
+  entrySignerOfLegacyVersion,
+  handleEventAsLegacyAgent,
+  toLegacyState,
+} from './earlier-version.ts'
 import { HostClock } from './host-clock.ts'
 import type { AdapterCallKind, AdapterCallWrapper } from './host-ports.ts'
 import { createFakeKernelAdapters } from './host-ports.ts'
@@ -332,7 +336,7 @@ export class SimulatedHost {
       ...(this.location.publicAddress && { publicAddresses: [this.location.publicAddress] }),
       ...(operator && this.#certificate && { admission: operator.admission(this.#certificate) }),
       ...(this.isUpgraded ? { seal: this.#options.laterSeal, software: 'starling/later' } : {}),
-      ...(this.isDowngraded && { seal: legacyEntrySigner(this.config.seal) }),
+      ...(this.isDowngraded && { seal: entrySignerOfLegacyVersion(this.config.seal) }),
       wallOffsetMs: epochMs + now + this.#clockSkewMs - clock.at(now),
       seeded: seeds.length > 0 || snapshot.known.length > 0,
     }

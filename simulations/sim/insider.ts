@@ -6,7 +6,7 @@ import type { Entry, NodeId, NodeRecord } from '../../src/core/records/record.ts
 import { decodeEntry } from '../../src/wire/codec.ts'
 import { type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
 import { EntryForger } from '../insider/forge.ts'
-import type { RecordAttack } from '../insider/record-attacks.ts'
+import type { AttackUsingRecords } from '../insider/record-attacks.ts'
 import type { SimulatedNetwork } from './network.ts'
 import type { SimulatedTransport } from './transport.ts'
 import type { SimulatedWorld } from './world.ts'
@@ -60,7 +60,7 @@ export class CompromisedMember {
    * Sends forged records and tombstones to all nodes, both as sync messages and by gossip. Those that fail decoding or
    * signature verification are skipped, because they would never reach an agent's core.
    */
-  publish(words: RecordAttack, victims: readonly Entry<NodeRecord>[]): void {
+  publish(words: AttackUsingRecords, victims: readonly Entry<NodeRecord>[]): void {
     const scene = {
       forge: this.#forge,
       self: this.keys,

@@ -6,11 +6,11 @@
 import { type Address, addressBits, isUnroutable } from '../../src/core/ip/address.ts'
 import { contains, containsAddress, type Prefix, prefix } from '../../src/core/ip/prefix.ts'
 import type {
-  BridgeState,
+  DesiredBridgeState,
   DesiredResources,
+  DesiredTunnelState,
   FirewallRequest,
   ResourceReconcileResult,
-  TunnelState,
 } from '../../src/core/kernel/resources.ts'
 import type {
   BridgeNeighbourScan,
@@ -191,7 +191,7 @@ export class FakeKernel {
     return { ifindex: uplinkIfindex, name: link.name, nextHops, mtu: link.mtu, alternates }
   }
 
-  configureBridge(bridge: BridgeState): string | undefined {
+  configureBridge(bridge: DesiredBridgeState): string | undefined {
     this.#answers = bridge.answers
     for (const held of [...this.#addresses]) {
       const name = this.#links.get(held.ifindex)?.name
@@ -217,7 +217,7 @@ export class FakeKernel {
   }
 
   configureTunnel(
-    tunnel: TunnelState | undefined,
+    tunnel: DesiredTunnelState | undefined,
     name = tunnelDeviceName(this.#scope.protocol),
   ): string | undefined {
     if (!tunnel) {

@@ -11,7 +11,7 @@ import { decodeEntry } from '../../src/wire/codec.ts'
 import { pack, unpack } from '../../src/wire/packing.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
 
-export const futureVersionEntrySigner =
+export const entrySignerOfFutureVersion =
   (keys: KeyPair): EntrySigner =>
   <B extends EntryBody>(body: B): Entry<B> => {
     const fields = unpack(encodeEntryBody(body)) as Record<string, unknown>

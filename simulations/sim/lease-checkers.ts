@@ -7,7 +7,7 @@ import { containsAddress, hostPrefix, type Prefix } from '../../src/core/ip/pref
 import type { KernelRoute, RouteTarget } from '../../src/core/kernel/route.ts'
 import type { NodeId, NodeRecord } from '../../src/core/records/record.ts'
 import type { ConnectedHostGroup, HostSnapshot, Violation } from './observed.ts'
-import { bestRouteTarget, isRouteToHost } from './underlay.ts'
+import { expectedRouteTarget, isRouteToHost } from './underlay.ts'
 
 /**
  * Checks that every container is reachable from every host. If several containers have the same address, exactly one
@@ -238,7 +238,7 @@ export function* expectedPerContainerRoutes(
     const record = records.find(({ origin }) => origin === keeper)
     const target = isGone(keeper)
       ? ({ type: 'unreachable' } as const)
-      : bestRouteTarget(host, record, prefix.family)
+      : expectedRouteTarget(host, record, prefix.family)
     if (target) yield { prefix, target }
   }
 }

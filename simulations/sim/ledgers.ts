@@ -3,7 +3,7 @@
 import type { Entry, EntryBody } from '../../src/core/records/record.ts'
 import { PublishedEntryLog } from './ledger.ts'
 
-export class PartitionedEntryLogs {
+export class EntryLogsByNetworkPartition {
   readonly #isOut: (body: EntryBody) => boolean
   #byGroup = new Map<number, PublishedEntryLog>()
 

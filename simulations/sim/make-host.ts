@@ -6,7 +6,7 @@ import type { FeaturePartFactory } from '../../src/core/feature-part.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import { features } from '../../src/features/features.ts'
-import { healthCodec } from '../../src/wire/health.ts'
+import { createHealthCodec } from '../../src/wire/health.ts'
 import { hashText } from '../../src/wire/lists.ts'
 import { createEntrySigner, type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
 import { deriveWireguardKey, verifyKeyProof } from '../../src/wire/wireguard-key.ts'
@@ -20,7 +20,7 @@ import {
   toMultiaddr,
 } from './host.ts'
 import { FakeKernel } from './kernel.ts'
-import { futureVersionEntrySigner } from './later-version.ts'
+import { entrySignerOfFutureVersion } from './later-version.ts'
 import type { SimulatedNetwork } from './network.ts'
 import type { SimulatedOperator } from './operator.ts'
 import { FakeStore } from './store.ts'
@@ -78,7 +78,7 @@ export function createSimulatedHost(
     software: 'starling/simulated',
     seal: createEntrySigner(pair),
     hash: hashText,
-    health: healthCodec(pair, ({ code }) => warn(code, '')),
+    health: createHealthCodec(pair, ({ code }) => warn(code, '')),
     pools: [pool],
     accept: acceptList,
     announce: [],
@@ -115,7 +115,7 @@ export function createSimulatedHost(
     config,
     place,
     keys: pair,
-    laterSeal: futureVersionEntrySigner(pair),
+    laterSeal: entrySignerOfFutureVersion(pair),
     seeds: seeds.flatMap((seed) =>
       uplinkAddressesOf(seed)
         .slice(0, 1)

@@ -26,7 +26,7 @@ import {
   checkRouteConvergence,
   checkSubnetsUnchanged,
   RecordAuthenticityChecker,
-  RecordVersionReuseChecker,
+  UniqueVersionChecker,
 } from './checkers.ts'
 import { ExpectedRoutes } from './expectation.ts'
 import { MessageFloodDetector } from './floods.ts'
@@ -36,7 +36,7 @@ import type { CompromisedMember } from './insider.ts'
 import { isPathTestRoute, uplinkIfindex } from './kernel.ts'
 import { checkContainerNames, checkContainersReachable } from './lease-checkers.ts'
 import type { PublishedEntryLog } from './ledger.ts'
-import { PartitionedEntryLogs } from './ledgers.ts'
+import { EntryLogsByNetworkPartition } from './ledgers.ts'
 import type { SimulatedNetwork } from './network.ts'
 import type { ConnectedHostGroup, HostSnapshot, Violation } from './observed.ts'
 import type { SimulatedOperator } from './operator.ts'
@@ -81,11 +81,11 @@ export class InvariantMonitor implements HostObserver {
   #laggard: NodeId | undefined
   /** The nodes that the operator has locked out of the cluster. */
   readonly disowned = new Set<NodeId>()
-  readonly ledgers = new PartitionedEntryLogs(
+  readonly ledgers = new EntryLogsByNetworkPartition(
     ({ origin, certificate }) =>
       this.disowned.has(origin) || this.#operator?.isRevoked(certificate) === true,
   )
-  readonly versions = new RecordVersionReuseChecker()
+  readonly versions = new UniqueVersionChecker()
   readonly #authenticity = new RecordAuthenticityChecker()
   readonly #floods = new MessageFloodDetector()
   readonly allocations = new SimulatedLeaseRequests()

@@ -12,9 +12,9 @@ import { scenarios } from './scenarios.ts'
 import { scenarioFromSchedule } from './scheduled.ts'
 import {
   type FaultStormCase,
-  fullFaultStormCase,
   runFaultStorm,
   shrinkFaultStorm,
+  stormCaseWithAllFaults,
 } from './shrink.ts'
 import { type SimulationOptions, simulate } from './simulate.ts'
 import { faultStormScenario, formatRandomFault, pickRandomFaults } from './storm.ts'
@@ -92,7 +92,7 @@ async function playSwarm(count: number, { seed: from }: SimulationOptions): Prom
   let failed = 0
   for (let seed = from; seed < from + count; seed += 1) {
     const nodes = stormSizes[seed % stormSizes.length] ?? 8
-    const whole = fullFaultStormCase(seed, nodes)
+    const whole = stormCaseWithAllFaults(seed, nodes)
     const outcome = runFaultStorm(whole)
     if (outcome.violations.length === 0) continue
     failed += 1

@@ -5,7 +5,7 @@
 
 import type { Pool } from '../../src/core/ip/pool.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
-import { recordAttacks } from '../insider/record-attacks.ts'
+import { attacksUsingRecords } from '../insider/record-attacks.ts'
 import { addressOf, prefixOf } from '../literal.ts'
 import { hostChangeScenarios } from './changes.ts'
 import type { SimulatedCluster } from './cluster.ts'
@@ -299,7 +299,7 @@ function insider(swarm: SimulatedCluster): void {
   swarm.world.runFor(25_000)
   const member = swarm.insider()
   swarm.world.runFor(2_000)
-  for (const [name, publish] of random.shuffled(Object.entries(recordAttacks))) {
+  for (const [name, publish] of random.shuffled(Object.entries(attacksUsingRecords))) {
     const victims = random.shuffled(hosts)
     const published = victims.flatMap((host) => swarm.ownEntryOf(host) ?? [])
     const last = victims.at(-1)

@@ -14,7 +14,7 @@ export interface FaultStormCase {
 /** The most simulations to run while shrinking one failure. */
 const triesMax = 60
 
-export const fullFaultStormCase = (seed: number, nodes: number): FaultStormCase => ({
+export const stormCaseWithAllFaults = (seed: number, nodes: number): FaultStormCase => ({
   seed,
   nodes,
   only: pickRandomFaults(seed).map((_, place) => place),

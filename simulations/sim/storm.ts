@@ -16,10 +16,10 @@ import {
   spreadHostsOverNatSites,
   startPlaintextLeakChecks,
 } from './sites.ts'
-import { hostMoveFaults, networkFaults } from './travels.ts'
+import { faultsThatMoveHosts, networkFaults } from './travels.ts'
 import { randomUnderlayConditions } from './underlay.ts'
 
-const allFaults = { ...faults, ...natSiteFaults, ...networkFaults, ...hostMoveFaults }
+const allFaults = { ...faults, ...natSiteFaults, ...networkFaults, ...faultsThatMoveHosts }
 
 /**
  * One scheduled fault. It does not depend on the cluster size or on other faults, so a failing run can be retried with
@@ -46,7 +46,7 @@ const harmless =
   /^(crash|freeze|slow-|hung-|full-|failing-|clock-|mass-|overrun|upgrade|restored-|containers)/
 
 /** True if the run for this random seed puts most hosts behind NAT and makes all hosts require encryption. */
-export const seedSelectsNatTopology = (seed: number): boolean => seed % 13 >= 10
+export const doesRandomSeedSelectNat = (seed: number): boolean => seed % 13 >= 10
 
 /**
  * Generates the faults for a random seed. Network faults are picked separately, because there are so few kinds that
@@ -64,10 +64,10 @@ export function pickRandomFaults(seed: number): RandomFault[] {
       share: random.next() ** 2,
     })).sort(byTime)
   }
-  return seedSelectsNatTopology(seed)
+  return doesRandomSeedSelectNat(seed)
     ? [
         ...draw({ ...faults, ...natSiteFaults }, 1 + random.below(12)),
-        ...draw({ ...networkFaults, ...hostMoveFaults }, 1 + random.below(4)),
+        ...draw({ ...networkFaults, ...faultsThatMoveHosts }, 1 + random.below(4)),
       ]
     : [...draw(faults, 1 + random.below(12)), ...draw(networkFaults, random.below(3))]
 }
@@ -107,12 +107,12 @@ export const faultStormScenario = (
     ...(seed % 3 === 0 && { tenureMs: 3_000, reclaimMs: 6_000, tombstoneMs: 18_000 }),
   },
   play: (swarm) => {
-    if (seedSelectsNatTopology(seed) && seed % 5 === 1) placeHostsBehindOneRouter(swarm)
-    else if (seedSelectsNatTopology(seed)) spreadHostsOverNatSites(swarm, 13 - (seed % 13))
+    if (doesRandomSeedSelectNat(seed) && seed % 5 === 1) placeHostsBehindOneRouter(swarm)
+    else if (doesRandomSeedSelectNat(seed)) spreadHostsOverNatSites(swarm, 13 - (seed % 13))
     else if (seed % 7 < 2) roughen(swarm)
     play(
       swarm,
-      seedSelectsNatTopology(seed) ? 1 : 1 + ((seed % 5) % 3),
+      doesRandomSeedSelectNat(seed) ? 1 : 1 + ((seed % 5) % 3),
       pickRandomFaults(seed)
         .filter((_, place) => only === undefined || only.has(place))
         .sort(byTime),

@@ -70,7 +70,7 @@ export const networkFaults = {
   },
 } as const satisfies Record<string, Fault>
 
-export const hostMoveFaults = {
+export const faultsThatMoveHosts = {
   travel: (swarm, hosts) => visit(swarm, hosts, () => home),
   // Moves a host to a home network, then brings it back and reinstalls it under a new identity. Peers believe that the
   // old identity is still on the home network, until the operator evicts it.

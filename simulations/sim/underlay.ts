@@ -45,7 +45,7 @@ interface Viewpoint {
  * Returns the route target that an agent should choose for the host `other`, or undefined if that host advertises no
  * address in this family.
  */
-export function bestRouteTarget(
+export function expectedRouteTarget(
   { own, uplink, tunnel, conditionsAt }: Viewpoint,
   other: NodeRecord | undefined,
   family: Family,

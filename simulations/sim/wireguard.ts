@@ -4,7 +4,10 @@ import type { Address } from '../../src/core/ip/address.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
 import { hostPrefix } from '../../src/core/ip/prefix.ts'
 import { PrefixTrie } from '../../src/core/ip/prefix-trie.ts'
-import type { ResourceReconcileResult, WireguardState } from '../../src/core/kernel/resources.ts'
+import type {
+  DesiredWireguardState,
+  ResourceReconcileResult,
+} from '../../src/core/kernel/resources.ts'
 import type {
   PeerEndpoint,
   WireguardDevicePeer,
@@ -53,7 +56,9 @@ export class FakeWireguard {
   }
 
   /** Creates the function with which one agent process configures the device. */
-  adapter(publicKey: string): (wanted: WireguardState | undefined) => ResourceReconcileResult {
+  adapter(
+    publicKey: string,
+  ): (wanted: DesiredWireguardState | undefined) => ResourceReconcileResult {
     const changes = new WireguardPeerPlanner()
     return (wanted) => {
       if (this.kernel.linkIndex(wireguardDeviceName) === undefined) {

@@ -1,6 +1,6 @@
 /** Asks all nodes for their health, and lists them, worst first. */
 
-import type { MissingHealthReportReason, NodeHealth } from '../core/health.ts'
+import type { NodeHealth, ReasonForMissingHealthReport } from '../core/health.ts'
 import type { ConvergenceStatus } from '../core/view.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 import type { ClusterHealthResponse, HostHealthMessage } from '../wire/proto/starling.ts'
@@ -43,7 +43,7 @@ function hostMessage({ report, ...host }: NodeHealth): HostHealthMessage {
   return { ...rest, state: problemCount > 0 ? 'problems' : 'ok', reason: '' }
 }
 
-const reasons: Readonly<Record<MissingHealthReportReason, string>> = {
+const reasons: Readonly<Record<ReasonForMissingHealthReport, string>> = {
   'agent-down': 'its agent does not answer',
   'host-down': 'the host does not answer',
   displaced: 'another node has its address',

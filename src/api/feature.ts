@@ -2,7 +2,7 @@
 
 import type { AgentView } from '../core/view.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
-import type { SharedFeatureServices } from '../ports/offers.ts'
+import type { ApisOfferedByFeatures } from '../ports/offers.ts'
 import type { Calls, StatusResponse } from '../wire/proto/starling.ts'
 import type { CallHandlers } from './grpc-handlers.ts'
 import type { FeatureProtoDefinition } from './service.ts'
@@ -12,7 +12,7 @@ export interface FeatureApi {
   readonly proto: FeatureProtoDefinition
   rpcHandlers(agent: {
     readonly operator: AgentControl
-    readonly offers: SharedFeatureServices
+    readonly offers: ApisOfferedByFeatures
   }): Partial<CallHandlers<Calls>>
   /** The calls that change state. The read-only socket refuses them. */
   readonly mutatingCalls?: readonly (keyof Calls)[]

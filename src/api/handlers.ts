@@ -8,7 +8,7 @@ import type { NoteFormatter } from '../messages/catalogue.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 import type { Clock } from '../ports/clock.ts'
 import type { HostInspector } from '../ports/inspection.ts'
-import type { SharedFeatureServices } from '../ports/offers.ts'
+import type { ApisOfferedByFeatures } from '../ports/offers.ts'
 import type { PeerRpc } from '../ports/peer-rpc.ts'
 import type { TimestampedNote } from '../ports/telemetry.ts'
 import type * as api from '../wire/proto/starling.ts'
@@ -54,7 +54,7 @@ export interface HandlerDeps {
   readonly readKeyring: () => Keyring | string
   readonly describe: NoteFormatter
   readonly features: readonly FeatureApi[]
-  readonly offers: SharedFeatureServices
+  readonly offers: ApisOfferedByFeatures
 }
 
 export function operatorServiceHandlers(

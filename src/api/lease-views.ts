@@ -33,7 +33,7 @@ const leaseMessage = (lease: Lease, lostTo: string | undefined): LeaseMessage =>
   names: lease.naming?.names ?? [],
 })
 
-export function reportAddressesInLostSubnets({
+export function summarizeAddressesInLostSubnets({
   kept,
   claims,
 }: Keeping & Pick<AgentView, 'claims'>): KeptUseMessage[] {

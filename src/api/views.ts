@@ -16,7 +16,7 @@ import type * as api from '../wire/proto/starling.ts'
 import { collectInBatches } from './collect-in-batches.ts'
 import {
   formatTimestamp,
-  reportAddressesInLostSubnets,
+  summarizeAddressesInLostSubnets,
   toSubnetUsageMessage,
 } from './lease-views.ts'
 
@@ -79,7 +79,7 @@ export function statusMessage(
     bridge: view.bridge,
     uplink: view.uplink,
     missed: missedMessage(nodes),
-    kept: reportAddressesInLostSubnets(view),
+    kept: summarizeAddressesInLostSubnets(view),
     discovery: view.discovery ?? null,
     looksForNobody: view.looksForNobody,
     ...disagreement(nodes),

@@ -15,7 +15,7 @@ import type { Config } from '../config/derived.ts'
 import { settingsSchemaOf } from '../config/schema.ts'
 import { clusterPrefixes } from '../core/host/transit.ts'
 import { contains } from '../core/ip/prefix.ts'
-import type { ForwardPolicyState } from '../core/kernel/resources.ts'
+import type { DesiredForwardPolicy } from '../core/kernel/resources.ts'
 import { recordOfEntry } from '../core/records/record.ts'
 import { firewallTableName, wireguardDeviceNameFor } from '../core/text/device-names.ts'
 import type { CliFeatures } from './feature.ts'
@@ -56,7 +56,7 @@ export async function limitForwarding(
 }
 
 /** Reconstructs which traffic the agent would forward, from the state that its last run stored. */
-async function storedTransit(config: Config): Promise<ForwardPolicyState> {
+async function storedTransit(config: Config): Promise<DesiredForwardPolicy> {
   const { stateDir, bridge, protocol, encryption, firewall } = config
   const stored = await readIdentity(stateDir)
     .then((identity) => identity && readStoredState(stateDir, identity.id))

@@ -49,7 +49,7 @@ export async function withNetworkParameters(
 }
 
 /** A property of an existing network, with its actual and its required value. */
-export type NetworkPropertyComparison = readonly [
+export type ActualAndWantedProperty = readonly [
   what: string,
   has: string | undefined,
   wanted: string,
@@ -59,7 +59,7 @@ export type NetworkPropertyComparison = readonly [
 export function assertNetworkMatches(
   runtime: string,
   { name }: NetworkParameters,
-  properties: readonly NetworkPropertyComparison[],
+  properties: readonly ActualAndWantedProperty[],
 ): void {
   const [what, has, wanted] = properties.find(([, has = '', wanted]) => has !== wanted) ?? []
   if (what === undefined) return
@@ -69,7 +69,7 @@ export function assertNetworkMatches(
 }
 
 /** Prints the outcome. `command` is the equivalent Docker or podman command. */
-export function printNetworkOutcome(
+export function printOutcomeOfCreatingNetwork(
   options: CommonOptions,
   { name, subnets }: NetworkParameters,
   command: string,

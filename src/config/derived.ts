@@ -9,7 +9,7 @@ import {
 import { addressBits, type Family } from '../core/ip/address.ts'
 import type { Pool } from '../core/ip/pool.ts'
 import { contains, type Prefix, parsePrefix } from '../core/ip/prefix.ts'
-import type { AdvertisedWireguard } from '../core/records/record.ts'
+import type { AdvertisedWireguardSettings } from '../core/records/record.ts'
 import { tunnelDeviceName } from '../core/text/device-names.ts'
 import type { AppliedKeyChange } from '../wire/cluster-key.ts'
 import type { BaseSettings } from './fields.ts'
@@ -148,7 +148,9 @@ const encryptionOf = ({
   encrypt,
   wireguardPort: port,
   refuseRelay,
-}: BaseSettings): Pick<AdvertisedWireguard, 'port' | 'isRequired' | 'isRelay'> | undefined =>
+}: BaseSettings):
+  | Pick<AdvertisedWireguardSettings, 'port' | 'isRequired' | 'isRelay'>
+  | undefined =>
   encrypt === 'off'
     ? undefined
     : { port, isRequired: encrypt === 'required', isRelay: !refuseRelay }

@@ -5,7 +5,7 @@ import {
   didYouMean,
   environmentVariableOf,
   environmentVariablePrefix,
-  invitationVariable,
+  invitationEnvVarName,
 } from './names.ts'
 import type { SettingsSchema } from './schema.ts'
 import {
@@ -31,7 +31,7 @@ export function readEnvironment(
   for (const variable of Object.keys(env).sort()) {
     const value = env[variable]
     if (!variable.startsWith(environmentVariablePrefix) || !value) continue
-    if (variable === configFileVariable || variable === invitationVariable) continue
+    if (variable === configFileVariable || variable === invitationEnvVarName) continue
     const key = keyByVariable.get(variable)
     if (key === undefined || value.startsWith('tcp://')) {
       problems.push(unknownVariable(variable, value, [...keyByVariable.keys()]))

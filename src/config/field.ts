@@ -103,12 +103,12 @@ export const defaultValuesOf = (
 ): readonly string[] => (typeof written === 'function' ? written(host) : written)
 
 /** Puts settings under a common heading. */
-export function withSettingGroup<Declared extends Record<string, Ungrouped<unknown>>>(
+export function assignSettingsToGroup<Declared extends Record<string, Ungrouped<unknown>>>(
   group: Group,
   ungrouped: Declared,
 ): { readonly [Key in keyof Declared]: Declared[Key] & { readonly group: Group } } {
   const all = Object.entries(ungrouped).map(([key, field]) => [key, { ...field, group }])
-  return Object.fromEntries(all) as ReturnType<typeof withSettingGroup<Declared>>
+  return Object.fromEntries(all) as ReturnType<typeof assignSettingsToGroup<Declared>>
 }
 
 export const defineListSetting = <T>(

@@ -3,6 +3,7 @@
 import { defaultLimits, defaultTiming } from '../core/config.ts'
 import { recordLimits } from '../core/records/record.ts'
 import {
+  assignSettingsToGroup,
   defineBooleanSetting,
   defineDurationSetting,
   defineListSetting,
@@ -10,7 +11,6 @@ import {
   definePathSetting,
   defineScalarSetting,
   type SettingValuesOf,
-  withSettingGroup,
 } from './field.ts'
 import {
   absolutePathParser,
@@ -35,7 +35,7 @@ import { defaultSocket } from './socket-path.ts'
 const hour = 3_600_000
 const day = 24 * hour
 
-const cluster = withSettingGroup('Cluster', {
+const cluster = assignSettingsToGroup('Cluster', {
   cluster: defineScalarSetting(safeNameParser(64), {
     value: 'name',
     default: ['starling'],
@@ -120,7 +120,7 @@ const cluster = withSettingGroup('Cluster', {
   }),
 })
 
-const subnets = withSettingGroup('Subnets', {
+const subnets = assignSettingsToGroup('Subnets', {
   pool: defineListSetting(boundedPrefixParser({ 4: [8, 29], 6: [16, 125] }), 2, {
     value: 'prefix',
     default: ['172.16.0.0/12'],
@@ -159,7 +159,7 @@ const subnets = withSettingGroup('Subnets', {
   }),
 })
 
-const hostNetwork = withSettingGroup('Host network', {
+const hostNetwork = assignSettingsToGroup('Host network', {
   bridge: defineScalarSetting(parserAllowingNone(interfaceNameParser), {
     value: 'name',
     default: ['starling0'],
@@ -281,7 +281,7 @@ const hostNetwork = withSettingGroup('Host network', {
   }),
 })
 
-const processes = withSettingGroup('Process', {
+const processes = assignSettingsToGroup('Process', {
   listen: defineListSetting(listenAddressParser, 16, {
     value: 'address',
     default: ['0.0.0.0', '::'],
@@ -354,7 +354,7 @@ const processes = withSettingGroup('Process', {
   }),
 })
 
-const limits = withSettingGroup('Limits', {
+const limits = assignSettingsToGroup('Limits', {
   nodesMax: defineScalarSetting(integerParser(16, 16_384), {
     default: [`${defaultLimits.nodes}`],
     about: 'Maximum number of nodes that this one knows. It remembers twice as many that are gone.',
@@ -369,7 +369,7 @@ const limits = withSettingGroup('Limits', {
   }),
 })
 
-const timing = withSettingGroup('Timing', {
+const timing = assignSettingsToGroup('Timing', {
   settleMs: defineDurationSetting([10, hour], defaultTiming.settleMs, {
     about:
       'How long a claim must stand without objection before this node uses it, unless all agree sooner.',

@@ -13,7 +13,7 @@ export const environmentVariablePrefix = 'STARLING_'
 export const configFileFlag = '--config'
 export const configFileVariable = 'STARLING_CONFIG'
 /** The variable that holds an invitation. Only `starling up` reads it. */
-export const invitationVariable = 'STARLING_JOIN'
+export const invitationEnvVarName = 'STARLING_JOIN'
 
 /** Returns the known name closest to `word`, or undefined if none is similar. */
 export function findMostSimilarName(word: string, known: readonly string[]): string | undefined {

@@ -10,7 +10,7 @@ import type { Uplink } from './kernel/uplink.ts'
 import { type AgentComponents, type AgentConfig, createAgentComponents } from './parts.ts'
 import {
   hasUnderlayChanged,
-  isContainerListChangeOnly,
+  haveOnlyContainerListsChanged,
   type NodeId,
   recordOfEntry,
 } from './records/record.ts'
@@ -197,7 +197,7 @@ export class Agent {
     cluster.changed(change)
     cache.changed(change)
     if (before === after) return
-    comparison.changed(isContainerListChangeOnly(change) ? 'lists' : 'more')
+    comparison.changed(haveOnlyContainerListsChanged(change) ? 'lists' : 'more')
     this.#parts.lists.changed(change)
     rotation.changed(change)
     liveness.changed(change)

@@ -10,7 +10,7 @@ import type { Prefix } from './ip/prefix.ts'
 import type { NftTableDefinition } from './kernel/tables/table.ts'
 import type { StringHasher } from './lists/pages.ts'
 import type {
-  AdvertisedWireguard,
+  AdvertisedWireguardSettings,
   EntrySigner,
   NodeId,
   PublicKeyWithProof,
@@ -103,7 +103,7 @@ export interface TunnelConfig {
 
 /** WireGuard settings. The core never sees the private key. */
 export interface EncryptionConfig {
-  readonly offer: Omit<AdvertisedWireguard, 'relays' | 'isUserspace'>
+  readonly offer: Omit<AdvertisedWireguardSettings, 'relays' | 'isUserspace'>
   isProven(key: PublicKeyWithProof, node: NodeId): boolean
 }
 

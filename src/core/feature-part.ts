@@ -22,7 +22,7 @@ import type { AgentView } from './view.ts'
 export type FeaturePartFactory = (context: Context, base: Base) => FeaturePart
 
 /** Returns the problems caused by a feature being disabled. Runs only when the problems are queried. */
-export type DisabledFeatureCheck = (base: Base) => Problem[]
+export type ProblemCheckWhileFeatureIsOff = (base: Base) => Problem[]
 
 /** Picks members of a class, and forbids assignments to them. */
 type Narrow<Part, Members extends keyof Part> = Readonly<Pick<Part, Members>>

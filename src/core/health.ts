@@ -22,13 +22,13 @@ export interface ProblemWithMessage extends DiagnosticMessage {
 }
 
 /** Why a node has sent no report. */
-export type MissingHealthReportReason = NodeFailureState | 'too-old' | 'no-answer'
+export type ReasonForMissingHealthReport = NodeFailureState | 'too-old' | 'no-answer'
 
 export interface NodeHealth {
   readonly node: NodeId
   readonly name: string
   readonly software: string
-  readonly report: HealthReport | MissingHealthReportReason
+  readonly report: HealthReport | ReasonForMissingHealthReport
 }
 
 export interface HealthCodec {

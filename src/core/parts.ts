@@ -13,7 +13,7 @@ import { MembershipReporter } from './claims/membership-reporter.ts'
 import { CommandHandler } from './commands.ts'
 import type { CoreConfig } from './config.ts'
 import type { StoredState } from './effect.ts'
-import type { Base, DisabledFeatureCheck, FeaturePartFactory } from './feature-part.ts'
+import type { Base, FeaturePartFactory, ProblemCheckWhileFeatureIsOff } from './feature-part.ts'
 import { AntiEntropy } from './gossip/anti-entropy.ts'
 import { ClusterHealthCollector, type ClusterHealthCollectorDeps } from './gossip/health-survey.ts'
 import { DuplicateIdentityGuard } from './gossip/identity.ts'
@@ -32,7 +32,7 @@ import { ListReplicator } from './lists/lists.ts'
 import { EvictionTracker } from './liveness/evictions.ts'
 import { HostInventory } from './liveness/inventory.ts'
 import { LivenessTracker } from './liveness/liveness.ts'
-import { registerStagedEncryption } from './paths/encryption/stage.ts'
+import { requireEncryptionOnceAllAreReady } from './paths/encryption/stage.ts'
 import { PathFinder } from './paths/path-finder.ts'
 import { OwnRecord, type OwnRecordFields } from './records/own-record.ts'
 import { OwnStateStore } from './records/own-state.ts'
@@ -48,7 +48,7 @@ export interface AgentConfig extends CoreConfig {
   /** Factories for the components of the enabled features. */
   readonly parts?: readonly FeaturePartFactory[]
   /** Checks that run for disabled features. Each reports a problem if having its feature disabled causes one. */
-  readonly offChecks?: readonly DisabledFeatureCheck[]
+  readonly offChecks?: readonly ProblemCheckWhileFeatureIsOff[]
 }
 
 /**
@@ -194,7 +194,7 @@ export function createAgentComponents(
     readiness: (path, candidate) => kernel.resources.readiness(path, candidate),
     isBusy: () => kernel.isBusy,
   })
-  registerStagedEncryption({
+  requireEncryptionOnceAllAreReady({
     staged,
     own,
     liveness,

@@ -48,7 +48,7 @@ export interface AgentView {
   readonly convergence: ConvergenceStatus
   readonly ipam: IpamView
   /** The leases that containers still hold in subnets that this node no longer owns. */
-  readonly kept: readonly LeaseInLostSubnetView[]
+  readonly kept: readonly ViewOfLeaseInLostSubnet[]
   /** Returns why a feature is preventing containers from starting, or undefined. */
   readonly unready?: () => string | undefined
   /** Returns where a feature redirects packets for this address, or undefined if none does. */
@@ -70,7 +70,7 @@ export interface DiscoveryView {
   readonly heard: number
 }
 
-export interface LeaseInLostSubnetView {
+export interface ViewOfLeaseInLostSubnet {
   readonly lease: Lease
   /** The node whose container has taken over this address. Empty if the address remains ours. */
   readonly lostTo: string

@@ -39,7 +39,7 @@ import type { Discovery } from '../ports/discovery.ts'
 import { emptyHistogram, recordDuration } from '../ports/durations.ts'
 import { errorMessageOf } from '../ports/errors.ts'
 import type { Firewall } from '../ports/firewall.ts'
-import type { SharedFeatureServices } from '../ports/offers.ts'
+import type { ApisOfferedByFeatures } from '../ports/offers.ts'
 import type { PeerRpc } from '../ports/peer-rpc.ts'
 import type { Store } from '../ports/store.ts'
 import { systemClock } from '../ports/system-clock.ts'
@@ -214,7 +214,7 @@ class Daemon {
     const ended = new Promise<AgentExit>((resolve) => {
       this.#end = resolve
     })
-    const offers: SharedFeatureServices = {}
+    const offers: ApisOfferedByFeatures = {}
     const { describe, apis, ownTables } = features
     const shared = {
       config,

@@ -5,7 +5,7 @@ import type { FeatureApi } from '../api/feature.ts'
 import type { Config } from '../config/derived.ts'
 import type { SettingFields, SettingValuesOf } from '../config/field.ts'
 import type { FeatureSettings } from '../config/schema.ts'
-import type { DisabledFeatureCheck, FeaturePartFactory } from '../core/feature-part.ts'
+import type { FeaturePartFactory, ProblemCheckWhileFeatureIsOff } from '../core/feature-part.ts'
 import type { NftTableDefinition } from '../core/kernel/tables/table.ts'
 import type { FeatureMessageCodes, NoteFormatter } from '../messages/catalogue.ts'
 import { buildMessageCatalogue } from '../messages/catalogue.ts'
@@ -20,7 +20,7 @@ export interface DaemonFeature<FeatureFields extends SettingFields = Record<neve
    * is always enabled.
    */
   isOn?(config: Config & SettingValuesOf<FeatureFields>): boolean
-  readonly checkWhileOff?: DisabledFeatureCheck
+  readonly checkWhileOff?: ProblemCheckWhileFeatureIsOff
   /** Loads the feature's decision logic, which runs in the core. */
   part?(
     config: SettingValuesOf<FeatureFields>,
@@ -36,7 +36,7 @@ export interface DaemonFeature<FeatureFields extends SettingFields = Record<neve
 
 export interface LoadedFeatures {
   readonly parts: readonly FeaturePartFactory[]
-  readonly offChecks: readonly DisabledFeatureCheck[]
+  readonly offChecks: readonly ProblemCheckWhileFeatureIsOff[]
   readonly hooks: readonly AgentHooks[]
   readonly apis: readonly FeatureApi[]
   readonly ownTables: readonly NftTableDefinition[]

@@ -18,7 +18,7 @@ import type { FlowTraceHook } from '../ports/inspection.ts'
 import type { Kernel } from '../ports/kernel.ts'
 import type { LinkCache } from '../ports/links.ts'
 import type { ClosableListener } from '../ports/listener.ts'
-import type { SharedFeatureServices } from '../ports/offers.ts'
+import type { ApisOfferedByFeatures } from '../ports/offers.ts'
 import type { PeerRpc } from '../ports/peer-rpc.ts'
 import type { TimestampedNote } from '../ports/telemetry.ts'
 import type { TrafficCounters } from '../ports/traffic.ts'
@@ -52,7 +52,7 @@ export interface FeatureMetric {
   readonly labels: Readonly<Record<string, readonly string[] | string>>
   readonly help: string
   /** Reads the metric's current samples. Never rejects. */
-  read(offers: SharedFeatureServices): Promise<readonly MetricSample[]>
+  read(offers: ApisOfferedByFeatures): Promise<readonly MetricSample[]>
 }
 
 export interface MetricSample {
@@ -81,7 +81,7 @@ export interface DaemonContext<FeatureFields extends SettingFields = Record<neve
   readonly traffic: TrafficCounters
   /** A histogram of how long route writes took. */
   readonly applied: DurationHistogram
-  readonly offers: SharedFeatureServices
+  readonly offers: ApisOfferedByFeatures
   /** The metrics of all features that are on. */
   readonly metrics: readonly FeatureMetric[]
   readonly describe: NoteFormatter

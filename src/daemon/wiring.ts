@@ -15,7 +15,7 @@ import { wireguardDeviceNameFor } from '../core/text/device-names.ts'
 import type { Discovery, DiscoveryOptions } from '../ports/discovery.ts'
 import { systemClock } from '../ports/system-clock.ts'
 import type { TrafficCounters } from '../ports/traffic.ts'
-import { healthCodec } from '../wire/health.ts'
+import { createHealthCodec } from '../wire/health.ts'
 import { hashText } from '../wire/lists.ts'
 import { createEntrySigner, type KeyPair } from '../wire/signature.ts'
 import { verifyKeyProof, type WireguardKey } from '../wire/wireguard-key.ts'
@@ -102,7 +102,7 @@ export function coreConfig(deps: CoreDeps): AgentConfig {
     software: version,
     seal: createEntrySigner(keys),
     hash: hashText,
-    health: healthCodec(keys, features.describe),
+    health: createHealthCodec(keys, features.describe),
     ...(keyring && { keyring }),
     ...(table !== mainTable && { table }),
     ...(firewall && { firewall }),

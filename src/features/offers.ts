@@ -10,7 +10,7 @@ import type { Address } from '../core/ip/address.ts'
 import type { NodeId } from '../core/records/record.ts'
 
 declare module '../ports/offers.ts' {
-  interface SharedFeatureServices {
+  interface ApisOfferedByFeatures {
     startGate?: ContainerStartGate
     docker?: DockerContainers
     dns?: DnsServer
@@ -119,7 +119,7 @@ export interface ContainerNamesView {
   ownerOf(address: Address): NodeId | undefined
   /** True for the host's own addresses, and for addresses on a container runtime's bridge. */
   isLocalClient(address: Address): boolean
-  all(): Iterable<ContainerNameView>
+  all(): Iterable<ContainerNamesAndAddresses>
 }
 
 export interface NameQuery extends Readonly<Record<'name' | 'project', string>> {
@@ -172,7 +172,7 @@ export interface ServiceView {
   readonly lan: readonly { readonly address: string; readonly holders: readonly string[] }[]
 }
 
-export interface ContainerNameView {
+export interface ContainerNamesAndAddresses {
   readonly names: readonly string[]
   readonly addresses: readonly Address[]
   readonly node: NodeId

@@ -6,10 +6,10 @@ import type { Event } from '../core/event.ts'
 import type { Address } from '../core/ip/address.ts'
 import type { Prefix } from '../core/ip/prefix.ts'
 import type {
-  BridgeState,
+  DesiredBridgeState,
+  DesiredTunnelState,
+  DesiredWireguardState,
   ResourceReconcileResult,
-  TunnelState,
-  WireguardState,
 } from '../core/kernel/resources.ts'
 import type {
   BridgeNeighbourScan,
@@ -68,11 +68,13 @@ export interface Kernel {
    * Brings the bridge to the given state, creating it if necessary. Never removes an address that another program
    * added. Returns an error message, or undefined on success.
    */
-  configureBridge(bridge: BridgeState): AsyncResult<string | undefined>
+  configureBridge(bridge: DesiredBridgeState): AsyncResult<string | undefined>
   /** Creates or removes the tunnel interface idempotently. Returns an error message, or undefined on success. */
-  configureTunnel(tunnel: TunnelState | undefined): AsyncResult<string | undefined>
+  configureTunnel(tunnel: DesiredTunnelState | undefined): AsyncResult<string | undefined>
   /** Idempotent. Creates or removes the WireGuard device, and writes the peers that differ. */
-  configureWireguard(wanted: WireguardState | undefined): AsyncResult<ResourceReconcileResult>
+  configureWireguard(
+    wanted: DesiredWireguardState | undefined,
+  ): AsyncResult<ResourceReconcileResult>
   /** Switches on forwarding where it is off, globally and for each existing link in `links`. */
   checkForwarding(
     families: readonly (4 | 6)[],

@@ -7,7 +7,7 @@ import { errorMessageOf } from './errors.ts'
  * Returns a function to call with the current error, or with undefined once the problem has cleared.
  * Only changes are reported.
  */
-export function problemReporter(
+export function createProblemReporter(
   reportProblem: (report: ProblemReport) => void,
   condition: Pick<ProblemReport, 'code' | 'subject'>,
 ): (thrown: unknown) => void {

@@ -19,7 +19,7 @@ import {
   type NodeId,
   type NodeRecord,
   type PrefixWitnessReport,
-  type ProofsOfHoldingClusterKeys,
+  type ProofsOfKeyPossession,
   type RecordVersion,
   recordLimits,
   type StagedSetting,
@@ -226,7 +226,7 @@ function recordFrom(
   }
 }
 
-function keysFrom(value: unknown): ProofsOfHoldingClusterKeys {
+function keysFrom(value: unknown): ProofsOfKeyPossession {
   const [serial, proofs] = expectTuple(value, 16, 'keys')
   return {
     serial: expectNonNegativeInteger(serial, 'a serial'),

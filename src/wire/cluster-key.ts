@@ -7,8 +7,8 @@ import { createHmac } from 'node:crypto'
 import {
   type ClusterKey,
   type Keyring,
-  keyedNodeIdHash,
-  keyedNodeIdHashLength,
+  keyedHashLength,
+  keyedHashOfNodeId,
 } from '../core/admission/keyring.ts'
 import type { NodeId } from '../core/records/record.ts'
 
@@ -50,7 +50,7 @@ export const createKeyring = (key: string, changes: readonly AppliedKeyChange[])
 
 export function hashNodeIdsWithKey(key: string, nodes: readonly NodeId[]): string[] {
   const clusterKey = createClusterKey(key)
-  return nodes.map((node) => keyedNodeIdHash(clusterKey, node))
+  return nodes.map((node) => keyedHashOfNodeId(clusterKey, node))
 }
 
 export const encodedKeyChangePrefix = 'starling-key:'
@@ -78,7 +78,7 @@ export function parseKeyChange(written: string): KeyChange | string {
     key,
     serial: Number(serial),
     replaces: replaces.split(','),
-    roster: roster.match(new RegExp(`.{${keyedNodeIdHashLength}}`, 'g')) ?? [],
+    roster: roster.match(new RegExp(`.{${keyedHashLength}}`, 'g')) ?? [],
     lockedOut: lockedOut.split(',').filter((node) => node !== '') as NodeId[],
   }
 }

@@ -27,7 +27,7 @@ import {
   throwMalformed,
 } from './shape.ts'
 import { hashEnvelope, type SignerIdentity, verifySignature } from './signature.ts'
-import { type SignatureCheckRateLimit, VerifiedEntryCache } from './verified.ts'
+import { type RateLimitOnSignatureChecks, VerifiedEntryCache } from './verified.ts'
 
 export type DecodeResult<T> =
   | { readonly ok: true; readonly value: T }
@@ -49,7 +49,7 @@ export type DecodeResult<T> =
 export function decodeEntry(
   packed: Uint8Array,
   verified = new VerifiedEntryCache(),
-  limit?: SignatureCheckRateLimit,
+  limit?: RateLimitOnSignatureChecks,
 ): DecodeResult<Entry> {
   if (packed.length > recordLimits.envelopeBytes) return malformed('the envelope is too long')
   try {
@@ -173,7 +173,7 @@ export function encodeMessage(message: SyncMessage): Uint8Array {
 export function decodeMessage(
   packed: Uint8Array,
   verified = new VerifiedEntryCache(),
-  limit?: SignatureCheckRateLimit,
+  limit?: RateLimitOnSignatureChecks,
 ): DecodeResult<SyncMessage> {
   if (packed.length > syncLimits.messageBytes) return malformed('the message is too long')
   try {
@@ -210,7 +210,7 @@ export function splitDeltaMessage(packed: Uint8Array, entries: number): Uint8Arr
 function messageFrom(
   fields: readonly unknown[],
   verified: VerifiedEntryCache,
-  limit: SignatureCheckRateLimit | undefined,
+  limit: RateLimitOnSignatureChecks | undefined,
 ): SyncMessage | undefined {
   const type = expectString(fields[0], 16, 'the message type')
   switch (type) {
@@ -341,7 +341,7 @@ export const packEntryWithTtl = ({ entry, remainMs }: EntryWithTtl): unknown => 
 export function decodeEntryWithTtl(
   value: unknown,
   verified = new VerifiedEntryCache(),
-  limit?: SignatureCheckRateLimit,
+  limit?: RateLimitOnSignatureChecks,
 ): EntryWithTtl | undefined {
   const [envelope, remainMs] = expectTuple(value, 2, 'a carried entry')
   const packed = expectBytes(envelope, recordLimits.envelopeBytes, 'an envelope')

@@ -21,7 +21,10 @@ import {
 } from './shape.ts'
 import { type KeyPair, SignerIdentity, verifySignature } from './signature.ts'
 
-export const healthCodec = (keys: KeyPair, describe: HealthCodec['describe']): HealthCodec => ({
+export const createHealthCodec = (
+  keys: KeyPair,
+  describe: HealthCodec['describe'],
+): HealthCodec => ({
   describe,
   seal(report) {
     const payload = pack(packedReport(report))

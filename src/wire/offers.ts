@@ -2,9 +2,9 @@
 
 import {
   type AdvertisedPathInfo,
-  type AdvertisedTunnel,
-  type AdvertisedWireguard,
-  type NatLocation,
+  type AdvertisedTunnelSettings,
+  type AdvertisedWireguardSettings,
+  type LocationBehindNat,
   type NodeId,
   type NodeRecord,
   recordLimits,
@@ -41,7 +41,7 @@ export const decodeAdvertisedPaths = (
   ...(wireguard !== undefined && { wireguard: wireguardFrom(wireguard) }),
 })
 
-const packedTunnel = ({ port, isAlways, hasGateway }: AdvertisedTunnel) => [
+const packedTunnel = ({ port, isAlways, hasGateway }: AdvertisedTunnelSettings) => [
   port,
   isAlways,
   hasGateway,
@@ -53,7 +53,7 @@ const packedPaths = ({ probePort, mtu, publicAddresses, alternates }: Advertised
   ...[publicAddresses, alternates].map((all) => all.map((one) => one.text)),
 ]
 
-const packedWireguard = (offer: AdvertisedWireguard) => [
+const packedWireguard = (offer: AdvertisedWireguardSettings) => [
   offer.port,
   Buffer.from(offer.publicKey, 'base64'),
   Buffer.from(offer.proof, 'base64'),
@@ -63,7 +63,7 @@ const packedWireguard = (offer: AdvertisedWireguard) => [
   offer.relays,
 ]
 
-function tunnelFrom(value: unknown): AdvertisedTunnel {
+function tunnelFrom(value: unknown): AdvertisedTunnelSettings {
   // Allow extra elements in the tuple, because later versions may append fields.
   const [port, isAlways, hasGateway] = expectTuple(value, 16, 'a tunnel')
   return {
@@ -89,11 +89,11 @@ function pathsFrom(value: unknown, parsed: AddressParseCache): AdvertisedPathInf
   }
 }
 
-function packedNat({ outside, site, isSeen, former }: NatLocation): unknown[] {
+function packedNat({ outside, site, isSeen, former }: LocationBehindNat): unknown[] {
   return [outside.text, site, ...(former ? [!!isSeen, former] : isSeen ? [true] : [])]
 }
 
-function natFrom(value: unknown, parsed: AddressParseCache): NatLocation {
+function natFrom(value: unknown, parsed: AddressParseCache): LocationBehindNat {
   const [outside, site, isSeen, former] = expectTuple(value, 16, 'nat')
   const siteFrom = (one: unknown) => expectNonNegativeInteger(one, 'a site')
   return {
@@ -106,7 +106,7 @@ function natFrom(value: unknown, parsed: AddressParseCache): NatLocation {
   }
 }
 
-function wireguardFrom(value: unknown): AdvertisedWireguard {
+function wireguardFrom(value: unknown): AdvertisedWireguardSettings {
   const [port, publicKey, proof, isRequired, isRelay, isUserspace, relays] = expectTuple(
     value,
     16,

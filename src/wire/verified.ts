@@ -13,7 +13,7 @@ const entriesMax = 512
 const authorsMax = 512
 
 /** The rate limit on signature checks for the peer that sent an entry. */
-export interface SignatureCheckRateLimit {
+export interface RateLimitOnSignatureChecks {
   /** Called before verifying `signatures` signatures. Returns false if the peer has exceeded its limit. */
   mayCheck(body: EntryBody, signatures: number): boolean
   noteForgery(): void

@@ -14,16 +14,16 @@ import { buildOwnHealthReport } from '../../src/core/health.ts'
 import { createClusterKey, encodeKeyChange } from '../../src/wire/cluster-key.ts'
 import { testNode } from '../core/fixtures.ts'
 import {
-  failureJsonShape,
-  invalidConfigShape,
-  type JsonCommandName,
+  type CommandWithJsonOutput,
   jsonOutputShapes,
+  jsonShapeOfConfigErrors,
+  jsonShapeOfFailure,
 } from '../docs/answers.ts'
 import { fieldsIn, findShapeMismatches, type JsonField, type JsonShape } from '../docs/shape.ts'
 import { catalogue } from '../product.ts'
 import {
   type FakeAgent,
-  namesView,
+  fakeContainerNamesView,
   servicesView,
   startFakeAgent,
   viewWithProblems,
@@ -47,7 +47,12 @@ before(async () => {
     relays: [view.self],
   }
   const own = { ...view.own, wireguard }
-  agent = await startFakeAgent({ ...view, names: namesView, services: servicesView, own })
+  agent = await startFakeAgent({
+    ...view,
+    names: fakeContainerNamesView,
+    services: servicesView,
+    own,
+  })
   const report = {
     ...buildOwnHealthReport(view, catalogue.describe, () => []),
     node: view.self,
@@ -99,7 +104,7 @@ const changes = {
 
 /** The order gives each command what it needs. */
 const lines: Readonly<
-  Record<Exclude<JsonCommandName, 'watch' | keyof typeof changes>, readonly string[]>
+  Record<Exclude<CommandWithJsonOutput, 'watch' | keyof typeof changes>, readonly string[]>
 > = {
   up: ['up', '--dry-run', '--config', join(directory, 'up.yaml'), ...state],
   down: ['down', '--dry-run'],
@@ -147,7 +152,7 @@ const seen = new Set<JsonField>()
 for (const [name, words] of Object.entries(lines)) {
   test(`${name} prints the documented JSON`, async () => {
     if (name === 'admin show') await writePaper()
-    assertDocumented(jsonOutputShapes[name as JsonCommandName], await json(words))
+    assertDocumented(jsonOutputShapes[name as CommandWithJsonOutput], await json(words))
   })
 }
 
@@ -156,7 +161,7 @@ test('set and key print the documented JSON', async (t) => {
   for (const [name, words] of Object.entries(changes)) {
     if (name === 'key rotate') await place.startAgent()
     const { out } = await place.run([...words, '--json'])
-    assertDocumented(jsonOutputShapes[name as JsonCommandName], JSON.parse(out))
+    assertDocumented(jsonOutputShapes[name as CommandWithJsonOutput], JSON.parse(out))
   }
 })
 
@@ -178,10 +183,10 @@ test('a failure prints the documented JSON, and so does a wrong configuration', 
   writeFileSync(join(directory, 'identity'), 'damaged')
   const dryRun = ['agent', '--dry-run', '--state-dir', directory]
   for (const words of [['explain', '10.0.0.1/8'], dryRun]) {
-    assertDocumented(failureJsonShape, await json(words))
+    assertDocumented(jsonShapeOfFailure, await json(words))
   }
   for (const words of [['config'], ['agent', '--dry-run']]) {
-    assertDocumented(invalidConfigShape, await json([...words, '--port', 'x']))
+    assertDocumented(jsonShapeOfConfigErrors, await json([...words, '--port', 'x']))
   }
 })
 

@@ -5,8 +5,8 @@ import { after, before, describe, test } from 'node:test'
 import {
   addressOf,
   type FakeAgent,
+  fakeContainerNamesView,
   healthyView,
-  namesView,
   nodeA,
   nodeB,
   nodeC,
@@ -114,7 +114,10 @@ describe('explain', { concurrency: false }, () => {
     { names: ['shop-db-1', 'db.shop', 'b'], addresses: ['172.16.4.7'], node: nodeB },
     { names: ['shop-db-2', 'db.shop'], addresses: ['172.16.8.7'], node: nodeC },
   ].map((each) => ({ ...each, addresses: each.addresses.map(addressOf) }))
-  const withNames = () => ({ ...healthyView(), names: { ...namesView, all: () => containers } })
+  const withNames = () => ({
+    ...healthyView(),
+    names: { ...fakeContainerNamesView, all: () => containers },
+  })
 
   test("of a container's name explains its address, unless a node has that name", async () => {
     agent.view = withNames()

@@ -18,7 +18,7 @@ import type { ContainerNamesView, ServicesView } from '../../src/features/offers
 import type { AgentControl } from '../../src/ports/agent-control.ts'
 import type { Clock } from '../../src/ports/clock.ts'
 import type { HostInspector } from '../../src/ports/inspection.ts'
-import type { SharedFeatureServices } from '../../src/ports/offers.ts'
+import type { ApisOfferedByFeatures } from '../../src/ports/offers.ts'
 import type { PeerRpc } from '../../src/ports/peer-rpc.ts'
 import type { TimestampedNote } from '../../src/ports/telemetry.ts'
 import type { SettingMessage } from '../../src/wire/proto/starling.ts'
@@ -99,7 +99,7 @@ export async function startFakeAgent(
   }
   const server = await serveApi({
     features: await Promise.all(features.flatMap((feature) => feature.api?.() ?? [])),
-    offers: { policy } as SharedFeatureServices,
+    offers: { policy } as ApisOfferedByFeatures,
     describe: catalogue.describe,
     socket,
     services: servicesOf(operator),
@@ -248,7 +248,7 @@ export const fakeHostInspector: HostInspector = {
   firewall: async () => ({ verdict: 'pass', by: 'policy accept of FORWARD' }),
 }
 
-export const namesView: ContainerNamesView = {
+export const fakeContainerNamesView: ContainerNamesView = {
   isInSync: true,
   lacksRedirect: false,
   isLocalClient: () => false,

@@ -44,7 +44,7 @@ export interface ExternalRoute {
   readonly table?: number
 }
 
-export interface ConformanceHost {
+export interface KernelFixture {
   /** The adapter under test, not yet started. It manages table 254 and watches 172.16.0.0/12. */
   readonly kernel: Kernel
   readonly hand: ExternalKernelEditor
@@ -57,9 +57,9 @@ export interface ConformanceHost {
   stop(): Promise<void>
 }
 
-export function testKernelConformance(name: string, make: () => Promise<ConformanceHost>): void {
+export function testKernelConformance(name: string, make: () => Promise<KernelFixture>): void {
   describe(`kernel conformance: ${name}`, () => {
-    let host: ConformanceHost
+    let host: KernelFixture
     let log: EventLog
     let ifindex: number
 

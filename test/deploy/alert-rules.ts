@@ -12,8 +12,11 @@ interface AlertRule {
   readonly annotations: { readonly summary: string; readonly runbook: string }
 }
 
-export const rulesFile = join(import.meta.dirname, '../../deploy/prometheus/starling.rules.yml')
+export const alertRulesPath = join(
+  import.meta.dirname,
+  '../../deploy/prometheus/starling.rules.yml',
+)
 
 export const alertRules: readonly AlertRule[] = (
-  parse(readFileSync(rulesFile, 'utf8')) as { groups: { rules: AlertRule[] }[] }
+  parse(readFileSync(alertRulesPath, 'utf8')) as { groups: { rules: AlertRule[] }[] }
 ).groups.flatMap(({ rules }) => rules)

@@ -9,7 +9,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, describe, it } from 'node:test'
 import { parse, stringify } from 'yaml'
-import { alertRules, rulesFile } from './alert-rules.ts'
+import { alertRules, alertRulesPath } from './alert-rules.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'starling-alerts-'))
 after(() => rmSync(directory, { recursive: true }))
@@ -19,12 +19,15 @@ const promtool = (...words: string[]): string =>
 
 describe('the alerts', () => {
   it('are valid Prometheus rules', () => {
-    assert.match(promtool('check', 'rules', rulesFile), new RegExp(`${alertRules.length} rules`))
+    assert.match(
+      promtool('check', 'rules', alertRulesPath),
+      new RegExp(`${alertRules.length} rules`),
+    )
   })
 
   it('fire for their causes, and not at restarts and rollouts', () => {
     const tests = readFileSync(join(import.meta.dirname, 'alerts.test.yml'), 'utf8')
-    const rules = parse(readFileSync(rulesFile, 'utf8')) as Rules
+    const rules = parse(readFileSync(alertRulesPath, 'utf8')) as Rules
     // The runbook text can then change without changing the tests.
     for (const { rules: group } of rules.groups)
       for (const { annotations } of group) delete annotations.runbook

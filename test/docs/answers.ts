@@ -2,23 +2,26 @@
 
 import { jsonShapeOfProtoMessage } from './proto-shapes.ts'
 import type { JsonShape } from './shape.ts'
-import { printedJsonShape } from './type-shapes.ts'
+import { shapeOfJsonPrintedBy } from './type-shapes.ts'
 
 const event = jsonShapeOfProtoMessage('Event')
 const done = jsonShapeOfProtoMessage('CommandResponse')
 const leases = jsonShapeOfProtoMessage('LeaseResponse')
-const network = printedJsonShape('src/cli/network-parameters.ts', 'printNetworkOutcome')
-const removed = printedJsonShape('src/features/cni/cli/install.ts', 'printRemovedFiles')
+const network = shapeOfJsonPrintedBy(
+  'src/cli/network-parameters.ts',
+  'printOutcomeOfCreatingNetwork',
+)
+const removed = shapeOfJsonPrintedBy('src/features/cni/cli/install.ts', 'printRemovedFiles')
 
 export const jsonOutputShapes = {
-  up: printedJsonShape('src/cli/up/up.ts', 'upCommand'),
-  down: printedJsonShape('src/cli/down/down.ts', 'downCommand'),
-  'agent --dry-run': printedJsonShape('src/daemon/dry-run/dry-run.ts', 'dryRun'),
-  config: printedJsonShape('src/cli/config.ts', 'showConfig'),
-  set: printedJsonShape('src/cli/set/set.ts', 'changeSettings'),
-  'key rotate': printedJsonShape('src/cli/key/key.ts', 'rotateKey'),
-  'key switch': printedJsonShape('src/cli/key/key.ts', 'switchKey'),
-  'key show': printedJsonShape('src/cli/key/key.ts', 'printCommandToSwitchKey'),
+  up: shapeOfJsonPrintedBy('src/cli/up/up.ts', 'upCommand'),
+  down: shapeOfJsonPrintedBy('src/cli/down/down.ts', 'downCommand'),
+  'agent --dry-run': shapeOfJsonPrintedBy('src/daemon/dry-run/dry-run.ts', 'dryRun'),
+  config: shapeOfJsonPrintedBy('src/cli/config.ts', 'showConfig'),
+  set: shapeOfJsonPrintedBy('src/cli/set/set.ts', 'changeSettings'),
+  'key rotate': shapeOfJsonPrintedBy('src/cli/key/key.ts', 'rotateKey'),
+  'key switch': shapeOfJsonPrintedBy('src/cli/key/key.ts', 'switchKey'),
+  'key show': shapeOfJsonPrintedBy('src/cli/key/key.ts', 'printCommandToSwitchKey'),
   status: jsonShapeOfProtoMessage('StatusResponse'),
   'status --cluster': jsonShapeOfProtoMessage('ClusterHealthResponse'),
   claims: jsonShapeOfProtoMessage('ClaimsResponse'),
@@ -31,7 +34,7 @@ export const jsonOutputShapes = {
   'explain PREFIX': jsonShapeOfProtoMessage('ExplainPrefixResponse'),
   'explain NODE': jsonShapeOfProtoMessage('ExplainNodeResponse'),
   'explain ADDRESS ADDRESS': jsonShapeOfProtoMessage('ExplainPathResponse'),
-  doctor: printedJsonShape('src/cli/doctor/doctor.ts', 'doctorCommand'),
+  doctor: shapeOfJsonPrintedBy('src/cli/doctor/doctor.ts', 'doctorCommand'),
   watch: {
     ...event,
     // The API sends `fields` as a string, which the command parses into an object.
@@ -52,19 +55,22 @@ export const jsonOutputShapes = {
   'ip adopt': leases,
   'docker network': network,
   'podman network': network,
-  'podman install': printedJsonShape('src/features/podman/cli/podman.ts', 'install'),
+  'podman install': shapeOfJsonPrintedBy('src/features/podman/cli/podman.ts', 'install'),
   'podman uninstall': removed,
-  'cni install': printedJsonShape('src/features/cni/cli/install.ts', 'report'),
+  'cni install': shapeOfJsonPrintedBy('src/features/cni/cli/install.ts', 'report'),
   'cni uninstall': removed,
-  'admin init': printedJsonShape('src/cli/admin.ts', 'initOperatorKey'),
-  'admin admit': printedJsonShape('src/cli/admin.ts', 'admitNode'),
-  'admin revoke': printedJsonShape('src/cli/admin.ts', 'revokeCredential'),
-  'admin token': printedJsonShape('src/cli/admin.ts', 'createJoinTokens'),
-  'admin show': printedJsonShape('src/cli/admin.ts', 'showCredentials'),
+  'admin init': shapeOfJsonPrintedBy('src/cli/admin.ts', 'initOperatorKey'),
+  'admin admit': shapeOfJsonPrintedBy('src/cli/admin.ts', 'admitNode'),
+  'admin revoke': shapeOfJsonPrintedBy('src/cli/admin.ts', 'revokeCredential'),
+  'admin token': shapeOfJsonPrintedBy('src/cli/admin.ts', 'createJoinTokens'),
+  'admin show': shapeOfJsonPrintedBy('src/cli/admin.ts', 'showCredentials'),
 } satisfies Readonly<Record<string, JsonShape>>
 
-export type JsonCommandName = keyof typeof jsonOutputShapes
+export type CommandWithJsonOutput = keyof typeof jsonOutputShapes
 
 /** The structure of the JSON that is printed when a command fails, and when the configuration is invalid. */
-export const failureJsonShape = printedJsonShape('src/cli/session.ts', 'reportFailure')
-export const invalidConfigShape = printedJsonShape('src/cli/config.ts', 'loadConfigOrReport')
+export const jsonShapeOfFailure = shapeOfJsonPrintedBy('src/cli/session.ts', 'reportFailure')
+export const jsonShapeOfConfigErrors = shapeOfJsonPrintedBy(
+  'src/cli/config.ts',
+  'loadConfigOrReport',
+)

@@ -5,14 +5,14 @@ import { test } from 'node:test'
 import { createProgram } from '../../src/cli/cli.ts'
 import { features } from '../../src/features/features.ts'
 import { leafCommands } from '../cli/command-line.ts'
-import { failureJsonShape, invalidConfigShape, jsonOutputShapes } from './answers.ts'
+import { jsonOutputShapes, jsonShapeOfConfigErrors, jsonShapeOfFailure } from './answers.ts'
 import { assertGeneratedSectionIsCurrent } from './generated.ts'
 import { fieldsIn, type JsonField, type JsonShape } from './shape.ts'
 
 const all: readonly JsonShape[] = [
   ...Object.values(jsonOutputShapes),
-  failureJsonShape,
-  invalidConfigShape,
+  jsonShapeOfFailure,
+  jsonShapeOfConfigErrors,
 ]
 
 test('docs/reference/api.md equals what starling.proto and the types generate', () => {
@@ -54,9 +54,9 @@ function reference(): string {
     }),
     '## Failures',
     'A command that fails prints this. [codes.md](codes.md#failures) lists the codes. There is no JSON if the options or arguments are wrong.',
-    table(failureJsonShape, shared),
+    table(jsonShapeOfFailure, shared),
     'If the configuration is wrong, `agent --dry-run`, `config` and `doctor` print this:',
-    table(invalidConfigShape, shared),
+    table(jsonShapeOfConfigErrors, shared),
     '## Objects',
     'Objects that occur in several answers:',
     ...[...shared].map((shape) => `### ${shape.name}\n\n${table(shape, shared)}`),

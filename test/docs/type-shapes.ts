@@ -26,7 +26,7 @@ const program = programOf(files.map((file) => `${directory}${file}`))
 const checker = program.getTypeChecker()
 
 /** Returns the structure of the last JSON value that the function `name` in `file` prints. */
-export function printedJsonShape(file: (typeof files)[number], name: string): JsonShape {
+export function shapeOfJsonPrintedBy(file: (typeof files)[number], name: string): JsonShape {
   const source = program.getSourceFile(`${directory}${file}`)
   const body = source?.statements.find((statement) => declares(statement, name))
   const printed = body ? [...printedIn(body)] : []

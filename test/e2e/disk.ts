@@ -8,7 +8,7 @@ import { promisify } from 'node:util'
 
 const run = promisify(execFile)
 
-export class LoopDisk {
+export class LoopDeviceDisk {
   readonly #folder: string
   readonly directory: string
   #isFrozen = false
@@ -18,8 +18,8 @@ export class LoopDisk {
     this.directory = directory
   }
 
-  static async mount(directory: string): Promise<LoopDisk> {
-    const disk = new LoopDisk(await mkdtemp(join(tmpdir(), 'starling-disk-')), directory)
+  static async mount(directory: string): Promise<LoopDeviceDisk> {
+    const disk = new LoopDeviceDisk(await mkdtemp(join(tmpdir(), 'starling-disk-')), directory)
     const image = join(disk.#folder, 'image')
     await run('dd', ['if=/dev/zero', `of=${image}`, 'bs=1M', 'count=16'])
     await run('mkfs.ext4', ['-q', '-m', '0', image])

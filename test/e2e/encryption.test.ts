@@ -15,8 +15,8 @@ import {
   canPing,
   dualStackPoolFlags,
   type HostWithContainer,
-  listen,
-  send,
+  listenAndRecordSourceAddresses,
+  sendUdpPacket,
   startHostPair,
   waitUntilAllHealthy,
 } from './pair.ts'
@@ -198,18 +198,18 @@ describe('encryption', { concurrency: 2 }, () => {
       const router = { namespace: far.host.switch }
       await ip(`-n ${router.namespace} addr add 10.77.0.5/32 dev lo`)
       await ip(`-n ${router.namespace} route add ${near.at(4, 9)} via 10.2.0.72`)
-      using outside = await listen(router)
+      using outside = await listenAndRecordSourceAddresses(router)
       const table = () => shell(far.host, 'nft list table inet starling-encrypt')
       await far.host.cli('announce', '10.77.0.0/24')
       await until('an announced prefix is forwarded', async () => {
-        await send(near.container, '10.77.0.5').catch(() => undefined)
+        await sendUdpPacket(near.container, '10.77.0.5').catch(() => undefined)
         return outside.sources.length > 0
       })
       await near.host.stopAgent('SIGKILL')
       await far.host.cli('withdraw', '10.77.0.0/24')
       await until('the table follows', async () => !(await table()).includes('10.77.0.0/24'))
       outside.sources.length = 0
-      await send(near.container, '10.77.0.5')
+      await sendUdpPacket(near.container, '10.77.0.5')
       await until(
         'the packet arrives or is dropped',
         async () => outside.sources.length > 0 || /@own4 counter packets [1-9]/.test(await table()),
@@ -226,13 +226,16 @@ describe('encryption', { concurrency: 2 }, () => {
       assert.ok(await canPing(near, far))
 
       const ports = { port: 7873, fromPort: 7873 }
-      using listener = await listen(far.container, ports.port)
+      using listener = await listenAndRecordSourceAddresses(far.container, ports.port)
       await shell(
         { namespace: near.host.switch },
         `ip route add ${far.at(4, 9)} via 10.1.0.72; ip addr add ${near.at(4, 8)} dev lo`,
       )
-      await send({ namespace: near.host.switch }, far.at(4, 9), { ...ports, from: near.at(4, 8) })
-      await send(near.container, far.at(4, 9), ports)
+      await sendUdpPacket({ namespace: near.host.switch }, far.at(4, 9), {
+        ...ports,
+        from: near.at(4, 8),
+      })
+      await sendUdpPacket(near.container, far.at(4, 9), ports)
       await until('the last datagram arrives', () => listener.sources.length > 0)
       assert.deepEqual(listener.sources, [near.at(4, 9)])
 
@@ -265,10 +268,10 @@ describe('encryption', { concurrency: 2 }, () => {
         far.host,
         `ip route add ${near.at(4, 9)} via 10.1.0.71; ip route add ${near.at(6, 9)} via fd00:1::71`,
       )
-      using listener = await listen(near.container)
+      using listener = await listenAndRecordSourceAddresses(near.container)
       for (const family of [4, 6] as const)
-        for (const from of [far.container, far.host]) await send(from, near.at(family, 9))
-      await send(near.host, near.at(4, 9))
+        for (const from of [far.container, far.host]) await sendUdpPacket(from, near.at(family, 9))
+      await sendUdpPacket(near.host, near.at(4, 9))
       await until('the last datagram arrives', async () => listener.sources.length > 0)
       assert.deepEqual(listener.sources, [near.at(4, 1)])
     }))

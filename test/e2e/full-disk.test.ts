@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import type { LabHost } from '../../simulations/lab/host.ts'
-import { LoopDisk } from './disk.ts'
+import { LoopDeviceDisk } from './disk.ts'
 import {
   routeDestinations,
   startHosts,
@@ -18,7 +18,7 @@ test('an agent that keeps restarting on a full disk keeps its subnet, and gets r
   withLab('full-disk', async (lab) => {
     const [first] = (await startHosts(lab, 1)) as [LabHost]
     const host = await lab.addHost()
-    const disk = await LoopDisk.mount(join(host.directory, 'state'))
+    const disk = await LoopDeviceDisk.mount(join(host.directory, 'state'))
     try {
       const options = ['--seed', first.address]
       await host.startAgent(options)

@@ -10,7 +10,7 @@ import { ip } from '../../simulations/lab/iproute.ts'
 import { Random } from '../../simulations/sim/random.ts'
 import { type ApiClient, ApiError, connectApi } from '../../src/api/client.ts'
 import { seed } from '../seed.ts'
-import { LoopDisk } from './disk.ts'
+import { LoopDeviceDisk } from './disk.ts'
 import {
   fetchProblems,
   routeDestinations,
@@ -120,7 +120,7 @@ test('a disk that is full, hangs or is read-only causes errors, and routing cont
   withLab('disks', async (lab) => {
     const [h1, h2] = (await startHosts(lab, 2)) as [LabHost, LabHost]
     const h3 = await lab.addHost()
-    const disk = await LoopDisk.mount(join(h3.directory, 'state'))
+    const disk = await LoopDeviceDisk.mount(join(h3.directory, 'state'))
     try {
       await h3.startAgent(['--seed', h1.address])
       await h3.note('claim-confirmed')

@@ -79,7 +79,7 @@ const run = async (place: Place, script: string): Promise<string> =>
   (await promisify(execFile)('ip', node(place, script), { timeout: 30_000 })).stdout.trim()
 
 /** Listens on a TCP and UDP port, and records the source address of each connection and datagram. */
-export async function listen(
+export async function listenAndRecordSourceAddresses(
   place: Place,
   port = 9000,
 ): Promise<{ sources: string[] } & Disposable> {
@@ -95,7 +95,7 @@ export async function listen(
 }
 
 /** Opens `count` TCP connections in turn. Rejects unless all succeed. */
-export const connect = (place: Place, to: string, { count = 1, from = '' } = {}) =>
+export const openTcpConnections = (place: Place, to: string, { count = 1, from = '' } = {}) =>
   run(
     place,
     `const next = (left) => left && net.connect({ host: '${to}', port: 9000, localAddress: '${from}' })
@@ -103,7 +103,7 @@ export const connect = (place: Place, to: string, { count = 1, from = '' } = {})
     next(${count})`,
   )
 
-export const send = (
+export const sendUdpPacket = (
   place: Place,
   to: string,
   { from = '', fromPort = 0, port = 9000, text = 'x' } = {},

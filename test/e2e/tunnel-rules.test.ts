@@ -4,7 +4,14 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ip } from '../../simulations/lab/iproute.ts'
 import { shell, until, withLab } from './lab.ts'
-import { canPing, connect, type HostWithContainer, listen, send, startHostPair } from './pair.ts'
+import {
+  canPing,
+  type HostWithContainer,
+  listenAndRecordSourceAddresses,
+  openTcpConnections,
+  sendUdpPacket,
+  startHostPair,
+} from './pair.ts'
 
 const isUntracked = async ({ host }: HostWithContainer) =>
   (await shell(host, 'nft list table inet starling-tunnel')).includes('notrack')
@@ -33,8 +40,8 @@ for (const { family, here, there, router, foreign } of underlays) {
       await filter(1)
 
       await t.test("a container calls the far host's own address", async () => {
-        using server = await listen(far.host)
-        await connect(near.container, there)
+        using server = await listenAndRecordSourceAddresses(far.host)
+        await openTcpConnections(near.container, there)
         assert.deepEqual(server.sources, [here])
         const text = await explained(own, there)
         assert.match(text, /is a host behind the tunnel/)
@@ -42,30 +49,30 @@ for (const { family, here, there, router, foreign } of underlays) {
       })
 
       await t.test('the host and a client of a DNAT rule arrive as the gateway', async () => {
-        using server = await listen(far.container)
-        await connect(near.host, target, { from: here })
+        using server = await listenAndRecordSourceAddresses(far.container)
+        await openTcpConnections(near.host, target, { from: here })
         const program = family === 4 ? 'iptables' : 'ip6tables'
         await shell(
           near.host,
           `${program} -t nat -A PREROUTING -i eth0 -p tcp --dport 9000 -j DNAT --to ${target}`,
         )
-        await connect({ namespace: near.host.switch }, here)
+        await openTcpConnections({ namespace: near.host.switch }, here)
         assert.deepEqual(server.sources, [gateway, gateway])
         assert.match(await explained(here, target), /with the gateway .*guard admits/s)
       })
 
       await t.test('spoofed sources are not laundered', async () => {
         await filter(0)
-        using server = await listen(far.container)
+        using server = await listenAndRecordSourceAddresses(far.container)
         await ip(`-n ${near.host.switch} route add ${target} via ${here}`)
         for (const [namespace, from] of [
           [near.container.namespace, foreign],
           [near.host.switch, far.at(family, 20)],
         ] as const) {
           await ip(`-n ${namespace} addr add ${from} dev lo`)
-          await send({ namespace }, target, { from })
+          await sendUdpPacket({ namespace }, target, { from })
         }
-        await send(near.container, target, { from: own })
+        await sendUdpPacket(near.container, target, { from: own })
         await until('the honest packet arrives', () => server.sources.includes(own))
         assert.deepEqual(server.sources, [own])
       })
@@ -74,7 +81,7 @@ for (const { family, here, there, router, foreign } of underlays) {
         const rule = `${family === 4 ? 'iptables' : 'ip6tables'} -t raw`
         await shell(far.host, `${rule} -A PREROUTING -p udp --sport 5555`)
         for (const port of [4790, 4791])
-          await send(near.container, there, { from: own, fromPort: 5555, port })
+          await sendUdpPacket(near.container, there, { from: own, fromPort: 5555, port })
         assert.match(await shell(far.host, `${rule} -vS PREROUTING`), /5555 -c 1 /)
       })
 
@@ -93,25 +100,25 @@ for (const { family, here, there, router, foreign } of underlays) {
       const [near, far] = await startHostPair(lab, { underlay: family, options: ['--masquerade'] })
 
       await t.test("probes keep their source, and a container's packets do not", async () => {
-        using server = await listen(far.host)
+        using server = await listenAndRecordSourceAddresses(far.host)
         const expected = [near.at(family, 1), near.at(family, 0).replace('::0', '::'), here]
         await shell(near.host, 'sysctl -w net.ipv4.ip_nonlocal_bind=1 net.ipv6.ip_nonlocal_bind=1')
         await shell(near.host, `ip addr replace ${expected[1]} dev lo`)
-        await send(near.container, there, { fromPort: 7871 })
+        await sendUdpPacket(near.container, there, { fromPort: 7871 })
         // The agent's own socket may hold the port. Its rules stay.
         await near.host.stopAgent()
         for (const from of expected.slice(0, 2))
-          await send(near.host, there, { from, fromPort: 7871 })
+          await sendUdpPacket(near.host, there, { from, fromPort: 7871 })
         await until('all arrive', () => server.sources.length === 3)
         assert.deepEqual(server.sources.sort(), expected.sort())
       })
 
       await t.test('1,000 connections make 1,000 conntrack entries', async () => {
-        using _ = await listen(far.container)
+        using _ = await listenAndRecordSourceAddresses(far.container)
         const count = (pattern: string) =>
           Promise.all([near, far].map((side) => entries(side, pattern)))
         const before = await count('dport=4790 ')
-        await connect(near.container, far.at(4, 9), { count: 1_000 })
+        await openTcpConnections(near.container, far.at(4, 9), { count: 1_000 })
         t.diagnostic(`entries: ${await count('.')}`)
         const after = await count('dport=4790 ')
         assert.ok(

@@ -9,7 +9,7 @@ import type { LabHost } from '../../simulations/lab/host.ts'
 import { executable } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
-import { LoopDisk } from './disk.ts'
+import { LoopDeviceDisk } from './disk.ts'
 import {
   fetchOwnSubnets,
   fetchProblems,
@@ -239,7 +239,7 @@ test('a port that is blocked by a router or in use is named, and used once it is
 for (const fault of ['makeReadOnly', 'freeze'] as const) {
   test(`tunnels stay, and a new host gets one, while the disk fails: ${fault}`, () =>
     withLab(`tunnel-${fault.toLowerCase()}`, async (lab) => {
-      const disk = await LoopDisk.mount(join(lab.directory, 'h1', 'state'))
+      const disk = await LoopDeviceDisk.mount(join(lab.directory, 'h1', 'state'))
       try {
         const [first, second] = (await waitUntilReady(await startOn(lab, [1, 2]))) as [
           LabHost,

@@ -23,8 +23,8 @@ import {
 import {
   antiSpoofingScript,
   defaultDropFirewallScript,
-  ipv6RemovalScript,
   oneToOneNatScript,
+  scriptToRemoveIpv6Addresses,
   tenPercentUdpLossScript,
   type UnderlayScenario,
   type UnderlayScripts,
@@ -156,7 +156,7 @@ test('three hosts behind 1:1 NAT, in three public networks, need only one seed',
       await lab.addLan(lan)
       await lab.move(await lab.addHost(), lan)
     }
-    await run(lab, { network: oneToOneNatScript, hosts: ipv6RemovalScript })
+    await run(lab, { network: oneToOneNatScript, hosts: scriptToRemoveIpv6Addresses })
     for (const [at, host] of lab.hosts.entries()) {
       await host.startAgent([
         '--seed',

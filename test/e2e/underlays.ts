@@ -106,7 +106,7 @@ export const oneToOneNatScript = `
   done
   iptables -t raw -A PREROUTING -d 10.0.0.0/8 -j DROP`
 
-export const ipv6RemovalScript = 'ip -6 addr flush dev eth0 scope global'
+export const scriptToRemoveIpv6Addresses = 'ip -6 addr flush dev eth0 scope global'
 const direct = /via 10\.1\.0\.72 dev eth0 $/m
 const wrapped = (far: string, mtu = 1450) => new RegExp(`dst ${far} .* mtu lock ${mtu}`)
 export const mandatoryEncryptionFlags = ['--encrypt', 'required']
@@ -264,7 +264,7 @@ export const underlayScenarios: readonly UnderlayScenario[] = [
     name: '1:1 NAT on both sides',
     lan: 2,
     network: oneToOneNatScript,
-    hosts: ipv6RemovalScript,
+    hosts: scriptToRemoveIpv6Addresses,
     seed: '198.18.1.1',
     advice: /(--public-address 198\.18\.\d\.1) on this host/,
     route: wrapped('198.18.2.1'),
@@ -280,7 +280,7 @@ export const underlayScenarios: readonly UnderlayScenario[] = [
     name: 'two addresses each, of which only one pair carries the tunnel',
     lan: 2,
     network: drop('udp dport 4790 ip saddr != { 10.1.0.71, 10.2.0.82 }'),
-    hosts: `${ipv6RemovalScript}; ip addr add 10.$N.0.8$N/24 dev eth0`,
+    hosts: `${scriptToRemoveIpv6Addresses}; ip addr add 10.$N.0.8$N/24 dev eth0`,
     route: wrapped('10.2.0.82'),
   },
   {
@@ -331,7 +331,7 @@ export const underlayScenarios: readonly UnderlayScenario[] = [
     name: 'encryption over MTU 1400 without fragments',
     lan: 2,
     network: noFragments,
-    hosts: ipv6RemovalScript,
+    hosts: scriptToRemoveIpv6Addresses,
     options: mandatoryEncryptionFlags,
     route: encryptedRoutePattern(1328),
   },
@@ -347,7 +347,7 @@ export const underlayScenarios: readonly UnderlayScenario[] = [
     lan: 2,
     network:
       'iptables -t nat -A POSTROUTING -s 10.2.0.0/24 -j SNAT --to 198.18.2.1 --random-fully; iptables -t raw -A PREROUTING -d 10.2.0.0/24 -j DROP',
-    hosts: ipv6RemovalScript,
+    hosts: scriptToRemoveIpv6Addresses,
     options: mandatoryEncryptionFlags,
     route: encryptedRoutePattern(),
   },

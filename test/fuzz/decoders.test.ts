@@ -38,7 +38,7 @@ import {
   prefixOf,
   testNode,
 } from '../core/fixtures.ts'
-import { fuzz, ignoringErrors } from './fuzz.ts'
+import { callIgnoringErrors, fuzz } from './fuzz.ts'
 import { type FuzzRandom, mutateBytes, mutateValue } from './mutate.ts'
 
 const author = testNode(1)
@@ -163,7 +163,7 @@ fuzz({
   },
   body(chance) {
     const value = unpack(encodeEntryBody(chance.of(bodies)))
-    const body = ignoringErrors([MalformedError, RangeError, Error], () =>
+    const body = callIgnoringErrors([MalformedError, RangeError, Error], () =>
       decodeEntryBody(packedChange(value, chance), author.id, reader),
     )
     if (body) assert.deepEqual(decodeEntryBody(encodeEntryBody(body), author.id, reader), body)
@@ -184,14 +184,14 @@ fuzz({
     decodeStateFile(Buffer.from(bytes), file)
   },
   'own state'(chance) {
-    const read = ignoringErrors([MalformedError], () =>
+    const read = callIgnoringErrors([MalformedError], () =>
       decodeOwnState(mutateValue(packOwnState(own), chance)),
     )
     if (read) assert.deepEqual(decodeOwnState(packOwnState(read)), read)
   },
   'known nodes'(chance) {
     const one = [chance.of(carried)]
-    const read = ignoringErrors([MalformedError], () =>
+    const read = callIgnoringErrors([MalformedError], () =>
       decodeCachedNodeEntries(mutateValue(packCachedNodeEntries(one), chance)),
     )
     if (read) assert.deepEqual(decodeCachedNodeEntries(packCachedNodeEntries(read)), read)

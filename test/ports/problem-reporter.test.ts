@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { problemReporter } from '../../src/ports/problem-reporter.ts'
+import { createProblemReporter } from '../../src/ports/problem-reporter.ts'
 
 function reportsFor(outcomes: readonly unknown[]): string[] {
   const reports: string[] = []
-  const report = problemReporter(
+  const report = createProblemReporter(
     ({ active, reason }) => reports.push(active ? `failed (${reason})` : 'cleared'),
     { code: 'seed-unreachable', subject: 'seed.example' },
   )

@@ -51,7 +51,7 @@ const serviceOf = (name: string, words: string): string => `
 ${indented(ofDocker(0))}
 ${name === 'traefik' ? indented(guide('Traefik')) : ''}`
 
-export async function testProxiesGuide(t: TestContext, host: DockerHost): Promise<void> {
+export async function testExamplesInProxyGuide(t: TestContext, host: DockerHost): Promise<void> {
   await copyPrograms(host.pathOf('/root/edge'), ['caddy', 'haproxy', 'prometheus'])
   await cp(join(runtimesDirectory, 'bin/traefik'), host.pathOf('/root/edge/bin/traefik'))
   const all = Object.entries(programs)

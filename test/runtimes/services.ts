@@ -8,7 +8,7 @@ import { until } from '../../simulations/lab/poll.ts'
 import type { DockerHost } from './docker-host.ts'
 import { guideCodeBlock } from './guide.ts'
 import { eventually } from './machine.ts'
-import { testProxiesGuide } from './proxies.ts'
+import { testExamplesInProxyGuide } from './proxies.ts'
 
 const guide = guideCodeBlock.bind(null, 'docs/guides/services.md')
 const compose = 'docker compose --project-directory store'
@@ -81,7 +81,7 @@ export async function testServicesGuide(
     },
   )
 
-  await testProxiesGuide(t, h2)
+  await testExamplesInProxyGuide(t, h2)
 
   await t.test('an update of the service loses no request', async () => {
     await using requests = await startRequests(lan, url)

@@ -5,8 +5,14 @@ import { addressOf } from '../../simulations/literal.ts'
 import type { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import { locationBehindNat } from '../../simulations/sim/location.ts'
-import { hostMoveFaults } from '../../simulations/sim/travels.ts'
-import { canReach, nodeAsSeenBy, problemCodesOf, restart, testEncryptedCluster } from './stories.ts'
+import { faultsThatMoveHosts } from '../../simulations/sim/travels.ts'
+import {
+  canReach,
+  nodeAsSeenBy,
+  problemCodesOf,
+  restart,
+  testWithEncryptedCluster,
+} from './stories.ts'
 
 const home = locationBehindNat(addressOf('203.0.113.77'))
 const guests = locationBehindNat(addressOf('203.0.113.1'), 'guests')
@@ -20,7 +26,7 @@ function assertWell(swarm: SimulatedCluster): void {
   assert.deepEqual(swarm.running.flatMap(problemCodesOf), [])
 }
 
-testEncryptedCluster(
+testWithEncryptedCluster(
   'a host is hidden where it is seen, and shares a number with its site',
   { nodes: 5, open: 1 },
   (swarm) => {
@@ -34,12 +40,12 @@ testEncryptedCluster(
   },
 )
 
-testEncryptedCluster(
+testWithEncryptedCluster(
   'a failed dial back hides a host only until the next succeeds',
   { nodes: 3, open: 2 },
   (swarm) => {
     const server = swarm.host(1)
-    const fix = hostMoveFaults['lost-dial-backs'](swarm, [server])
+    const fix = faultsThatMoveHosts['lost-dial-backs'](swarm, [server])
     swarm.referee.rest(10_000)
     assert.equal(natOf(server)?.outside.family, 6)
     fix()
@@ -50,13 +56,13 @@ testEncryptedCluster(
   },
 )
 
-testEncryptedCluster(
+testWithEncryptedCluster(
   'a host that misses the verdict that it is open gets another',
   { nodes: 3, open: 2 },
   (swarm) => {
     const { network } = swarm
     const server = swarm.host(1)
-    const fix = hostMoveFaults['lost-dial-backs'](swarm, [server])
+    const fix = faultsThatMoveHosts['lost-dial-backs'](swarm, [server])
     swarm.referee.rest(10_000)
     fix()
     const send = network.send.bind(network)
@@ -69,7 +75,7 @@ testEncryptedCluster(
   },
 )
 
-testEncryptedCluster(
+testWithEncryptedCluster(
   'an address that a host has does not hide it',
   { nodes: 3, open: 3 },
   (swarm) => {
@@ -92,29 +98,33 @@ testEncryptedCluster(
   },
 )
 
-testEncryptedCluster('an office is hidden only while its laptop is away', { nodes: 4 }, (swarm) => {
-  const laptop = swarm.host(3)
-  const { location, place } = laptop
-  const open = Array(4).fill(undefined)
-  const away = [undefined, '198.51.100.1', '198.51.100.1', '203.0.113.77']
-  assert.deepEqual(outsides(swarm), open)
-  swarm.relocate(laptop, home)
-  swarm.referee.rest(120_000)
-  assert.deepEqual(outsides(swarm), away)
-  assertWell(swarm)
-  swarm.relocate(laptop, location, place)
-  swarm.referee.rest(120_000)
-  assert.deepEqual(outsides(swarm), open)
-  assertWell(swarm)
+testWithEncryptedCluster(
+  'an office is hidden only while its laptop is away',
+  { nodes: 4 },
+  (swarm) => {
+    const laptop = swarm.host(3)
+    const { location, place } = laptop
+    const open = Array(4).fill(undefined)
+    const away = [undefined, '198.51.100.1', '198.51.100.1', '203.0.113.77']
+    assert.deepEqual(outsides(swarm), open)
+    swarm.relocate(laptop, home)
+    swarm.referee.rest(120_000)
+    assert.deepEqual(outsides(swarm), away)
+    assertWell(swarm)
+    swarm.relocate(laptop, location, place)
+    swarm.referee.rest(120_000)
+    assert.deepEqual(outsides(swarm), open)
+    assertWell(swarm)
 
-  swarm.relocate(laptop, home)
-  swarm.referee.rest(120_000)
-  swarm.leave(laptop)
-  swarm.referee.rest(30_000)
-  assert.deepEqual(outsides(swarm), open.slice(1))
-})
+    swarm.relocate(laptop, home)
+    swarm.referee.rest(120_000)
+    swarm.leave(laptop)
+    swarm.referee.rest(30_000)
+    assert.deepEqual(outsides(swarm), open.slice(1))
+  },
+)
 
-testEncryptedCluster(
+testWithEncryptedCluster(
   "a guest network behind the office's own address reaches the office",
   { nodes: 4 },
   (swarm) => {
@@ -125,7 +135,7 @@ testEncryptedCluster(
 )
 
 for (const keepsAddress of [false, true]) {
-  testEncryptedCluster(
+  testWithEncryptedCluster(
     `a laptop that visits another site ${keepsAddress ? 'with its address ' : ''}does not join the two`,
     { nodes: 8, open: 1 },
     (swarm) => {
@@ -144,7 +154,7 @@ for (const keepsAddress of [false, true]) {
   )
 }
 
-testEncryptedCluster(
+testWithEncryptedCluster(
   'the hosts of a site that splits do not go on missing each other',
   { nodes: 11, open: 1 },
   (swarm) => {
@@ -160,7 +170,7 @@ for (const [what, sharesAddress] of [
   ['has two outside addresses', false],
   ['also has one IPv4 address twice', true],
 ] as const) {
-  testEncryptedCluster(
+  testWithEncryptedCluster(
     `a site that ${what} comes to rest after a split`,
     { nodes: 11, open: 1 },
     (swarm) => {
@@ -193,17 +203,21 @@ for (const [what, sharesAddress] of [
   )
 }
 
-testEncryptedCluster('a newcomer takes the number of its site', { nodes: 7, open: 1 }, (swarm) => {
-  const numbers = () => swarm.hosts.map((host) => natOf(host)?.site)
-  const before = numbers()
-  for (let round = 0; round < 4; round += 1) {
-    for (const host of swarm.hosts.slice(4)) swarm.setUpAnew(host)
-    swarm.referee.rest(10_000)
-    assert.deepEqual(numbers(), before)
-  }
-})
+testWithEncryptedCluster(
+  'a newcomer takes the number of its site',
+  { nodes: 7, open: 1 },
+  (swarm) => {
+    const numbers = () => swarm.hosts.map((host) => natOf(host)?.site)
+    const before = numbers()
+    for (let round = 0; round < 4; round += 1) {
+      for (const host of swarm.hosts.slice(4)) swarm.setUpAnew(host)
+      swarm.referee.rest(10_000)
+      assert.deepEqual(numbers(), before)
+    }
+  },
+)
 
-testEncryptedCluster(
+testWithEncryptedCluster(
   "a visitor leaves the site's number as it is, so that a dead host there stays down",
   { nodes: 11, open: 1 },
   (swarm) => {
@@ -225,7 +239,7 @@ testEncryptedCluster(
   },
 )
 
-testEncryptedCluster(
+testWithEncryptedCluster(
   'a site that has changed its number still reports its dead',
   { nodes: 14, open: 1 },
   (swarm) => {
@@ -243,7 +257,7 @@ testEncryptedCluster(
   },
 )
 
-testEncryptedCluster(
+testWithEncryptedCluster(
   'a host that keeps its number in a split keeps its routes while its agent is away',
   { nodes: 5, open: 1 },
   (swarm) => {
@@ -258,7 +272,7 @@ testEncryptedCluster(
   },
 )
 
-testEncryptedCluster(
+testWithEncryptedCluster(
   'a site is not hidden once all other hosts have left',
   { nodes: 5, open: 1 },
   (swarm) => {
@@ -271,7 +285,7 @@ testEncryptedCluster(
   },
 )
 
-testEncryptedCluster(
+testWithEncryptedCluster(
   'a host stays hidden while it cannot ask anybody',
   { nodes: 5, open: 1 },
   (swarm) => {

@@ -7,7 +7,13 @@ import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import { locationBehindNat } from '../../simulations/sim/location.ts'
 import { enableEncryption } from '../../simulations/sim/make-host.ts'
 import { natSiteFaults } from '../../simulations/sim/sites.ts'
-import { canReach, nodeAsSeenBy, problemCodesOf, restart, testEncryptedCluster } from './stories.ts'
+import {
+  canReach,
+  nodeAsSeenBy,
+  problemCodesOf,
+  restart,
+  testWithEncryptedCluster,
+} from './stories.ts'
 
 const guests = locationBehindNat(addressOf('203.0.113.1'), 'guests')
 const pathOf = (a: SimulatedHost, b: SimulatedHost) => nodeAsSeenBy(a, b)?.paths[0]
@@ -30,7 +36,7 @@ function separate(swarm: SimulatedCluster, open: number): readonly [SimulatedHos
   return pair
 }
 
-testEncryptedCluster(
+testWithEncryptedCluster(
   'two networks behind one address use a relay until they are joined',
   { nodes: 5, open: 1 },
   (swarm) => {
@@ -45,18 +51,22 @@ testEncryptedCluster(
   },
 )
 
-testEncryptedCluster('a restart on a detour loses no packet', { nodes: 5, open: 1 }, (swarm) => {
-  const pair = separate(swarm, 1)
-  swarm.referee.keepTraffic(() => {
-    for (const hosts of [pair.slice(0, 1), pair.slice(1), pair, swarm.hosts]) {
-      for (const host of hosts) restart(swarm, host)
-      swarm.referee.rest(30_000)
-    }
-  })
-  assertPath(swarm, pair, 'relay')
-})
+testWithEncryptedCluster(
+  'a restart on a detour loses no packet',
+  { nodes: 5, open: 1 },
+  (swarm) => {
+    const pair = separate(swarm, 1)
+    swarm.referee.keepTraffic(() => {
+      for (const hosts of [pair.slice(0, 1), pair.slice(1), pair, swarm.hosts]) {
+        for (const host of hosts) restart(swarm, host)
+        swarm.referee.rest(30_000)
+      }
+    })
+    assertPath(swarm, pair, 'relay')
+  },
+)
 
-testEncryptedCluster('a detour moves to the next relay', { nodes: 6, open: 2 }, (swarm) => {
+testWithEncryptedCluster('a detour moves to the next relay', { nodes: 6, open: 2 }, (swarm) => {
   const pair = separate(swarm, 2)
   const relay = swarm.hosts.find(({ name }) => name === pathOf(...pair)?.relay)
   assert.ok(relay)
@@ -65,7 +75,7 @@ testEncryptedCluster('a detour moves to the next relay', { nodes: 6, open: 2 }, 
   assertPath(swarm, pair, 'relay')
 })
 
-testEncryptedCluster(
+testWithEncryptedCluster(
   'traffic does not move to a relay that cannot reach the host either',
   { nodes: 3, open: 2 },
   (swarm) => {
@@ -81,7 +91,7 @@ testEncryptedCluster(
   },
 )
 
-testEncryptedCluster(
+testWithEncryptedCluster(
   'a detour that falls silent ends, so that the advice is about the direct path',
   { nodes: 5, open: 1 },
   (swarm) => {
@@ -95,7 +105,7 @@ testEncryptedCluster(
   },
 )
 
-testEncryptedCluster(
+testWithEncryptedCluster(
   'two networks behind one address report their silence if no host relays',
   { nodes: 5, open: 1 },
   (swarm) => {

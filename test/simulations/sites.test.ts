@@ -7,9 +7,15 @@ import { enableEncryption } from '../../simulations/sim/make-host.ts'
 import { natSiteFaults } from '../../simulations/sim/sites.ts'
 import { leasesOf } from '../../simulations/sim/stored.ts'
 import { messages } from '../product.ts'
-import { canReach, nodeAsSeenBy, problemCodesOf, restart, testEncryptedCluster } from './stories.ts'
+import {
+  canReach,
+  nodeAsSeenBy,
+  problemCodesOf,
+  restart,
+  testWithEncryptedCluster,
+} from './stories.ts'
 
-testEncryptedCluster(
+testWithEncryptedCluster(
   "a member that copies another's key gets no peer, and the owner loses nothing",
   { nodes: 3, open: 3 },
   (swarm) => {
@@ -32,7 +38,7 @@ testEncryptedCluster(
   },
 )
 
-testEncryptedCluster(
+testWithEncryptedCluster(
   'after a boot, containers get no address, gateway or forwarding before the kill switch',
   { nodes: 3, open: 3 },
   (swarm) => {
@@ -57,7 +63,7 @@ for (const [fault, harm] of [
   ['port is blocked', natSiteFaults['blocked-port']],
   ['device dies with its agent', natSiteFaults['deleted-device']],
 ] as const) {
-  testEncryptedCluster(
+  testWithEncryptedCluster(
     `two sites leave a relay within 15 s if its ${fault}, and do not go back`,
     { nodes: 14, open: 2 },
     (swarm) => {
@@ -79,7 +85,7 @@ for (const [fault, harm] of [
   )
 }
 
-testEncryptedCluster(
+testWithEncryptedCluster(
   'only a neighbour tells that a hidden host is down',
   { nodes: 5, open: 1 },
   (swarm) => {
@@ -95,7 +101,7 @@ testEncryptedCluster(
   },
 )
 
-testEncryptedCluster(
+testWithEncryptedCluster(
   'the advised eviction ends the former node of a reinstalled hidden host',
   { nodes: 4, open: 1 },
   (swarm) => {
@@ -115,7 +121,7 @@ testEncryptedCluster(
   },
 )
 
-testEncryptedCluster(
+testWithEncryptedCluster(
   'sites that have lost the internet evict nobody',
   { nodes: 7, open: 1 },
   (swarm) => {
@@ -127,7 +133,7 @@ testEncryptedCluster(
   },
 )
 
-testEncryptedCluster(
+testWithEncryptedCluster(
   'a host that was offline during an eviction at another site applies it afterwards',
   { nodes: 5, open: 2 },
   (swarm) => {
@@ -146,7 +152,7 @@ testEncryptedCluster(
   },
 )
 
-testEncryptedCluster(
+testWithEncryptedCluster(
   'no site ends a hidden host that answers its eviction',
   { nodes: 5, open: 2 },
   (swarm) => {
@@ -163,7 +169,7 @@ testEncryptedCluster(
   },
 )
 
-testEncryptedCluster(
+testWithEncryptedCluster(
   'a host that leaves its NAT stops being hidden, and one that changes sites follows',
   { nodes: 6, open: 1 },
   (swarm) => {
@@ -190,7 +196,7 @@ testEncryptedCluster(
   },
 )
 
-testEncryptedCluster(
+testWithEncryptedCluster(
   'above the full mesh, hidden hosts keep few connections and are watched',
   { nodes: 40, open: 8 },
   (swarm) => {
@@ -216,7 +222,7 @@ testEncryptedCluster(
   },
 )
 
-testEncryptedCluster(
+testWithEncryptedCluster(
   'a host that comes back from the dead without encryption is let through again',
   { nodes: 3, open: 3 },
   (swarm) => {
@@ -235,7 +241,7 @@ testEncryptedCluster(
   },
 )
 
-testEncryptedCluster(
+testWithEncryptedCluster(
   "decrypted packets may leave only by the interfaces that have the host's prefixes",
   { nodes: 3, open: 3 },
   (swarm) => {

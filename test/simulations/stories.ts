@@ -20,7 +20,7 @@ interface Layout {
   readonly open?: number
 }
 
-export function testEncryptedCluster(
+export function testWithEncryptedCluster(
   name: string,
   { nodes, open }: Layout,
   play: (swarm: SimulatedCluster) => void,

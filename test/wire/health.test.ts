@@ -4,14 +4,14 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type HealthReport, healthReportLimits } from '../../src/core/health.ts'
 import { decodeEnvelope, encodeEnvelope } from '../../src/wire/body.ts'
-import { healthCodec } from '../../src/wire/health.ts'
+import { createHealthCodec } from '../../src/wire/health.ts'
 import { makeRecord, testNode } from '../core/fixtures.ts'
 import { catalogue } from '../product.ts'
 
 const author = testNode(1)
 const relay = testNode(2)
-const written = healthCodec(author.keys, catalogue.describe)
-const { open, seal } = healthCodec(relay.keys, catalogue.describe)
+const written = createHealthCodec(author.keys, catalogue.describe)
+const { open, seal } = createHealthCodec(relay.keys, catalogue.describe)
 
 const longest = '€'.repeat(healthReportLimits.textLength)
 const report: HealthReport = {

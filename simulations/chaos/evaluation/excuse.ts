@@ -48,15 +48,15 @@ const lateMs = 300
 /** Some faults only reroute frames. They may cause losses for this long when they start, and again when they end. */
 const edgeMs = 1_000
 
-export interface ExcusedLossPeriod extends TimeSpan {
+export interface PeriodOfExcusedPacketLoss extends TimeSpan {
   readonly name: FaultName
 }
 
 /** Returns the periods in which the injected faults are allowed to cause losses in this stream of echoes. */
-export function excusedLossPeriods(
+export function periodsOfExcusedPacketLoss(
   played: readonly InjectedFault[],
   way: EchoStreamKey,
-): ExcusedLossPeriod[] {
+): PeriodOfExcusedPacketLoss[] {
   const slow = played.filter(
     ({ fault: { name, hosts } }) =>
       faultDefinitionOf(name).costs === 'edges' && isHit('edges', hosts, way.from, way.to),
@@ -144,7 +144,7 @@ export function maxExcusedEchoLosses(
   for (let from = 0; from < hosts; from += 1) {
     for (let to = 0; to < hosts; to += 1) {
       if (from === to) continue
-      allowedMs += covered(excusedLossPeriods(played, { from, to, isFull: true }), endMs)
+      allowedMs += covered(periodsOfExcusedPacketLoss(played, { from, to, isFull: true }), endMs)
     }
   }
   return Math.ceil((allowedMs / 1_000) * perSecond)

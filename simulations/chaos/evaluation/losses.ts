@@ -5,8 +5,8 @@
 
 import type { FaultName } from '../plan/catalogue.ts'
 import {
-  excusedLossPeriods,
   type InjectedFault,
+  periodsOfExcusedPacketLoss,
   subtractTimeSpans,
   type TimeSpan,
 } from './excuse.ts'
@@ -44,7 +44,7 @@ function classifyLoss(
   const whole: TimeSpan = { fromMs: line.firstMs, toMs: line.lastMs }
   // No fault can explain a reply from the wrong container or a changed source address, so these are always violations.
   if (line.kind === 'wrong-responder' || line.kind === 'source-changed') return { rest: line.count }
-  const found = excusedLossPeriods(played, line).filter(
+  const found = periodsOfExcusedPacketLoss(played, line).filter(
     (span) => span.fromMs <= whole.toMs && span.toMs >= whole.fromMs,
   )
   const [first] = found
@@ -81,7 +81,7 @@ export function checkTcpStreams(
     const { from, to, kind, fromMs, toMs, why } = line
     // Treat the connection like MTU-sized echoes (`isFull`), because a fault that drops only large frames also
     // disrupts TCP.
-    const isExcused = excusedLossPeriods(played, { from, to, isFull: true }).some(
+    const isExcused = periodsOfExcusedPacketLoss(played, { from, to, isFull: true }).some(
       (span) => span.fromMs <= fromMs && fromMs <= span.toMs,
     )
     if (isExcused && kind !== 'disordered') return []

@@ -5,8 +5,8 @@
 
 import type { Millis } from '../../../src/core/step/rng.ts'
 import { faultDefinitionOf } from '../plan/catalogue.ts'
-import { excusedLossPeriods, type InjectedFault, subtractTimeSpans } from './excuse.ts'
-import { type ChaosLogLine, pseudoHostForUnclaimedSubnet } from './record.ts'
+import { type InjectedFault, periodsOfExcusedPacketLoss, subtractTimeSpans } from './excuse.ts'
+import { type ChaosLogLine, hostNumberForUnclaimedSubnet } from './record.ts'
 import type { ChaosViolation } from './violation.ts'
 
 type Probe = Extract<ChaosLogLine, { type: 'lost' }>
@@ -30,14 +30,14 @@ export function checkIcmpUnreachableReplies(
     ...silent.flatMap((line): ChaosViolation[] => {
       const { from, to, firstMs } = line
       const rest =
-        to === pseudoHostForUnclaimedSubnet
+        to === hostNumberForUnclaimedSubnet
           ? wasClaimed
             ? []
             : unexcused(line, played)
           : ofDead(line, played)
       if (rest.length === 0) return []
       const whom =
-        to === pseudoHostForUnclaimedSubnet
+        to === hostNumberForUnclaimedSubnet
           ? 'an address that nobody has'
           : `host ${to}, which is dead,`
       const what = `asked by ${from}, ${whom} is answered by silence`
@@ -52,8 +52,8 @@ export function checkIcmpUnreachableReplies(
  */
 function unexcused({ from, firstMs, lastMs }: Probe, played: readonly InjectedFault[]) {
   if (isFlooded(played, firstMs, lastMs)) return []
-  const way = { from, to: pseudoHostForUnclaimedSubnet, isFull: false }
-  const spans = excusedLossPeriods(played, way)
+  const way = { from, to: hostNumberForUnclaimedSubnet, isFull: false }
+  const spans = periodsOfExcusedPacketLoss(played, way)
   return subtractTimeSpans({ fromMs: firstMs, toMs: lastMs }, spans)
 }
 

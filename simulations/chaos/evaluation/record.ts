@@ -7,10 +7,10 @@ import type { ChaosSchedule } from '../plan/schedule.ts'
  * The host number that the log uses for probes to an unclaimed subnet, which belongs to no real host. The echo program
  * has 64 peer slots, and this is the last.
  */
-export const pseudoHostForUnclaimedSubnet = 63
+export const hostNumberForUnclaimedSubnet = 63
 
 /** Evidence that a fault had an effect. `count` is 0 if it had none. */
-export interface FaultEffectEvidence {
+export interface EvidenceThatFaultTookEffect {
   readonly what: string
   readonly count: number
 }
@@ -42,7 +42,7 @@ export type ChaosLogLine =
       readonly fault: number
       readonly sinceMs: Millis
       readonly atMs: Millis
-      readonly witness: FaultEffectEvidence
+      readonly witness: EvidenceThatFaultTookEffect
     }
   /**
    * The outcome of a round, after all its faults were repaired. `wrong` lists the checks that still failed at the time

@@ -9,7 +9,7 @@ import { poll } from '../../lab/poll.ts'
 import { descriptorCount } from '../../lab/processes.ts'
 import { run } from '../../lab/programs.ts'
 import type { ChaosHost } from '../chaos-host.ts'
-import type { FaultEffectEvidence } from '../evaluation/record.ts'
+import type { EvidenceThatFaultTookEffect } from '../evaluation/record.ts'
 import { type FaultInjector, FaultNotApplicable, faultEffectTimeoutMs } from './fault.ts'
 
 const starvedCpus = '0.05'
@@ -94,7 +94,7 @@ export const killAllAgents: FaultInjector = async ({ hosts }) => {
 
 /** Restarts the agents one at a time. Like an operator, waits for each to converge before restarting the next. */
 export const rollingRestart: FaultInjector = async ({ site, hosts }) => {
-  const found: FaultEffectEvidence[] = []
+  const found: EvidenceThatFaultTookEffect[] = []
   for (const host of hosts) {
     const before = await runningAgentPid(host)
     await site.docker.run('restart', '--time', '10', host.agent)
@@ -193,14 +193,17 @@ export async function runningAgentPid(host: ChaosHost): Promise<number> {
   return pid
 }
 
-export const waitForRestart = (host: ChaosHost, before: number): Promise<FaultEffectEvidence> =>
+export const waitForRestart = (
+  host: ChaosHost,
+  before: number,
+): Promise<EvidenceThatFaultTookEffect> =>
   newProcess('another process of its agent', () => host.agentPid(), before)
 
 async function newProcess(
   what: string,
   pid: () => Promise<number>,
   before: number,
-): Promise<FaultEffectEvidence> {
+): Promise<EvidenceThatFaultTookEffect> {
   const isAnother = await poll(async () => ![0, before].includes(await pid()), faultEffectTimeoutMs)
   return { what, count: isAnother ? 1 : 0 }
 }
@@ -252,7 +255,10 @@ async function connections(host: ChaosHost): Promise<readonly Socket[]> {
   return sockets
 }
 
-const together = (what: string, found: readonly FaultEffectEvidence[]): FaultEffectEvidence => ({
+const together = (
+  what: string,
+  found: readonly EvidenceThatFaultTookEffect[],
+): EvidenceThatFaultTookEffect => ({
   what,
   count: found.every(({ count }) => count > 0) ? found.length : 0,
 })

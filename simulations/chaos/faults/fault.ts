@@ -1,7 +1,7 @@
 /** Types for injecting and repairing faults. */
 
 import type { ChaosHost } from '../chaos-host.ts'
-import type { FaultEffectEvidence } from '../evaluation/record.ts'
+import type { EvidenceThatFaultTookEffect } from '../evaluation/record.ts'
 import type { ScheduledFault } from '../plan/schedule.ts'
 import type { ChaosCluster } from '../site.ts'
 
@@ -14,7 +14,7 @@ export interface FaultTargets {
 }
 
 /** Repairs the fault, and resolves with evidence that it had an effect. */
-export type FaultRepairFunction = () => Promise<FaultEffectEvidence>
+export type FaultRepairFunction = () => Promise<EvidenceThatFaultTookEffect>
 
 /**
  * Injects a fault, and resolves with its repair function once any immediate effect is visible. Rejects with `FaultNotApplicable` if

@@ -2,7 +2,7 @@
 
 import { poll } from '../../lab/poll.ts'
 import type { ChaosHost } from '../chaos-host.ts'
-import { agentServiceName } from '../compose-file.ts'
+import { composeServiceOfAgent } from '../compose-file.ts'
 import type { ChaosCluster } from '../site.ts'
 import { type FaultInjector, throwAgentUnresponsive } from './fault.ts'
 
@@ -33,7 +33,7 @@ export const replaceHost: FaultInjector = async ({ site, host }) => {
 /** Reinstalls the agent without its state. The network interface and the old bridge remain. */
 export const reinstallHost: FaultInjector = async ({ site, host }) => {
   const former = await nodeOf(host)
-  const service = agentServiceName(host.number)
+  const service = composeServiceOfAgent(host.number)
   await site.compose('rm', '--stop', '--force', service)
   await site.clearState(host)
   await site.compose('up', '--detach', '--no-build', '--no-deps', service)

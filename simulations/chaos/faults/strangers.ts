@@ -5,7 +5,7 @@ import { lstatSync } from 'node:fs'
 import { cp, mkdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { type AttackerConfig, attackFinishedMessage } from '../../hostile/facts.ts'
+import { type AttackerConfig, linePrintedWhenAttackIsDone } from '../../hostile/facts.ts'
 import { poll } from '../../lab/poll.ts'
 import { stopProcess } from '../../lab/programs.ts'
 import { ForeignLanDevice } from '../stranger.ts'
@@ -55,7 +55,7 @@ export const startHostileMember: FaultInjector = async ({ site, fault, hosts }) 
   })
   let isDone = false
   createInterface({ input: child.stdout }).on('line', (line) => {
-    if (line === attackFinishedMessage) isDone = true
+    if (line === linePrintedWhenAttackIsDone) isDone = true
   })
   return async () => {
     const count = await attacker.sent()

@@ -5,11 +5,7 @@ import type { Prefix } from '../../core/ip/prefix.ts'
 import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import type { FirewallVerdict, Packet } from '../../core/paths/explain/lookup.ts'
 import { adviceIfNftCrashed } from '../../core/text/nft-crash.ts'
-import {
-  type RulesetCommandRunner,
-  readBaseChains,
-  readNftBaseChains,
-} from '../firewall/forwarded.ts'
+import { type RulesetReader, readBaseChains, readNftBaseChains } from '../firewall/forwarded.ts'
 import {
   type IptablesVariant,
   readIptablesVariants,
@@ -91,7 +87,7 @@ export async function findUnrestrictedForwarding(
 }
 
 /** Runs a command that lists firewall rules. If nft is not installed, its rule set is assumed to be empty. */
-const list: RulesetCommandRunner = async (words) =>
+const list: RulesetReader = async (words) =>
   words[0] === 'nft'
     ? ((await runProgram(words).catch(ignoreMissingProgram)) ?? '{}')
     : runProgram(words)

@@ -13,7 +13,7 @@ export interface AgentIptablesChain {
   readonly jump: string
 }
 
-export const agentIptablesChainFor = (name: string): AgentIptablesChain => {
+export const iptablesChainOfAgent = (name: string): AgentIptablesChain => {
   const chain = name.toUpperCase()
   return { chain, jump: `-m comment --comment ${name} -j ${chain}` }
 }

@@ -4,9 +4,9 @@
  */
 
 import type {
+  DesiredForwardPolicy,
   FirewallRequest,
   FirewallSurveyRequest,
-  ForwardPolicyState,
   ResourceReconcileResult,
 } from '../../core/kernel/resources.ts'
 import {
@@ -136,7 +136,7 @@ export function createFirewall({
     await rules.refresh({ isWatched: await catchUp() })
     return { findings: await surveyHostFirewall(rules, surveyRequest) }
   }
-  const keepTransit = async (desired: ForwardPolicyState): Promise<ResourceReconcileResult> => {
+  const keepTransit = async (desired: DesiredForwardPolicy): Promise<ResourceReconcileResult> => {
     await transit.keep(desired)
     if (transit.hasChain) await catchUp()
     return {}

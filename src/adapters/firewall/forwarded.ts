@@ -51,7 +51,7 @@ export async function evaluateForwardedPacket(
   }
 }
 
-export type RulesetCommandRunner = (words: readonly [string, ...string[]]) => Promise<string>
+export type RulesetReader = (words: readonly [string, ...string[]]) => Promise<string>
 
 /**
  * Reads other programs' base chains from iptables and nftables, in hook order. Rejects with a ProgramError on failure.
@@ -59,7 +59,7 @@ export type RulesetCommandRunner = (words: readonly [string, ...string[]]) => Pr
 export async function readBaseChains(
   family: Family,
   ownTables: readonly NftTableDefinition[],
-  read: RulesetCommandRunner,
+  read: RulesetReader,
   isWanted: typeof isOnForwardingPath = () => true,
 ): Promise<readonly BaseChain[]> {
   const { found, unread } = await readIptablesVariants(family, { read })
@@ -96,4 +96,4 @@ export async function readNftBaseChains(
   return chains
 }
 
-const listing: RulesetCommandRunner = (words) => runProgram(words, '', maxRulesetDumpLength)
+const listing: RulesetReader = (words) => runProgram(words, '', maxRulesetDumpLength)

@@ -4,7 +4,7 @@ import type { Family } from '../../core/ip/address.ts'
 import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { NftChange } from '../../ports/nftables.ts'
-import { maxRulesetDumpLength, type RulesetCommandRunner, readBaseChains } from './forwarded.ts'
+import { maxRulesetDumpLength, type RulesetReader, readBaseChains } from './forwarded.ts'
 import { readLegacyIptablesTableNames } from './iptables-variants.ts'
 import { isStarlingTable } from './own-tables.ts'
 import { ProgramError, runProgram } from './program.ts'
@@ -100,7 +100,7 @@ export class HostFirewallRulesCache {
     return false
   }
 
-  readonly #read: RulesetCommandRunner = async (words) => {
+  readonly #read: RulesetReader = async (words) => {
     const command = words.join(' ')
     const listing = this.#listings.get(command) ?? (await list(command))
     this.#listings.set(command, listing)

@@ -1,14 +1,14 @@
 /** Finds and removes the firewall rules that an earlier run of the agent left behind. */
 
 import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
-import { agentIptablesChainFor } from './filter.ts'
+import { iptablesChainOfAgent } from './filter.ts'
 import { readLegacyIptablesTableNames } from './iptables-variants.ts'
 import { acceptChainName } from './nft-opening.ts'
 import { AcceptRuleInstaller } from './opening.ts'
 import { ignoreMissingProgram, tryRunProgram } from './program.ts'
 import { kernelTableNames, removeTable } from './table.ts'
 import { passThroughChainName } from './transit/pass-chain.ts'
-import { hasSetIpv6DropPolicy, removeForwardPolicyRules } from './transit/transit.ts'
+import { didAgentSetIpv6DropPolicy, removeForwardPolicyRules } from './transit/transit.ts'
 
 export interface FirewallLeftovers {
   /** True if our rules that accept forwarded packets (the `openForward` setting) may still be installed. */
@@ -28,7 +28,7 @@ export async function findFirewallLeftovers(
   ownTables: readonly NftTableDefinition[],
 ): Promise<FirewallLeftovers> {
   const lines = await listChains()
-  const chains = [agentIptablesChainFor(name).chain, acceptChainName(name)]
+  const chains = [iptablesChainOfAgent(name).chain, acceptChainName(name)]
   // Without nft, we cannot check whether our chain exists. Assume that it does, because it may have been added through
   // iptables.
   const isInNftables = !lines || chains.some((chain) => lines.has(`chain ${chain} {`))
@@ -37,7 +37,8 @@ export async function findFirewallLeftovers(
     kernelTableNames(name, table).some((each) => lines?.has(`table ${each} {`))
   const tables = ownTables.filter(hasTable)
   const filtersBridge = tables.some((table) => table.filtersBridge)
-  const hasTransit = lines?.has(`chain ${passThroughChainName(name)} {`) || hasSetIpv6DropPolicy()
+  const hasTransit =
+    lines?.has(`chain ${passThroughChainName(name)} {`) || didAgentSetIpv6DropPolicy()
   const hasAny = hasOpening || hasTransit || tables.length > 0
   return { hasOpening, hasTable, filtersBridge, hasAny }
 }

@@ -8,7 +8,7 @@ import type { ForwardAcceptRules } from '../../core/kernel/resources.ts'
 import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import type { Packet } from '../../core/paths/explain/lookup.ts'
 import type { NftChange } from '../../ports/nftables.ts'
-import { agentIptablesChainFor } from './filter.ts'
+import { iptablesChainOfAgent } from './filter.ts'
 import {
   evaluateNftChain,
   type IptablesTableNames,
@@ -132,7 +132,7 @@ export class NftAcceptRuleInstaller {
   async remove(shown: IptablesTableNames): Promise<void> {
     this.#opened.clear()
     const listed = await chainsListed()
-    const byIptables = agentIptablesChainFor(this.#name).chain
+    const byIptables = iptablesChainOfAgent(this.#name).chain
     const remains = [
       ...[...placesOf(tablesWithChain(listed, this.#ours))].map(
         (place) => [place, this.#ours] as const,

@@ -8,9 +8,9 @@ import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import type { NftChange } from '../../ports/nftables.ts'
 import {
   type AgentIptablesChain,
-  agentIptablesChainFor,
   canDropForwardedPackets,
   hasJumpToAgentChain,
+  iptablesChainOfAgent,
   scriptToAddAcceptRules,
   scriptToRemoveAcceptRules,
 } from './filter.ts'
@@ -41,7 +41,7 @@ export class AcceptRuleInstaller {
     ownTables: readonly NftTableDefinition[],
     write: FirewallCommandRunner = runProgram,
   ) {
-    this.#ours = agentIptablesChainFor(name)
+    this.#ours = iptablesChainOfAgent(name)
     this.#write = write
     this.#inNftables = new NftAcceptRuleInstaller(name, ownTables, write)
   }

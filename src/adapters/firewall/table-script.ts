@@ -4,7 +4,7 @@
  */
 
 import type { NftTableObjects } from '../../core/kernel/tables/table.ts'
-import { difference } from '../../core/step/difference.ts'
+import { diffByIdentity } from '../../core/step/difference.ts'
 import { isEqual } from '../../core/step/equal.ts'
 
 type TableSet = NftTableObjects['sets'][number]
@@ -127,7 +127,7 @@ function declaration(table: string, { sets, chains }: NftTableObjects): string {
 }
 
 function changedElements(table: string, before: readonly string[], set: TableSet): string[] {
-  const { added, removed } = difference(before, set.elements)
+  const { added, removed } = diffByIdentity(before, set.elements)
   const gone = removed.map((each) => each.split(' : ')[0])
   const name = `${table} ${set.name}`
   // Avoid `add element` where possible: for that command, nft 1.0.6 reads all interval sets of the host, which takes a

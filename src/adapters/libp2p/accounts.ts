@@ -9,7 +9,7 @@ import type { EntryBody, NodeId } from '../../core/records/record.ts'
 import { TokenBucket, type TokenBucketRate } from '../../core/step/bucket.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { SignatureCheckRateLimit } from '../../wire/verified.ts'
+import type { RateLimitOnSignatureChecks } from '../../wire/verified.ts'
 
 export interface PeerRateLimits {
   /** The limit on signature checks, for node records, tombstones and credentials. Each check takes 75 us. */
@@ -50,8 +50,8 @@ const accountsMax = 4_096
 /** The human-readable name of the limit that a peer exceeded. */
 type Excess = 'forged signatures' | 'new nodes' | 'signatures to check'
 
-export class PeerRateLimiter implements SignatureCheckRateLimit {
-  readonly #deps: PeerRateLimitersDeps
+export class PeerRateLimiter implements RateLimitOnSignatureChecks {
+  readonly #deps: RateLimitersByPeerDeps
   readonly #exceeds: (excess: Excess) => void
   readonly #allowances: PeerRateLimits
   readonly #checks: TokenBucket
@@ -60,7 +60,7 @@ export class PeerRateLimiter implements SignatureCheckRateLimit {
   #bannedUntil: Millis = Number.NEGATIVE_INFINITY
 
   constructor(
-    deps: PeerRateLimitersDeps,
+    deps: RateLimitersByPeerDeps,
     given: PeerRateLimits,
     exceeds: (excess: Excess) => void,
   ) {
@@ -107,7 +107,7 @@ export class PeerRateLimiter implements SignatureCheckRateLimit {
   }
 }
 
-export interface PeerRateLimitersDeps {
+export interface RateLimitersByPeerDeps {
   readonly clock: Clock
   readonly knows: (node: NodeId) => boolean
   readonly joins: () => boolean
@@ -120,8 +120,8 @@ const reportedMax = 16
 /** A flood is considered over once the peer has stayed within its limits for this long. */
 const overMs = 60_000
 
-export class PeerRateLimiters {
-  readonly #deps: PeerRateLimitersDeps
+export class RateLimitersByPeer {
+  readonly #deps: RateLimitersByPeerDeps
   readonly #accounts = new QuickLRU<string, PeerRateLimiter>({ maxSize: accountsMax })
   /** Maps each peer that was reported for flooding to the time when it last exceeded a rate limit. */
   readonly #lastAt = new Map<string, Millis>()
@@ -131,7 +131,7 @@ export class PeerRateLimiters {
    */
   readonly #cancels = new Map<string, () => void>()
 
-  constructor(deps: PeerRateLimitersDeps) {
+  constructor(deps: RateLimitersByPeerDeps) {
     this.#deps = deps
   }
 

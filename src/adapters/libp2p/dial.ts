@@ -7,7 +7,7 @@ import type { NodeId } from '../../core/records/record.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { errorCodeOf, errorMessageOf } from '../../ports/errors.ts'
 import { parseRefusalReason } from './certified.ts'
-import { isEncryptionTimeout } from './internals/error-messages.ts'
+import { isEncryptionHandshakeTimeout } from './internals/error-messages.ts'
 import { selfConnectionErrorMessage } from './internals/own-identity.ts'
 import type { HungPeerMonitor } from './sentinels.ts'
 
@@ -321,7 +321,7 @@ function failure(thrown: unknown, reached: boolean): DialFailure {
     return { type: 'failed', code: 'seed-unreachable', reason: unreachableReason(error) }
   const failed = { type: 'failed', code: 'handshake-failed' } as const
   if (error instanceof KeyRefused) return { ...failed, reason: error.message, keysDiffer: true }
-  const isLate = isTimeout(error) || isEncryptionTimeout(error)
+  const isLate = isTimeout(error) || isEncryptionHandshakeTimeout(error)
   const how = isLate ? 'timed out' : `failed (${messageOf(error)})`
   return { ...failed, reason: `the host answers, but the handshake ${how}` }
 }

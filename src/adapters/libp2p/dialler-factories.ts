@@ -79,7 +79,7 @@ export function createSeedDiallers(
  * Creates a dialler for a host from LAN discovery or an inventory. Unlike a configured seed, such a host does not get
  * its network added to the dial allowlist.
  */
-export function createDiscoveredHostDialler(
+export function createDiallerForDiscoveredHost(
   { address, port, isListed }: DiscoveredHost,
   { networks, deliver }: DiallerFactoryDeps,
   seekerOf: SeedDiallerFactory,

@@ -3,7 +3,7 @@
  * most slots loses one, so no address can monopolize them.
  */
 
-export interface ConcurrencySlotLimits {
+export interface ConcurrencyLimits {
   readonly most: number
   readonly mostEach: number
   /** Which slot to evict when an address must give one up: its oldest (`first`) or its newest (`last`). */
@@ -19,12 +19,12 @@ export interface SlotRequestResult<T> {
 const refused = { admitted: false, displaced: undefined } as const
 
 export class FairConcurrencyLimiter<T extends object> {
-  readonly #limits: ConcurrencySlotLimits
+  readonly #limits: ConcurrencyLimits
   /** The slot holders of each address, in order of arrival. */
   readonly #holders = new Map<string, Set<T>>()
   readonly #addresses = new Map<T, string>()
 
-  constructor(limits: ConcurrencySlotLimits) {
+  constructor(limits: ConcurrencyLimits) {
     this.#limits = limits
   }
 

@@ -10,8 +10,8 @@ import { parseAddress, address as toText } from '../../core/ip/address.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import { TokenBucket, type TokenBucketRate } from '../../core/step/bucket.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { PeerRateLimiters } from './accounts.ts'
-import { type ConcurrencySlotLimits, FairConcurrencyLimiter } from './fair-slots.ts'
+import type { RateLimitersByPeer } from './accounts.ts'
+import { type ConcurrencyLimits, FairConcurrencyLimiter } from './fair-slots.ts'
 import { socketOf } from './internals/connection.ts'
 
 export interface ConnectionGateLimits {
@@ -19,12 +19,12 @@ export interface ConnectionGateLimits {
    * Limits on connections that are still in their handshake. A handshake takes tens of ms, so the oldest connection is
    * the least likely to be genuine and is dropped first.
    */
-  readonly halfOpen: ConcurrencySlotLimits
+  readonly halfOpen: ConcurrencyLimits
   /**
    * Limits on connections from unknown nodes. The newest connection is dropped first, so that a flood cannot displace
    * established connections.
    */
-  readonly strangers: ConcurrencySlotLimits
+  readonly strangers: ConcurrencyLimits
   readonly handshakes: TokenBucketRate
   /**
    * The maximum number of connections per peer. A peer can legitimately have several: both sides may dial at once, and
@@ -49,7 +49,7 @@ export const connectionGateLimits: ConnectionGateLimits = {
 
 export interface ConnectionGateDeps {
   readonly clock: Clock
-  readonly accounts: PeerRateLimiters
+  readonly accounts: RateLimitersByPeer
   readonly knows: (node: NodeId) => boolean
 }
 

@@ -18,7 +18,7 @@ import type { Clock } from '../../ports/clock.ts'
 import { countMessages, type TrafficCounters } from '../../ports/traffic.ts'
 import type { TransportEvent } from '../../ports/transport.ts'
 import { decodeEntry } from '../../wire/codec.ts'
-import type { SignatureCheckRateLimit, VerifiedEntryCache } from '../../wire/verified.ts'
+import type { RateLimitOnSignatureChecks, VerifiedEntryCache } from '../../wire/verified.ts'
 import type { InboundMessageQueue } from './inbox.ts'
 import { patchToOpenStreamsConcurrently } from './internals/gossip-streams.ts'
 
@@ -128,7 +128,7 @@ export interface GossipDeps {
   readonly verified: VerifiedEntryCache
   readonly deliver: (event: TransportEvent) => void
   readonly met: (peer: NodeId) => boolean
-  readonly limitOf: (peer: NodeId) => SignatureCheckRateLimit | undefined
+  readonly limitOf: (peer: NodeId) => RateLimitOnSignatureChecks | undefined
   readonly traffic: TrafficCounters
 }
 

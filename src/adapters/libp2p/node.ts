@@ -14,7 +14,7 @@ import {
 } from './certified.ts'
 import { gossipProtocol, gossipService } from './gossip.ts'
 import { handshakeTimeoutMs } from './handshake-limit.ts'
-import { staticIdentifyService } from './internals/identify.ts'
+import { createStubIdentifyService } from './internals/identify.ts'
 import { noiseWithSelfDialDetection } from './internals/own-identity.ts'
 import { yamuxWithFewerWindowUpdates } from './internals/window-updates.ts'
 import { clusterKeyProtector, type HandshakeListener } from './protector.ts'
@@ -102,7 +102,7 @@ export function createNode(options: NodeOptions) {
     // connections after a stall.
     connectionMonitor: { enabled: false },
     services: {
-      identify: staticIdentifyService(gossipProtocol),
+      identify: createStubIdentifyService(gossipProtocol),
       gossip: gossipService(options.topic),
     },
   })

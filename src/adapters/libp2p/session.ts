@@ -11,13 +11,13 @@ import type { NodeId } from '../../core/records/record.ts'
 import type { Transport, TransportEvent } from '../../ports/transport.ts'
 import { createClusterKey } from '../../wire/cluster-key.ts'
 import { VerifiedEntryCache } from '../../wire/verified.ts'
-import { PeerRateLimiters } from './accounts.ts'
+import { RateLimitersByPeer } from './accounts.ts'
 import { callPeer, type PeerRpcServer, rpcStreamsMax } from './calls.ts'
 import type { RefusedPeer } from './certified.ts'
 import { Dialler } from './dial.ts'
 import { DialAllowlist } from './dial-networks.ts'
 import {
-  createDiscoveredHostDialler,
+  createDiallerForDiscoveredHost,
   createSeedDiallers,
   seedDiallerFactory,
 } from './dialler-factories.ts'
@@ -81,7 +81,7 @@ export async function openTransportSession(
   const redial = new RedialScheduler(clock, setting.rng)
   const verified = new VerifiedEntryCache()
   const inbox = new InboundMessageQueue(clock)
-  const accounts = new PeerRateLimiters({
+  const accounts = new RateLimitersByPeer({
     ...setting,
     report: (report) => deliver({ type: 'problem-reported', report }),
   })
@@ -233,7 +233,7 @@ export async function openTransportSession(
       const before = new Map(ofNeighbours)
       ofNeighbours.clear()
       for (const neighbour of neighbours) {
-        const made = createDiscoveredHostDialler(neighbour, parts, seekerOf)
+        const made = createDiallerForDiscoveredHost(neighbour, parts, seekerOf)
         // Skip a host that already has a dialler. For example, a host from the inventory may also be a configured seed.
         if (ofNeighbours.has(made.key) || seekers.some(({ key }) => key === made.key)) continue
         const seeker = before.get(made.key) ?? made

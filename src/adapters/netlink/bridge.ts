@@ -3,7 +3,7 @@
 import { createHash } from 'node:crypto'
 import { type Address, address as addressWith } from '../../core/ip/address.ts'
 import { overlaps, type Prefix, prefix } from '../../core/ip/prefix.ts'
-import type { BridgeState } from '../../core/kernel/resources.ts'
+import type { DesiredBridgeState } from '../../core/kernel/resources.ts'
 import type { NeighbourProxyConfig } from '../../core/kernel/route.ts'
 import { sysctlName } from '../../core/text/sysctl.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
@@ -34,7 +34,7 @@ export class BridgeConfigurator {
   }
 
   /** Applies the wanted state. Returns an error message, or undefined on success. */
-  async configure(wanted: BridgeState): Promise<string | undefined> {
+  async configure(wanted: DesiredBridgeState): Promise<string | undefined> {
     try {
       const links = await this.#editor.links()
       const found = links.find(({ name }) => name === wanted.name)
@@ -95,7 +95,7 @@ export class BridgeConfigurator {
    * Switches netfilter on or off for bridged packets. Uses the bridge's own flags, because the sysctls would affect all
    * bridges.
    */
-  async #filter(bridge: LinkDetails, { isFiltered }: BridgeState): Promise<void> {
+  async #filter(bridge: LinkDetails, { isFiltered }: DesiredBridgeState): Promise<void> {
     if (isFiltered === undefined || isFiltered === (bridge.isFiltered === true)) return
     await this.#change(`cannot set nf_call_iptables of ${bridge.name}`, bridge.ifindex, {
       isFiltered,
@@ -137,7 +137,11 @@ export class BridgeConfigurator {
    * address shares a subnet with an obsolete one, it is added last. Otherwise the kernel would delete it along with
    * the obsolete address.
    */
-  async #readdress(wanted: BridgeState, links: readonly LinkDetails[], ifindex = 0): Promise<void> {
+  async #readdress(
+    wanted: DesiredBridgeState,
+    links: readonly LinkDetails[],
+    ifindex = 0,
+  ): Promise<void> {
     const addresses = await this.#editor.addresses()
     const obsolete = obsoleteAddresses(wanted, { addresses, links }, this.#editor.protocol)
     const isHeld = (each: AddressWithLength) =>
@@ -241,7 +245,7 @@ function macOf(node: string): Uint8Array {
  * included.
  */
 function obsoleteAddresses(
-  { name, addresses, former }: BridgeState,
+  { name, addresses, former }: DesiredBridgeState,
   held: { readonly addresses: readonly KernelAddress[]; readonly links: readonly LinkDetails[] },
   ours: number,
 ): readonly KernelAddress[] {

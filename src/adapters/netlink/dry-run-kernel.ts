@@ -4,7 +4,7 @@
  */
 
 import { routeKeyString } from '../../core/kernel/kernel-routes.ts'
-import type { ResourceReconcileResult, WireguardState } from '../../core/kernel/resources.ts'
+import type { DesiredWireguardState, ResourceReconcileResult } from '../../core/kernel/resources.ts'
 import type {
   KernelDump,
   KernelRoute,
@@ -135,7 +135,9 @@ export class DryRunKernel implements Kernel {
    * Records a command for every WireGuard peer, even one that is already configured. Finding the differences would
    * mean reading the device, which would expose its private key.
    */
-  async configureWireguard(wanted: WireguardState | undefined): Promise<ResourceReconcileResult> {
+  async configureWireguard(
+    wanted: DesiredWireguardState | undefined,
+  ): Promise<ResourceReconcileResult> {
     const name = wireguardDeviceNameFor(this.#options.scope.protocol)
     const find = async () => (await this.#editor.links()).find((link) => link.name === name)
     if (wanted && !(await find())) await this.#editor.write('', { type: 'wireguard', name })

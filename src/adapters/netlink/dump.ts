@@ -34,7 +34,7 @@ export async function dumpObjects<T>(
 }
 
 /** Builds a request to dump all objects of a type. `rest` holds the header's 32-bit words after the family. */
-export const dumpRequestEncoder =
+export const encoderForDumpRequest =
   (type: number, family: rt.NetlinkFamilyName, ...rest: readonly number[]): NetlinkRequestEncoder =>
   (writer) => {
     writer.begin(type, rt.messageFlag.dump)

@@ -24,7 +24,7 @@ import type { NotificationBatch } from './monitor-queue.ts'
 import { encodeNeighbourRequest } from './neighbour-message.ts'
 import { probeNeighbours, scanBridgeNeighbours } from './neighbours.ts'
 import { decodeNotifications } from './notification.ts'
-import { OwnRouteWriteLog } from './own-write-log.ts'
+import { LogOfOwnRouteWrites } from './own-write-log.ts'
 import { type KernelAddress, KernelReader } from './reader.ts'
 import { NetlinkRouteWriter, type RouteWriteOutcome } from './route-writer.ts'
 import { prefixToMapKey, RouteScopeFilter, serializeKernelScope } from './scope.ts'
@@ -66,7 +66,7 @@ export class NetlinkKernel implements Kernel {
   readonly #bridges: BridgeConfigurator
   readonly #monitor: KernelMonitor
   readonly #turns = new KernelAccessQueue()
-  readonly #ledger = new OwnRouteWriteLog()
+  readonly #ledger = new LogOfOwnRouteWrites()
   readonly #links = new KernelLinkCache()
   /**
    * Other programs' routes that we have just started to watch. They must be read again, because they may have changed

@@ -21,7 +21,7 @@ interface Entry extends Writes {
   index: Map<string, { readonly seq: number; readonly added: boolean }> | undefined
 }
 
-export class OwnRouteWriteLog {
+export class LogOfOwnRouteWrites {
   #entries: Entry[] = []
   #count = 0
   /** The sequence number of the last write that was dropped from this log before the monitor saw it. */

@@ -13,7 +13,7 @@ import type {
 import { formatIpRoute } from '../../core/kernel/route-text.ts'
 import type { LinkDetails } from '../../ports/links.ts'
 import { decodeAddressMessage } from './address-message.ts'
-import { dumpObjects, dumpRequestEncoder } from './dump.ts'
+import { dumpObjects, encoderForDumpRequest } from './dump.ts'
 import type { AddressInterner } from './interner.ts'
 import { decodeLinkMessage, encodeLinkQuery } from './link-message.ts'
 import type { NetlinkMessage } from './message.ts'
@@ -122,14 +122,14 @@ export class KernelReader {
   learned(): Promise<RouterAdvertisedRoute[]> {
     return dumpObjects(
       this.#socket,
-      dumpRequestEncoder(rt.messageType.getRoute, 6, 0, 0),
+      encoderForDumpRequest(rt.messageType.getRoute, 6, 0, 0),
       decodeRouterAdvertisedRoute,
     )
   }
 
   /** Returns the proxy NDP entries of all links. */
   proxied(): Promise<DecodedNeighbourMessage[]> {
-    const proxies = dumpRequestEncoder(rt.messageType.getNeighbour, 6, 0, proxyNeighbourFlagMask)
+    const proxies = encoderForDumpRequest(rt.messageType.getNeighbour, 6, 0, proxyNeighbourFlagMask)
     return dumpObjects(this.#socket, proxies, (message) => decodeNeighbourMessage(message, 6))
   }
 
@@ -229,7 +229,7 @@ export class KernelReader {
     read: (message: NetlinkMessage, family: Family) => T | undefined,
   ): Promise<T[]> {
     const of = (family: Family) =>
-      dumpObjects(this.#socket, dumpRequestEncoder(type, family, ...rest), (message) =>
+      dumpObjects(this.#socket, encoderForDumpRequest(type, family, ...rest), (message) =>
         read(message, family),
       )
     return (await of(4)).concat(await of(6))
@@ -244,10 +244,14 @@ export const dumpNeighbours = (
   socket: RequestSocket,
   table: NeighbourTable,
 ): Promise<DecodedNeighbourMessage[]> =>
-  dumpObjects(socket, dumpRequestEncoder(rt.messageType.getNeighbour, table, 0, 0), (message) => {
-    const facts = decodeNeighbourMessage(message, table)
-    return facts && (facts.state & rt.neighbourState.permanent) === 0 ? facts : undefined
-  })
+  dumpObjects(
+    socket,
+    encoderForDumpRequest(rt.messageType.getNeighbour, table, 0, 0),
+    (message) => {
+      const facts = decodeNeighbourMessage(message, table)
+      return facts && (facts.state & rt.neighbourState.permanent) === 0 ? facts : undefined
+    },
+  )
 
 function useOf(
   { key }: EffectiveRouteQuery,

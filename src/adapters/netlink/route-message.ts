@@ -118,7 +118,7 @@ function readFacts(message: NetlinkMessage, family: 4 | 6): DecodedRouteMessage 
         break
       case rt.routeAttribute.metrics:
         walkAttributes(view, { from: value, end }, (metric, from) => {
-          if (metric === rt.routeMetric.mtu) facts.mtu = view.getUint32(from, true)
+          if (metric === rt.routeMetricAttribute.mtu) facts.mtu = view.getUint32(from, true)
         })
         break
       case rt.routeAttribute.multipath:
@@ -272,8 +272,8 @@ export function encodeBroadcastRouteRemoval(writer: MessageWriter, { value }: Ad
 
 function writeMtu(writer: MessageWriter, mtu: number): void {
   writer.attributeNested(rt.routeAttribute.metrics, () => {
-    writer.attributeU32(rt.routeMetric.lock, 1 << rt.routeMetric.mtu)
-    writer.attributeU32(rt.routeMetric.mtu, mtu)
+    writer.attributeU32(rt.routeMetricAttribute.lock, 1 << rt.routeMetricAttribute.mtu)
+    writer.attributeU32(rt.routeMetricAttribute.mtu, mtu)
   })
 }
 

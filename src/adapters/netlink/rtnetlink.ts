@@ -103,7 +103,7 @@ export const routeAttribute = {
 } as const
 
 /** Route metric attributes. `lock` is a bitmask of the metrics that are locked. */
-export const routeMetric = { lock: 1, mtu: 2 } as const
+export const routeMetricAttribute = { lock: 1, mtu: 2 } as const
 
 /**
  * The attributes of a route's tunnel encapsulation. IPv4 and IPv6 tunnels use the same numbers, and differ only in

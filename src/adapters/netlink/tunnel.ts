@@ -4,7 +4,7 @@
  */
 
 import { type Address, addressBits, includesAddress } from '../../core/ip/address.ts'
-import type { TunnelState } from '../../core/kernel/resources.ts'
+import type { DesiredTunnelState } from '../../core/kernel/resources.ts'
 import type { Link } from '../../core/kernel/route.ts'
 import { tunnelDeviceName } from '../../core/text/device-names.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
@@ -12,7 +12,7 @@ import type { LinkEditor } from './link-editor.ts'
 
 export async function configureTunnel(
   editor: LinkEditor,
-  wanted: TunnelState | undefined,
+  wanted: DesiredTunnelState | undefined,
 ): Promise<string | undefined> {
   const name = tunnelDeviceName(editor.protocol)
   try {
@@ -45,7 +45,7 @@ export async function configureTunnel(
 export async function bringUpTunnelDevice(
   editor: LinkEditor,
   device: Link,
-  wanted: TunnelState,
+  wanted: DesiredTunnelState,
 ): Promise<void> {
   const { name, ifindex } = device
   const { port, mtu } = wanted
@@ -66,7 +66,7 @@ export async function bringUpTunnelDevice(
 async function readdress(
   editor: LinkEditor,
   ifindex: number,
-  { gateways, trialAddresses }: TunnelState,
+  { gateways, trialAddresses }: DesiredTunnelState,
 ): Promise<void> {
   const held = (await editor.addresses()).flatMap(({ address, ...one }) =>
     one.ifindex === ifindex && one.length === addressBits(address.family) ? address : [],

@@ -9,7 +9,7 @@ import { join } from 'node:path'
 import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
 import { pidFromTemporaryFileName } from './state-files.ts'
-import { unreadableError, unwritableError } from './store-error.ts'
+import { unreadableFileError, unwritableFileError } from './store-error.ts'
 
 export class DurableFile {
   readonly #place: FileLocation
@@ -73,7 +73,7 @@ export async function createStateFile(place: FileLocation, contents: Uint8Array)
     const isSecond = ['EEXIST', 'ENOENT'].includes(errorCodeOf(thrown))
     await discard(temporary)
     if (isSecond && (await readIfPresent(place))) return false
-    throw unwritableError(pathOf(place), thrown)
+    throw unwritableFileError(pathOf(place), thrown)
   }
 }
 
@@ -92,7 +92,7 @@ export const listDirectory = async (directory: string): Promise<readonly string[
 const ifPresent = <T>(path: string, read: (path: string) => Promise<T>): Promise<T | undefined> =>
   read(path).catch((thrown) => {
     if (errorCodeOf(thrown) === 'ENOENT') return undefined
-    throw unreadableError(path, thrown)
+    throw unreadableFileError(path, thrown)
   })
 
 export async function syncDirectory(directory: string): Promise<void> {
@@ -108,7 +108,7 @@ async function replaceFile(place: FileLocation, contents: Uint8Array): Promise<v
     await syncDirectory(place.directory)
   } catch (thrown) {
     await discard(temporary)
-    throw unwritableError(pathOf(place), thrown)
+    throw unwritableFileError(pathOf(place), thrown)
   }
 }
 

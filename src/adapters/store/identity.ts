@@ -12,7 +12,7 @@ import {
   readIfPresent,
   syncDirectory,
 } from './durable-file.ts'
-import { invalidContentError, StoreError, unwritableError } from './store-error.ts'
+import { invalidContentError, StoreError, unwritableFileError } from './store-error.ts'
 
 /**
  * Loads the identity, or creates it if the directory has no state at all. If several processes start together, one
@@ -83,7 +83,7 @@ async function makeDirectory(directory: string): Promise<void> {
       if (made === first || made === dirname(made)) return
     }
   } catch (thrown) {
-    throw unwritableError(directory, thrown)
+    throw unwritableFileError(directory, thrown)
   }
 }
 

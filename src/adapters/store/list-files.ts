@@ -13,7 +13,7 @@ import { expectList } from '../../wire/shape.ts'
 import { isNodeId } from '../../wire/signature.ts'
 import { DurableFile, listDirectory, pathOf, readIfPresent } from './durable-file.ts'
 import { decodeStateFile, encodeStateFile } from './frame.ts'
-import { unwritableError } from './store-error.ts'
+import { unwritableFileError } from './store-error.ts'
 
 export const containerListsDirectory = (stateDirectory: string): string =>
   join(stateDirectory, 'lists')
@@ -33,7 +33,7 @@ export async function writeContainerLists(
     // Not recursive, because that would bring back a state directory that `starling down` has removed.
     await mkdir(place.directory, { mode: 0o700 })
   } catch (thrown) {
-    if (errorCodeOf(thrown) !== 'EEXIST') throw unwritableError(pathOf(place), thrown)
+    if (errorCodeOf(thrown) !== 'EEXIST') throw unwritableFileError(pathOf(place), thrown)
   }
   const contents = lists.map(packPagedList)
   await new DurableFile(place).replace(() => encodeStateFile({ kind: 'lists', owner, contents }))

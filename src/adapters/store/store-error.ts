@@ -48,10 +48,10 @@ const remedies: Readonly<Record<ContentFault, string>> = {
   'foreign-key': 'restore the identity file that it was written with',
 }
 
-export const unreadableError = (file: string, thrown: unknown): StoreError =>
+export const unreadableFileError = (file: string, thrown: unknown): StoreError =>
   systemError('unreadable', file, thrown)
 
-export const unwritableError = (file: string, thrown: unknown): StoreError =>
+export const unwritableFileError = (file: string, thrown: unknown): StoreError =>
   systemError('unwritable', file, thrown)
 
 /**

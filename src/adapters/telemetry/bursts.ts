@@ -7,7 +7,7 @@ import type { SeverityLevel } from '../../core/codes/code.ts'
 import type { Note } from '../../core/note.ts'
 import type { Clock } from '../../ports/clock.ts'
 
-export interface SuppressedLogSummary {
+export interface SummaryOfSuppressedLogLines {
   readonly code: Note['code']
   /** The highest severity among the suppressed log lines. */
   readonly level: SeverityLevel
@@ -26,7 +26,7 @@ export interface LogBurstLimiter {
  */
 export function createLogBurstLimiter(
   clock: Clock,
-  summarise: (summary: SuppressedLogSummary) => void,
+  summarise: (summary: SummaryOfSuppressedLogLines) => void,
 ): LogBurstLimiter {
   const windows = new Map<Note['code'], Window>()
   const end = (code: Note['code'], window: Window): void => {

@@ -28,14 +28,14 @@ import {
  * Assigns checks to the report's firewall section, and skips them if the agent manages no bridge. Without the bridge,
  * they cannot identify container traffic.
  */
-export const withFirewallGroup = (checks: readonly DoctorCheck[]): DoctorCheck[] =>
+export const assignChecksToFirewallGroup = (checks: readonly DoctorCheck[]): DoctorCheck[] =>
   checks.map((check) => ({
     ...check,
     group: 'firewall',
     evaluate: (facts) => (facts.setup.bridge === '' ? [] : check.evaluate(facts)),
   }))
 
-const bridgeChecks = withFirewallGroup([
+const bridgeChecks = assignChecksToFirewallGroup([
   {
     code: 'forward-policy',
     wrong: 'iptables drops forwarded packets, and no rule accepts those to and from the bridge.',

@@ -27,7 +27,7 @@ import {
   type SettingsSource,
 } from '../../config/source.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
-import { findUnusedPool, isPoolInConflictWith } from '../../core/ip/unused-pool.ts'
+import { doesPoolOverlapUsedPrefix, findUnusedPool } from '../../core/ip/unused-pool.ts'
 import { quoteShellWord } from '../../core/text/shell-word.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
 import { normalizeEnvironment } from '../../wire/files/text.ts'
@@ -190,7 +190,7 @@ function newSettings(
     `# Written by starling up. Change it with starling set. See docs/reference/configuration.md.\n${formatSettingsFile(schema, values)}`,
   )
   const clashes = used.filter((each) =>
-    loaded.config.pools.some(({ prefix }) => isPoolInConflictWith(prefix, each)),
+    loaded.config.pools.some(({ prefix }) => doesPoolOverlapUsedPrefix(prefix, each)),
   )
   const warnings = clashes
     .slice(0, 1)

@@ -7,7 +7,7 @@ import { listOwnNftTables } from '../../adapters/firewall/own-tables.ts'
 import { createFile } from '../../adapters/host/atomic-file.ts'
 import { extractOption } from '../../config/flags.ts'
 import { parseInvitation } from '../../config/invitation.ts'
-import { configFileVariable, invitationVariable } from '../../config/names.ts'
+import { configFileVariable, invitationEnvVarName } from '../../config/names.ts'
 import { type SettingsSchema, settingsSchemaOf } from '../../config/schema.ts'
 import type { RawSettingValues } from '../../config/source.ts'
 import { formatPool } from '../../core/ip/pool.ts'
@@ -26,9 +26,9 @@ import { doesInterfaceExist, guessHostAddresses, readPrefixesUsedByHost } from '
 import { buildJoinInvitation, replaceDeadSeeds } from './invitation.ts'
 import { commandToChangeSetting, planSettings, type UpCommandPlan } from './plan.ts'
 import {
+  doAllPeersDisagreeOnEncryption,
   fetchNodes,
   hasDifferentClusterKey,
-  hasNoEncryptionCompatiblePeer,
   isNetworkUp,
   isRunningWithPlannedSettings,
   printNetworkStatus,
@@ -103,7 +103,7 @@ async function readOptions(args: readonly string[], features: CliFeatures): Prom
     })
   const text =
     file.value === undefined
-      ? (word.value ?? process.env[invitationVariable])
+      ? (word.value ?? process.env[invitationEnvVarName])
       : await read(file.value)
   const invitation = text === undefined ? undefined : parseInvitation(schema, text)
   if (typeof invitation === 'string') throw new CommandError('usage', invitation)
@@ -236,7 +236,7 @@ async function awaitPath(
     )
   if (isNetworkUp(status)) return status
   const fix = 'fix what starling status names, and run starling up again'
-  if (hasNoEncryptionCompatiblePeer(status)) {
+  if (doAllPeersDisagreeOnEncryption(status)) {
     if (status.encryption) throw new CommandError('not-up', `no other host encrypts: ${fix}`)
     const set = commandToChangeSetting(plan, 'encrypt', 'required')
     const steps = hasService

@@ -6,12 +6,12 @@ import type { OwnStateStore } from '../records/own-state.ts'
 import { recordOfEntry, type SubnetClaim } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import { Ipam } from './ipam.ts'
-import { LostSubnetAddressTracker, type LostSubnetAddressTrackerDeps } from './kept.ts'
+import { AddressesInLostSubnets, type AddressesInLostSubnetsDeps } from './kept.ts'
 import { LeaseLeakDetector } from './leaks.ts'
 import type { StoredLeases } from './lease.ts'
 import { UnleasedAddressScanner } from './unleased.ts'
 
-interface ContainerAddressesDeps extends Omit<LostSubnetAddressTrackerDeps, 'ipam'> {
+interface ContainerAddressesDeps extends Omit<AddressesInLostSubnetsDeps, 'ipam'> {
   readonly identity: DuplicateIdentityGuard
   readonly store: OwnStateStore
 }
@@ -20,7 +20,7 @@ export class ContainerAddresses {
   readonly ipam: Ipam
   readonly leaks: LeaseLeakDetector
   readonly unleased: UnleasedAddressScanner
-  readonly keeping: LostSubnetAddressTracker
+  readonly keeping: AddressesInLostSubnets
   readonly #context: Context
   readonly #deps: ContainerAddressesDeps
 
@@ -31,7 +31,7 @@ export class ContainerAddresses {
     this.ipam = ipam
     this.leaks = new LeaseLeakDetector(context, ipam)
     this.unleased = new UnleasedAddressScanner(context, ipam)
-    this.keeping = new LostSubnetAddressTracker(
+    this.keeping = new AddressesInLostSubnets(
       context,
       { ...deps, ipam },
       recordOfEntry(deps.store.stored.entry),

@@ -84,7 +84,7 @@ export class AddressAllocator {
       (family) => !had.some((address) => address.family === family),
     )
     const absent = open.find((family) => !served.includes(family))
-    if (absent || served.length === 0) return noSubnetErrorResult(absent)
+    if (absent || served.length === 0) return refusalForMissingSubnet(absent)
     const takes: AllocatedAddress[] = []
     for (const wanted of [...missing, ...open]) {
       const taken = typeof wanted === 'number' ? this.#take(wanted, request) : this.#claim(wanted)
@@ -159,13 +159,13 @@ export class AddressAllocator {
     const refused = this.refusal(requested)
     if (!refused) this.vacate(requested)
     return (
-      refused ?? this.free(requested)?.claim(requested) ?? noSubnetErrorResult(requested.family)
+      refused ?? this.free(requested)?.claim(requested) ?? refusalForMissingSubnet(requested.family)
     )
   }
 
   #take(family: Family, { name, within }: LeaseRequest): AllocatedAddress | CommandRefusal {
     const free = this.#subnets.get(family)
-    if (!free) return noSubnetErrorResult(family)
+    if (!free) return refusalForMissingSubnet(family)
     const isHeld = (text: string) => this.#book.holder(text) !== undefined
     const last = this.#book.lastOf(name, family)
     const isFree =
@@ -223,7 +223,7 @@ const exhausted = (family: Family): string => `exhausted/${family}`
 
 const textOf = (subnets: readonly Prefix[]): string => subnets.map(({ text }) => text).join(', ')
 
-export function noSubnetErrorResult(family: Family | undefined): CommandRefusal {
+export function refusalForMissingSubnet(family: Family | undefined): CommandRefusal {
   const what = family ? `IPv${family} subnet` : 'subnet'
   const message = `this node has no confirmed ${what} to grant addresses from: starling status says why`
   return refusalResult('no-subnet', message)

@@ -11,7 +11,7 @@ import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Timer } from '../step/timer.ts'
 import type { IpamView } from '../view.ts'
-import { AddressAllocator, addressesWithin, noSubnetErrorResult } from './allocator.ts'
+import { AddressAllocator, addressesWithin, refusalForMissingSubnet } from './allocator.ts'
 import type { AllocatedAddress } from './free-addresses.ts'
 import {
   type AddressInUse,
@@ -30,10 +30,10 @@ import { compareLeasesByAddress, LeaseIndex } from './lease-index.ts'
 import {
   formatLeaseAddresses,
   LeaseWriteQueue,
-  leasesAdoptedResult,
-  leasesGrantedResult,
-  leasesReleasedResult,
   type PendingLeaseReply,
+  resultForAdoptedLeases,
+  resultForGrantedLeases,
+  resultForReleasedLeases,
   slowDiskErrorResult,
 } from './lease-writes.ts'
 
@@ -138,7 +138,7 @@ export class Ipam {
     const takes = this.allocator.plan(request, held)
     if ('code' in takes) return this.#writes.answer(id, takes)
     if (takes.length === 0) {
-      const waiting = { id, result: leasesGrantedResult(held) }
+      const waiting = { id, result: resultForGrantedLeases(held) }
       if (earlier?.holds) this.#writes.join(earlier, waiting)
       else this.#writes.answer(id, waiting.result)
     } else if (this.#writes.isSlow) {
@@ -163,7 +163,7 @@ export class Ipam {
     }
     if (held.length === 0) return this.#releaseAgain(id, attachment, only)
     if (writes.isSlow) return writes.answer(id, slowDiskErrorResult)
-    this.#release(held, [{ id, result: leasesReleasedResult(held) }])
+    this.#release(held, [{ id, result: resultForReleasedLeases(held) }])
   }
 
   /**
@@ -172,7 +172,7 @@ export class Ipam {
    */
   adopt(id: number, held: readonly AddressInUse[]): void {
     if (this.allocator.serving.length === 0)
-      return this.#writes.answer(id, noSubnetErrorResult(undefined))
+      return this.#writes.answer(id, refusalForMissingSubnet(undefined))
     if (this.#writes.isSlow) return this.#writes.answer(id, slowDiskErrorResult)
     const takes: AllocatedAddress[] = []
     const leases: Lease[] = []
@@ -188,7 +188,7 @@ export class Ipam {
       leases.push(lease)
       this.#leaseIndex.beginGrant(lease)
     }
-    const result = leasesAdoptedResult(leases)
+    const result = resultForAdoptedLeases(leases)
     if (leases.length === 0 && this.#readError === undefined) return this.#writes.answer(id, result)
     const done = () => {
       this.#readError = undefined
@@ -366,7 +366,7 @@ export class Ipam {
     }
     const undo = () => this.#cancelGrant(takes)
     const changes = leases.map((lease) => ({ type: 'grant', lease }) as const)
-    const waiting = [{ id, result: leasesGrantedResult(holds) }]
+    const waiting = [{ id, result: resultForGrantedLeases(holds) }]
     this.#writes.add(changes, { waiting, attachments: [key], holds, done, undo })
   }
 
@@ -395,7 +395,7 @@ export class Ipam {
     const leaving = this.#leaseIndex
       .leaving(attachment)
       .filter(({ address }) => !only || address.text === only.text)
-    const waiting = { id, result: leasesReleasedResult(leaving) }
+    const waiting = { id, result: resultForReleasedLeases(leaving) }
     if (release && leaving.length > 0) this.#writes.join(release, waiting)
     else this.#writes.answer(id, waiting.result)
   }

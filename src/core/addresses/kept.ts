@@ -63,7 +63,7 @@ interface AssignedAddress {
   readonly owner: NodeId
 }
 
-export interface LostSubnetAddressTrackerDeps {
+export interface AddressesInLostSubnetsDeps {
   readonly cluster: ClusterState
   readonly ipam: Ipam
   readonly claimant: SubnetClaimant
@@ -71,9 +71,9 @@ export interface LostSubnetAddressTrackerDeps {
   readonly publisher: Pick<RecordPublisher, 'publishCalmlyIn'>
 }
 
-export class LostSubnetAddressTracker {
+export class AddressesInLostSubnets {
   readonly #context: Context
-  readonly #deps: LostSubnetAddressTrackerDeps
+  readonly #deps: AddressesInLostSubnetsDeps
   /**
    * The addresses in lost subnets that this node published in its previous run. Normally the list is recomputed from
    * the leases. If the lease file is unreadable, this copy is published instead.
@@ -96,7 +96,7 @@ export class LostSubnetAddressTracker {
 
   constructor(
     context: Context,
-    deps: LostSubnetAddressTrackerDeps,
+    deps: AddressesInLostSubnetsDeps,
     former: Pick<NodeRecord, 'kept' | 'awarded'> | undefined,
   ) {
     this.#context = context

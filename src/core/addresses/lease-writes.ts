@@ -150,19 +150,19 @@ export class LeaseWriteQueue {
 const firstDue = (writes: readonly QueuedLeaseWrite[]): Millis =>
   writes.find(({ waiting }) => waiting.length > 0)?.dueAt ?? Number.POSITIVE_INFINITY
 
-export const leasesGrantedResult = (leases: readonly Lease[]): CommandResult => ({
+export const resultForGrantedLeases = (leases: readonly Lease[]): CommandResult => ({
   ok: true,
   message: `granted ${formatLeaseAddresses(leases)}`,
   leases,
 })
 
-export const leasesReleasedResult = (leases: readonly Lease[]): CommandResult => ({
+export const resultForReleasedLeases = (leases: readonly Lease[]): CommandResult => ({
   ok: true,
   message: leases.length === 0 ? 'nothing to release' : `released ${formatLeaseAddresses(leases)}`,
   leases,
 })
 
-export const leasesAdoptedResult = (leases: readonly Lease[]): CommandResult => ({
+export const resultForAdoptedLeases = (leases: readonly Lease[]): CommandResult => ({
   ok: true,
   message:
     leases.length === 0

@@ -57,7 +57,7 @@ export const createWorkload = (
 ): Workload => Object.fromEntries(Object.entries(facts).filter(([, value]) => value?.length))
 
 /** Returns the labels that begin with `starling.`, with their keys in lower case. */
-export const starlingLabels = (labels: Iterable<readonly [string, unknown]>): Label[] =>
+export const pickStarlingLabels = (labels: Iterable<readonly [string, unknown]>): Label[] =>
   [...labels]
     .map(([key, value]): Label => [key.trim().toLowerCase(), String(value ?? '')])
     .filter(([key]) => key.startsWith('starling.'))

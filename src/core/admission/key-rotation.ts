@@ -24,7 +24,7 @@ import {
   type ClusterKey,
   type KeyRotationSpec,
   type Keyring,
-  keyedNodeIdHash,
+  keyedHashOfNodeId,
   type NodeAwaitingNewKey,
 } from './keyring.ts'
 
@@ -57,7 +57,7 @@ export class KeyRotation {
   #unfinished: readonly KeyRotationSpec[] = []
   /** The key rotations whose rosters (lists of existing members) currently restrict which nodes are admitted. */
   #enforced: readonly KeyRotationSpec[] = []
-  /** The members listed by the latest rotation that have not yet switched to the new key, keyed by `keyedNodeIdHash`. */
+  /** The members listed by the latest rotation that have not yet switched to the new key, keyed by `keyedHashOfNodeId`. */
   #awaited = new Map<string, NodeAwaitingNewKey>()
   /** The nodes whose records do not yet prove that they have the new key. */
   readonly #unswitched = new Set<NodeId>()
@@ -179,7 +179,7 @@ export class KeyRotation {
    * call this, so a host that was merely offline can still return with the old key.
    */
   stopAwaiting(node: NodeId): void {
-    if (this.#keyring) this.#strike(keyedNodeIdHash(this.#keyring.key, node))
+    if (this.#keyring) this.#strike(keyedHashOfNodeId(this.#keyring.key, node))
   }
 
   /**
@@ -224,7 +224,7 @@ export class KeyRotation {
   get #absent(): NodeAwaitingNewKey[] {
     if (!this.#keyring) return []
     const { key } = this.#keyring
-    const present = new Set([...this.#unswitched].map((node) => keyedNodeIdHash(key, node)))
+    const present = new Set([...this.#unswitched].map((node) => keyedHashOfNodeId(key, node)))
     return [...this.#awaited.values()].filter(({ tag }) => !present.has(tag))
   }
 
@@ -246,7 +246,7 @@ export class KeyRotation {
     // listed them as members.
     const lockedOut = this.#unfinished.flatMap((rotation) => rotation.lockedOut)
     for (const node of [this.#context.config.self, ...lockedOut])
-      this.#awaited.delete(keyedNodeIdHash(key, node))
+      this.#awaited.delete(keyedHashOfNodeId(key, node))
     this.#showProofs()
   }
 
@@ -290,7 +290,7 @@ export class KeyRotation {
     if (body?.kind === 'record' && this.#isAhead(body)) this.#ahead.add(node)
     if (!body || this.#unfinished.length === 0) return
     const { key } = this.#keyring
-    const tag = keyedNodeIdHash(key, node)
+    const tag = keyedHashOfNodeId(key, node)
     if (body.kind === 'tombstone') {
       const ended = body.ended.body
       const isReinstalled = this.#deps.records.successorOf(ended)?.record.name === ended.name
@@ -337,4 +337,4 @@ const proves = ({ origin, keys }: NodeRecord, key: ClusterKey): boolean =>
   keys?.proofs.includes(key.proofFor(origin)) === true
 
 const isOnRoster = ({ key, roster }: KeyRotationSpec, node: NodeId): boolean =>
-  roster.has(keyedNodeIdHash(key, node))
+  roster.has(keyedHashOfNodeId(key, node))

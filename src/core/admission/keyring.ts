@@ -22,7 +22,7 @@ export interface KeyRotationSpec {
   readonly key: ClusterKey
   /** The cluster key that this host used before the rotation. */
   readonly former: ClusterKey
-  /** The nodes that may keep using the former key until they switch, each identified by its `keyedNodeIdHash`. */
+  /** The nodes that may keep using the former key until they switch, each identified by its `keyedHashOfNodeId`. */
   readonly roster: ReadonlySet<string>
   readonly lockedOut: readonly NodeId[]
 }
@@ -51,14 +51,14 @@ export interface NodeAwaitingNewKey {
 }
 
 /**
- * The length of a `keyedNodeIdHash` in characters, which gives 48 bits. That is enough, because the hash depends on the
+ * The length of a `keyedHashOfNodeId` in characters, which gives 48 bits. That is enough, because the hash depends on the
  * new cluster key: an attacker without the key cannot search offline for a node id with a matching hash.
  */
-export const keyedNodeIdHashLength = 8
+export const keyedHashLength = 8
 
 /**
  * Returns a short, keyed hash (tag) of the node's id. The operator passes a key rotation's member list on the command
  * line, and these hashes are short enough for a thousand nodes to fit.
  */
-export const keyedNodeIdHash = (key: ClusterKey, node: NodeId): string =>
-  key.proofFor(node).slice(0, keyedNodeIdHashLength)
+export const keyedHashOfNodeId = (key: ClusterKey, node: NodeId): string =>
+  key.proofFor(node).slice(0, keyedHashLength)

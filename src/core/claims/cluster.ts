@@ -20,8 +20,8 @@ import {
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
-import { type AnnouncedPrefix, PrefixAnnouncerIndex, type PrefixOwnerLookup } from './extras.ts'
-import { LostSubnetAddressIndex } from './kept-address-index.ts'
+import { type AnnouncedPrefix, AnnouncersByPrefix, type PrefixOwnerLookup } from './extras.ts'
+import { AddressOwnersInLostSubnets } from './kept-address-index.ts'
 import { type ClaimWithOwner, PrefixOwnership, type ResolvedClaim } from './ownership.ts'
 import { type ContestedClaim, PrefixHolderTracker, WitnessReportIndex } from './tenure.ts'
 
@@ -29,7 +29,7 @@ import { type ContestedClaim, PrefixHolderTracker, WitnessReportIndex } from './
 const pollMs = 1_000
 
 /** Everything that the nodes' records say about one prefix: who claims it, announces it or still uses it. */
-export interface PrefixAnnouncements {
+export interface PrefixClaimsAndAnnouncers {
   readonly prefix: Prefix
   /** The winning claim, which may be this node's own. */
   readonly winner: ResolvedClaim | undefined
@@ -45,8 +45,8 @@ export class ClusterState implements PrefixOwnerLookup {
   readonly records: RecordMap
   readonly ownership: PrefixOwnership
   readonly tenure: PrefixHolderTracker
-  readonly keepers: LostSubnetAddressIndex
-  readonly #announcers = new PrefixAnnouncerIndex()
+  readonly keepers: AddressOwnersInLostSubnets
+  readonly #announcers = new AnnouncersByPrefix()
   readonly #witnesses = new WitnessReportIndex()
   readonly #context: Context
   readonly #trust: TrustStore
@@ -77,7 +77,7 @@ export class ClusterState implements PrefixOwnerLookup {
       isPinned: ({ origin, claim }: ClaimWithOwner) =>
         context.isSigned && trust.pinnedTo(claim.prefix) === origin,
     }
-    this.keepers = new LostSubnetAddressIndex(rules.isOurs)
+    this.keepers = new AddressOwnersInLostSubnets(rules.isOurs)
     this.ownership = new PrefixOwnership({
       ...rules,
       isHeld: (owned) => this.tenure.isHeld(owned, context.now),
@@ -183,7 +183,7 @@ export class ClusterState implements PrefixOwnerLookup {
     if (this.#touched.size > 0) this.#context.wake('cluster')
   }
 
-  announced(prefix: Prefix): PrefixAnnouncements {
+  announced(prefix: Prefix): PrefixClaimsAndAnnouncers {
     return {
       world: this,
       prefix,

@@ -19,7 +19,7 @@ export interface PrefixOwnerLookup {
   broader(prefix: Prefix): Iterable<{ readonly prefix: Prefix; readonly nodes: Iterable<NodeId> }>
 }
 
-export type AnnouncedPrefixRejection =
+export type ReasonToRejectAnnouncedPrefix =
   /** The prefix lies inside another node's subnet. */
   | { readonly why: 'inside-subnet'; readonly of: Prefix; readonly node: NodeId }
   /** The prefix is inside a pool, but not in the announcer's own subnet. */
@@ -36,7 +36,7 @@ export function validateAnnouncedPrefix(
   announcer: NodeId,
   { pools, accept }: { readonly pools: readonly Pool[]; readonly accept: readonly Prefix[] },
   deps: PrefixOwnerLookup,
-): AnnouncedPrefixRejection | undefined {
+): ReasonToRejectAnnouncedPrefix | undefined {
   const holder = deps.holder(extra)
   const claim = holder?.claim
   if (holder && claim && contains(claim.prefix, extra)) {
@@ -62,7 +62,7 @@ export interface AnnouncedPrefix {
   readonly nodes: Set<NodeId>
 }
 
-export class PrefixAnnouncerIndex {
+export class AnnouncersByPrefix {
   readonly #announced = new PrefixTrie<AnnouncedPrefix>()
 
   of(prefix: Prefix): ReadonlySet<NodeId> {
@@ -105,7 +105,7 @@ export function isPrefixOnAcceptList(prefix: Prefix, accept: readonly Prefix[]):
 
 /** Formats the conflicting prefix and its owner, such as `172.16.8.0/22 of h3`. */
 export function formatPrefixOwner(
-  { of, node }: AnnouncedPrefixRejection,
+  { of, node }: ReasonToRejectAnnouncedPrefix,
   nameOf: (node: NodeId) => string | undefined,
 ): string {
   return node === undefined ? of.text : `${of.text} of ${nameOf(node) ?? node}`

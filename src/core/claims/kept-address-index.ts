@@ -25,7 +25,7 @@ const keepersMax = 256
 
 const nothing: Assignments = { kept: [], awarded: [] }
 
-export class LostSubnetAddressIndex {
+export class AddressOwnersInLostSubnets {
   readonly #isOurs: (prefix: Prefix) => boolean
   /** The validated `kept` and `awarded` address lists of each node that publishes any. */
   readonly #assignments = new Map<NodeId, Assignments>()

@@ -9,7 +9,7 @@ import { contains, outermostPrefixes, overlaps, type Prefix, prefix } from '../i
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { NodeId } from '../records/record.ts'
 
-export interface SubnetOccupancy {
+export interface OccupiedSubnets {
   holder(subnet: Prefix): Prefix | undefined
 }
 
@@ -17,7 +17,7 @@ export interface SubnetOccupancy {
 export function findFreeSubnet(
   pool: Pool,
   rank: number,
-  occupancy: SubnetOccupancy,
+  occupancy: OccupiedSubnets,
 ): Prefix | undefined {
   const count = subnetCount(pool)
   let skip = rank

@@ -35,7 +35,7 @@ export interface ContestedClaim extends PrefixWitnessReport {
   readonly rival: NodeId
 }
 
-export interface ContestedPrefixChanges {
+export interface ChangesInContestedPrefixes {
   /** True if this node's votes on who holds contested prefixes have changed and need publishing. */
   readonly changed: boolean
   readonly begun: readonly ContestedClaim[]
@@ -116,7 +116,7 @@ export class PrefixHolderTracker {
    * Updates who holds each prefix, and casts or withdraws this node's votes on contested ones. Must be called with
    * every prefix whose claims were re-evaluated.
    */
-  review(prefixes: Iterable<Prefix>, now: Millis): ContestedPrefixChanges {
+  review(prefixes: Iterable<Prefix>, now: Millis): ChangesInContestedPrefixes {
     const begun: ContestedClaim[] = []
     const over: Prefix[] = []
     for (const prefix of prefixes) {

@@ -1,6 +1,6 @@
 /** Event and problem codes about encryption, NAT and relays. */
 
-import type { NoEncryptionReason, PathProblemDestination } from '../paths/findings.ts'
+import type { DestinationWithPathProblem, NoEncryptionReason } from '../paths/findings.ts'
 import type { ProbeFailureReason } from '../paths/probe.ts'
 import type { NodeId } from '../records/record.ts'
 import { adviceIfModulesMissing } from '../text/kernel-modules.ts'
@@ -45,7 +45,7 @@ type EncryptedSilence = Readonly<
     endpoints: readonly string[]
     /** This host's address as seen by the other agent, if it differs from `publicAddress`. */
     seenAt?: string
-  } & PathProblemDestination
+  } & DestinationWithPathProblem
 >
 
 export const encryptionEventDefinitions = {

@@ -3,10 +3,10 @@
 import type { EncapsulationReason } from '../kernel/route.ts'
 import { minimumMtuByFamily, tunnelOverhead } from '../paths/candidates.ts'
 import type {
+  DestinationWithPathProblem,
   DetectedNat,
   NoTunnelReason,
   OffLinkNextHop,
-  PathProblemDestination,
 } from '../paths/findings.ts'
 import type { ProbeFailureReason } from '../paths/probe.ts'
 import type { NodeId } from '../records/record.ts'
@@ -42,7 +42,7 @@ type PathSilence = Readonly<
     lack?: NoTunnelReason
     /** The MTU of the network between the hosts, if it is too small for a tunnel. */
     mtu?: number
-  } & PathProblemDestination &
+  } & DestinationWithPathProblem &
     Partial<DetectedNat>
 >
 
@@ -53,7 +53,7 @@ export const networkPathEventDefinitions = {
       mtu: number
       wrapped?: EncapsulationReason
       relay?: string
-    } & PathProblemDestination
+    } & DestinationWithPathProblem
   >({
     meaning: 'Probes made the agent move the traffic to a host to another path, or change its MTU.',
     examples: [
@@ -85,7 +85,7 @@ export const networkPathEventDefinitions = {
    * it or it is already the minimum for the address family.
    */
   'path-mtu': defineProblem<
-    { measured: number; mtu: number; isSetting: boolean } & PathProblemDestination
+    { measured: number; mtu: number; isSetting: boolean } & DestinationWithPathProblem
   >({
     meaning:
       'The route allows larger packets than the path carries, so connections open and then stall.',
@@ -103,7 +103,7 @@ export const networkPathEventDefinitions = {
     check: '`tracepath` to the other host',
     fix: 'Remove the setting `mtu`, or raise the MTU of the network.',
   }),
-  'probes-blocked': defineProblem<{ error: string } & PathProblemDestination>({
+  'probes-blocked': defineProblem<{ error: string } & DestinationWithPathProblem>({
     meaning:
       "This host's output rules drop the agent's probes, or another program has their UDP port. Nobody knows whether packets pass.",
     examples: [{ ...subject, error: 'send EPERM 172.16.8.1:7871' }],

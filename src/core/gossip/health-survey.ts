@@ -6,7 +6,12 @@
  * traffic until somebody asks.
  */
 
-import type { HealthCodec, HealthReport, MissingHealthReportReason, NodeHealth } from '../health.ts'
+import type {
+  HealthCodec,
+  HealthReport,
+  NodeHealth,
+  ReasonForMissingHealthReport,
+} from '../health.ts'
 import type { LivenessTracker } from '../liveness/liveness.ts'
 import type { ConnectedPeers } from '../records/peers.ts'
 import { type NodeId, type NodeRecord, predatesHealthAndKeyRotation } from '../records/record.ts'
@@ -147,7 +152,7 @@ export class ClusterHealthCollector {
     this.#schedule()
   }
 
-  #whyNoReport({ origin, software }: NodeRecord): MissingHealthReportReason {
+  #whyNoReport({ origin, software }: NodeRecord): ReasonForMissingHealthReport {
     const state = this.#deps.liveness.of(origin)
     if (state !== 'alive' && state !== 'suspect') return state
     return predatesHealthAndKeyRotation(software) ? 'too-old' : 'no-answer'

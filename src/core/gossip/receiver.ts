@@ -19,7 +19,7 @@ import { type ConnectedPeers, fullMeshNodeLimit } from '../records/peers.ts'
 import {
   compareVersions,
   type Entry,
-  isContainerListChangeOnly,
+  haveOnlyContainerListsChanged,
   type NodeId,
   type NodeRecord,
   recordOfEntry,
@@ -90,7 +90,7 @@ export class EntryReceiver {
   /** Handles an entry that came by gossip. Gossipsub forwards it only if the verdict is `accept`. */
   gossip({ id, entry, from }: Extract<Event, { type: 'gossip-received' }>): void {
     const isForwarded = this.#needsForwarding(entry, from)
-    const isOfLists = isContainerListChangeOnly({
+    const isOfLists = haveOnlyContainerListsChanged({
       before: this.#deps.records.get(entry.body.origin),
       after: entry,
     })

@@ -7,7 +7,11 @@ import { addressBits } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { HostInterfaces } from '../kernel/networks.ts'
-import type { BridgeState, ResourceFailure, ResourceReconcileResult } from '../kernel/resources.ts'
+import type {
+  DesiredBridgeState,
+  ResourceFailure,
+  ResourceReconcileResult,
+} from '../kernel/resources.ts'
 import {
   disabledNeighbourProxyConfig,
   type KernelChange,
@@ -42,7 +46,7 @@ interface BridgeResourceDeps {
   isHeld(): boolean
 }
 
-export class BridgeResource implements KernelResource<BridgeState> {
+export class BridgeResource implements KernelResource<DesiredBridgeState> {
   readonly backoff = { minMs: 250, maxMs: 10_000 }
   /**
    * The gateway addresses that the agent has added to interfaces, in this run or an earlier one. It never removes any
@@ -122,7 +126,7 @@ export class BridgeResource implements KernelResource<BridgeState> {
     if (this.#answers.neighbours.length > 0) this.#appliedProxyConfig = undefined
   }
 
-  desired(): BridgeState | 'undecided' {
+  desired(): DesiredBridgeState | 'undecided' {
     if (this.#deps.isHeld()) return 'undecided'
     if (!this.searched.every((subnet) => isAmong(this.#wanted, this.#gatewayOf(subnet))))
       return 'undecided'
@@ -140,7 +144,12 @@ export class BridgeResource implements KernelResource<BridgeState> {
     }
   }
 
-  isInKernel({ name, addresses, former, answers: { arp, neighbours } }: BridgeState): boolean {
+  isInKernel({
+    name,
+    addresses,
+    former,
+    answers: { arp, neighbours },
+  }: DesiredBridgeState): boolean {
     const link = this.#deps.host.linkNamed(name)
     if (addresses.length > 0 && (!link?.up || link.ifindex !== this.#configuredIfindex))
       return false
@@ -158,7 +167,7 @@ export class BridgeResource implements KernelResource<BridgeState> {
     return found === wanted.length
   }
 
-  applied(state: BridgeState, { error }: ResourceReconcileResult): void {
+  applied(state: DesiredBridgeState, { error }: ResourceReconcileResult): void {
     if (error) return
     const { name, former, answers, strays = [] } = state
     this.#appliedProxyConfig = { arp: answers.arp, neighbours: answers.neighbours }

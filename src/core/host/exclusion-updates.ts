@@ -10,7 +10,7 @@ import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { Router } from './router.ts'
 
-export class PoolExclusionUpdater {
+export class ExcludedSubnetsUpdater {
   readonly #context: Context
   readonly #router: Router
   readonly #claimant: SubnetClaimant

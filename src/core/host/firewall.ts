@@ -5,7 +5,7 @@ import { gatewayOf } from '../ip/pool.ts'
 import { outermostPrefixes, type Prefix } from '../ip/prefix.ts'
 import type { DesiredResources } from '../kernel/resources.ts'
 import { type TunnelGuardConfig, tunnelGuardTable } from '../kernel/tables/guard.ts'
-import { type MasqueradeState, masqueradeTable } from '../kernel/tables/masquerade.ts'
+import { type DesiredMasqueradeState, masqueradeTable } from '../kernel/tables/masquerade.ts'
 import type { NftTableDefinition } from '../kernel/tables/table.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
@@ -46,7 +46,7 @@ export function masqueradeResource(
   { router, recheck, subnets, extras }: FirewallDeps,
 ): KernelResource {
   const { firewall, bridge, port: probePort } = context.config
-  const follow = createThrottledCache<MasqueradeState>(context, recheck)
+  const follow = createThrottledCache<DesiredMasqueradeState>(context, recheck)
   return nftTableResource(context, masqueradeTable, () => {
     if (!firewall?.masquerades || router.mode === 'purged') return undefined
     const { isInSync } = context

@@ -2,7 +2,7 @@
 
 import type { Family } from '../ip/address.ts'
 import type {
-  ForwardingState,
+  DesiredForwardingState,
   ResourceFailure,
   ResourceReconcileResult,
 } from '../kernel/resources.ts'
@@ -12,7 +12,7 @@ import type { KernelResource } from './reconciler.ts'
 
 const globalSettings = { 4: 'net.ipv4.ip_forward', 6: 'net.ipv6.conf.all.forwarding' } as const
 
-export class IpForwardingResource implements KernelResource<ForwardingState> {
+export class IpForwardingResource implements KernelResource<DesiredForwardingState> {
   readonly backoff = { minMs: 1_000, maxMs: 8_000 }
   /** The interfaces that routed traffic passes through. Undefined until this host has traffic to forward. */
   links: readonly string[] | undefined
@@ -25,13 +25,13 @@ export class IpForwardingResource implements KernelResource<ForwardingState> {
     this.#context = context
   }
 
-  desired(): ForwardingState | 'undecided' {
+  desired(): DesiredForwardingState | 'undecided' {
     const families = this.#context.config.pools.map(({ prefix }) => prefix.family)
     return this.links ? { families, links: this.links } : 'undecided'
   }
 
   applied(
-    { families }: ForwardingState,
+    { families }: DesiredForwardingState,
     { restored: settings = [], error }: ResourceReconcileResult,
   ): void {
     this.switchedOn = families.filter(

@@ -9,7 +9,7 @@ import { type Backoff, backoffMs } from '../step/backoff.ts'
 import type { Context } from '../step/context.ts'
 import { unreachable } from '../step/invariant.ts'
 import type { Timer } from '../step/timer.ts'
-import { PoolExclusionUpdater } from './exclusion-updates.ts'
+import { ExcludedSubnetsUpdater } from './exclusion-updates.ts'
 import { HostResources, type HostResourcesDeps } from './host-resources.ts'
 import { KernelEventHandler } from './kernel-event-handler.ts'
 import { Router } from './router.ts'
@@ -27,7 +27,7 @@ type HostKernelDeps = Omit<HostResourcesDeps, 'router' | 'staleness' | 'wake' | 
 export class HostKernel {
   readonly router: Router
   readonly resources: HostResources
-  readonly exclusions: PoolExclusionUpdater
+  readonly exclusions: ExcludedSubnetsUpdater
   readonly #context: Context
   readonly #deps: HostKernelDeps
   readonly #staleness: KernelCacheInvalidator
@@ -48,7 +48,7 @@ export class HostKernel {
     const { router } = this
     this.#follower = new KernelEventHandler(context, router, this.#staleness)
     this.#resyncTimer = context.timer('kernel', () => this.resync())
-    this.exclusions = new PoolExclusionUpdater(context, router, deps.claimant)
+    this.exclusions = new ExcludedSubnetsUpdater(context, router, deps.claimant)
     this.resources = new HostResources(context, {
       ...deps,
       router,

@@ -5,7 +5,7 @@
 
 import { gatewayOf } from '../ip/pool.ts'
 import { contains, outermostPrefixes, type Prefix } from '../ip/prefix.ts'
-import { type KillSwitchState, killSwitchTable } from '../kernel/tables/kill-switch.ts'
+import { type DesiredKillSwitchState, killSwitchTable } from '../kernel/tables/kill-switch.ts'
 import { prefixContainsHostAddress, tunnelEndpointsOf } from '../paths/candidates.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import type { RecordMap } from '../records/record-map.ts'
@@ -30,8 +30,8 @@ const followMs = 250
 export function killSwitchResource(context: Context, deps: KillSwitchDeps): KernelResource {
   const { router, recheck, survey, subnets, served, extras, records, mayHaveContainers } = deps
   const { encryption, wireguardDevice: device, bridge, port: probePort } = context.config
-  const follow = createThrottledCache<KillSwitchState>(context, recheck, followMs)
-  let deliveries: KillSwitchState['deliveries'] = []
+  const follow = createThrottledCache<DesiredKillSwitchState>(context, recheck, followMs)
+  let deliveries: DesiredKillSwitchState['deliveries'] = []
   const resource = nftTableResource(context, killSwitchTable, () => {
     if (!encryption || !device) return undefined
     const { isRequired } = deps.own.wireguard
@@ -69,7 +69,7 @@ export function killSwitchResource(context: Context, deps: KillSwitchDeps): Kern
     // Behind NAT, keep connection tracking on. Such a host usually has no open inbound port, so its firewall accepts
     // only tracked replies.
     const untrackedPort = !here?.nat && survey.untracked(port).length === 2 ? port : 0
-    const compute = (): KillSwitchState => {
+    const compute = (): DesiredKillSwitchState => {
       const secret = router.announced.all().flatMap((selected) => {
         const { prefix, origin, outcome } = selected
         const record = records.record(origin)

@@ -3,11 +3,11 @@
  * or to the reason why it has none.
  */
 
-import type { PrefixAnnouncements } from '../claims/cluster.ts'
+import type { PrefixClaimsAndAnnouncers } from '../claims/cluster.ts'
 import {
-  type AnnouncedPrefixRejection,
   formatPrefixOwner,
   isPrefixOnAcceptList,
+  type ReasonToRejectAnnouncedPrefix,
   validateAnnouncedPrefix,
 } from '../claims/extras.ts'
 import type { RouteRefusalReason } from '../codes/refusal.ts'
@@ -34,7 +34,7 @@ export type RibDeps = Pick<
 >
 
 export class Rib {
-  readonly #announced: (prefix: Prefix) => PrefixAnnouncements
+  readonly #announced: (prefix: Prefix) => PrefixClaimsAndAnnouncers
   readonly #policy: RoutePolicy
   /**
    * The maximum number of routes, counted separately for two kinds:
@@ -52,7 +52,7 @@ export class Rib {
 
   constructor(
     { self, pools, accept, limits, tunnel, encryption }: CoreConfig,
-    announced: (prefix: Prefix) => PrefixAnnouncements,
+    announced: (prefix: Prefix) => PrefixClaimsAndAnnouncers,
     surroundings: RibDeps,
   ) {
     this.#announced = announced
@@ -191,7 +191,7 @@ export interface RoutePolicy {
 }
 
 export function selectRoute(
-  announced: PrefixAnnouncements,
+  announced: PrefixClaimsAndAnnouncers,
   policy: RoutePolicy,
 ): SelectedRoute | undefined {
   const holder = holderOf(announced, policy)
@@ -212,7 +212,7 @@ export function selectRoute(
 interface Holder {
   readonly kind: SelectedRoute['kind']
   readonly origin: NodeId
-  readonly fault?: AnnouncedPrefixRejection
+  readonly fault?: ReasonToRejectAnnouncedPrefix
 }
 
 /**
@@ -221,7 +221,7 @@ interface Holder {
  * 2. a node whose container still uses the address, although the node lost the subnet;
  * 3. the live node with the lowest id among those that announce it as an extra prefix.
  */
-function holderOf(announced: PrefixAnnouncements, policy: RoutePolicy): Holder | undefined {
+function holderOf(announced: PrefixClaimsAndAnnouncers, policy: RoutePolicy): Holder | undefined {
   const { winner, announcers, prefix, world } = announced
   // A subnet gets a route only once its claim is confirmed.
   if (winner?.claim.state === 'confirmed') return { kind: 'claim', origin: winner.origin }

@@ -4,7 +4,7 @@
  */
 
 import { hostPrefix, outermostPrefixes, type Prefix } from '../ip/prefix.ts'
-import type { ForwardPolicyState } from '../kernel/resources.ts'
+import type { DesiredForwardPolicy } from '../kernel/resources.ts'
 import type { NodeRecord } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
@@ -21,7 +21,7 @@ export function forwardPolicyResource(
   context: Context,
   { router, recheck, records, subnets, extras }: FirewallDeps & { readonly records: RecordMap },
   forwarding: IpForwardingResource,
-): KernelResource<ForwardPolicyState> {
+): KernelResource<DesiredForwardPolicy> {
   const { self, bridge, firewall } = context.config
   const pools = context.config.pools.map(({ prefix }) => prefix)
   const relay = relayInterfaceNameOf(context)
@@ -36,7 +36,7 @@ export function forwardPolicyResource(
       return clusterPrefixes([...pools, ...router.reachable, ...routed], others)
     })
   }
-  return firewallResource<ForwardPolicyState>(context, 'transit', () => {
+  return firewallResource<DesiredForwardPolicy>(context, 'transit', () => {
     if (!forwarding.links) return 'undecided'
     const { switchedOn } = forwarding
     if (router.mode === 'purged') return { pools, switchedOn, traffic: undefined }

@@ -1,10 +1,10 @@
 /** Maintains the VXLAN device that encapsulates packets for hosts behind routers. One device serves all of them. */
 
 import { gatewayOf } from '../ip/pool.ts'
-import type { DesiredResources, TunnelState } from '../kernel/resources.ts'
+import type { DesiredResources, DesiredTunnelState } from '../kernel/resources.ts'
 import { tunnelGuardTable } from '../kernel/tables/guard.ts'
 import { minimumMtuByFamily } from '../paths/candidates.ts'
-import { pathTestAddressOf } from '../paths/path.ts'
+import { addressForPathTests } from '../paths/path.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { FirewallDeps } from './firewall.ts'
@@ -20,7 +20,7 @@ export function tunnelResource(
   const { tunnel } = context.config
   const { paths, host } = router
   let unusedSince: Millis | undefined
-  const isConfigured = ({ mtu, gateways, trialAddresses }: TunnelState): boolean => {
+  const isConfigured = ({ mtu, gateways, trialAddresses }: DesiredTunnelState): boolean => {
     const { device } = paths
     if (!device?.up || device.mtu !== mtu) return false
     return [...gateways, ...trialAddresses].every((address) => host.hasOn(device, address))
@@ -42,7 +42,7 @@ export function tunnelResource(
           port: tunnel.port,
           mtu,
           gateways: subnets.map(gatewayOf),
-          trialAddresses: subnets.map(pathTestAddressOf),
+          trialAddresses: subnets.map(addressForPathTests),
         }
       }
       unusedSince ??= context.now

@@ -3,7 +3,7 @@
 import type { Address } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import { containsAddress, type Prefix } from '../ip/prefix.ts'
-import type { DesiredResources, WireguardPeer, WireguardState } from '../kernel/resources.ts'
+import type { DesiredResources, DesiredWireguardState, WireguardPeer } from '../kernel/resources.ts'
 import {
   isEncrypted,
   minimumMtuByFamily,
@@ -11,7 +11,7 @@ import {
   wireguardOverhead,
 } from '../paths/candidates.ts'
 import type { WireguardHandshakeMonitor } from '../paths/encryption/handshakes.ts'
-import { type Path, pathTestAddressOf } from '../paths/path.ts'
+import { addressForPathTests, type Path } from '../paths/path.ts'
 import type { PathFinder } from '../paths/path-finder.ts'
 import type { PathTable } from '../paths/paths.ts'
 import type { OwnRecord } from '../records/own-record.ts'
@@ -38,9 +38,9 @@ export function wireguardResource(
   const { encryption, wireguardDevice = '' } = context.config
   const { paths, host } = router
   const { handshakes } = finder
-  const follow = createThrottledCache<WireguardState>(context, recheck, followMs)
+  const follow = createThrottledCache<DesiredWireguardState>(context, recheck, followMs)
   let wasUserspace = false
-  const isShown = (desired: WireguardState | undefined): boolean => {
+  const isShown = (desired: DesiredWireguardState | undefined): boolean => {
     const device = host.linkNamed(wireguardDevice)
     if (!desired || !device) return !desired && !device
     return (
@@ -66,7 +66,7 @@ export function wireguardResource(
         // Never go below IPv6's minimum MTU, or the kernel disables IPv6 on the device.
         mtu: Math.max(minimumMtuByFamily[6], (here.paths?.mtu || 1_500) - wireguardOverhead),
         gateways: subnets.map(gatewayOf),
-        trialAddresses: subnets.map(pathTestAddressOf),
+        trialAddresses: subnets.map(addressForPathTests),
         peers: peersOf(router, handshakes, here),
       }))
     },

@@ -17,7 +17,7 @@ const candidates: readonly Prefix[] = [
  * True if `used` overlaps the pool. Ignores prefixes broader than /8, which are default routes or a VPN's split default
  * routes.
  */
-export const isPoolInConflictWith = (pool: Prefix, used: Prefix): boolean =>
+export const doesPoolOverlapUsedPrefix = (pool: Prefix, used: Prefix): boolean =>
   used.length >= 8 && overlaps(used, pool)
 
 /** Returns the first candidate pool that overlaps no `used` prefix, or undefined. */
@@ -26,7 +26,7 @@ export const findUnusedPool = (
   preferred: readonly Prefix[] = [],
 ): Prefix | undefined =>
   [...preferred, ...candidates].find(
-    (pool) => !used.some((each) => isPoolInConflictWith(pool, each)),
+    (pool) => !used.some((each) => doesPoolOverlapUsedPrefix(pool, each)),
   )
 
 /**

@@ -7,13 +7,13 @@ import type { NftTableDefinition } from './tables/table.ts'
 
 /** The desired state of each resource other than nftables tables. Undefined means that the resource must not exist. */
 export interface DesiredResources {
-  readonly bridge: BridgeState
-  readonly forwarding: ForwardingState
+  readonly bridge: DesiredBridgeState
+  readonly forwarding: DesiredForwardingState
   readonly opening: ForwardAcceptRules | undefined
   readonly survey: FirewallSurveyRequest | undefined
-  readonly transit: ForwardPolicyState
-  readonly tunnel: TunnelState | undefined
-  readonly wireguard: WireguardState | undefined
+  readonly transit: DesiredForwardPolicy
+  readonly tunnel: DesiredTunnelState | undefined
+  readonly wireguard: DesiredWireguardState | undefined
 }
 
 export type ResourceName = keyof DesiredResources
@@ -68,7 +68,7 @@ export interface WireguardPeerRxBytes {
  * The desired state of the bridge. Any other address that starling has added is removed. If `name` is empty, no bridge
  * is wanted, and the request only removes old addresses.
  */
-export interface BridgeState {
+export interface DesiredBridgeState {
   readonly name: string
   readonly addresses: readonly Omit<HostAddress, 'ifindex'>[]
   /** Addresses that this agent added to any link, and that must be removed. */
@@ -86,7 +86,7 @@ export interface BridgeState {
 }
 
 /** Requests IP forwarding, both globally and on the interfaces in `links`. */
-export interface ForwardingState {
+export interface DesiredForwardingState {
   readonly families: readonly (4 | 6)[]
   readonly links: readonly string[]
 }
@@ -95,7 +95,7 @@ export interface ForwardingState {
  * Restricts forwarding on a Docker host to the cluster's traffic, plus whatever the host would forward without
  * starling.
  */
-export interface ForwardPolicyState {
+export interface DesiredForwardPolicy {
   readonly pools: readonly Prefix[]
   /** The families in which this run of the agent has switched forwarding on. */
   readonly switchedOn: readonly (4 | 6)[]
@@ -119,7 +119,7 @@ export interface ForwardedClusterTraffic {
   readonly cluster: readonly Prefix[]
 }
 
-export interface TunnelState {
+export interface DesiredTunnelState {
   readonly port: number
   readonly mtu: number
   /**
@@ -133,7 +133,7 @@ export interface TunnelState {
 }
 
 /** The desired state of the WireGuard device, without the private key, which only the adapter has. */
-export interface WireguardState extends TunnelState {
+export interface DesiredWireguardState extends DesiredTunnelState {
   readonly peers: readonly WireguardPeer[]
 }
 

@@ -11,7 +11,7 @@ import type { StoredContainerLists, StoredState } from '../effect.ts'
 import type { Problem } from '../note.ts'
 import type { ConnectedPeers } from '../records/peers.ts'
 import {
-  isContainerListChangeOnly,
+  haveOnlyContainerListsChanged,
   type LegacyListField,
   type NodeId,
   type NodeRecord,
@@ -26,7 +26,11 @@ import { PersistedListCache } from './list-cache.ts'
 import { hasPublishedList, type ReplicatedListDefinition } from './list-kind.ts'
 import type { PublishedList } from './own-list.ts'
 import { ListPublisher } from './own-lists.ts'
-import { ListPublishRateLimiter, longestPublishIntervalMs, rateLimitCostOf } from './pacing.ts'
+import {
+  longestPublishIntervalMs,
+  RateLimiterForPublishingLists,
+  rateLimitCostOf,
+} from './pacing.ts'
 import { ListPageExchange } from './page-exchange.ts'
 import { emptyList, type PagedList, sizeOfChangedPages } from './pages.ts'
 import { type ListAwaitingFetch, ListReplicas } from './replicas.ts'
@@ -79,7 +83,7 @@ export class ListReplicator {
   readonly #context: Context
   readonly #deps: ListReplicatorDeps
   readonly #kinds = new Map<string, ReplicatedListDefinition>()
-  readonly #pacing: ListPublishRateLimiter
+  readonly #pacing: RateLimiterForPublishingLists
   readonly #own: ListPublisher
   readonly #replicas: ListReplicas
   readonly #exchange: ListPageExchange
@@ -99,7 +103,7 @@ export class ListReplicator {
     this.#context = context
     this.#deps = deps
     this.#timer = context.timer('lists', () => context.wake('lists'))
-    this.#pacing = new ListPublishRateLimiter(context.rng)
+    this.#pacing = new RateLimiterForPublishingLists(context.rng)
     const published = () => this.#cache.changed(self)
     this.#own = new ListPublisher(context, restored, { records, pacing: this.#pacing, published })
     let isRestored = false
@@ -194,7 +198,7 @@ export class ListReplicator {
     const { config, from, now } = this.#context
     this.#own.recordChanged(change)
     if (node === config.self) return
-    if (after && isContainerListChangeOnly(change))
+    if (after && haveOnlyContainerListsChanged(change))
       this.#pacing.received(node, rateLimitCostOf(after.envelope), now)
     if (!recordOfEntry(after)) this.#pacing.forget(node)
     // Pages are normally fetched from the peer that sent the record. While joining, all records come from one peer, so

@@ -4,7 +4,7 @@
  */
 
 import type { LegacyListValue, ListVersionHeader } from '../records/record.ts'
-import { difference } from '../step/difference.ts'
+import { diffByIdentity } from '../step/difference.ts'
 import type { Millis } from '../step/rng.ts'
 import {
   type LegacyListText,
@@ -107,7 +107,7 @@ export class PublishedList {
    */
   set(lines: readonly string[]): LineDiff {
     const before = this.#current
-    const change = difference(this.#lines, lines)
+    const change = diffByIdentity(this.#lines, lines)
     this.#lines = lines
     if (change.added.length + change.removed.length === 0) return change
     this.#text = undefined

@@ -14,7 +14,11 @@ import type { Context } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
 import { type ReplicatedListDefinition, withoutInlineDiff } from './list-kind.ts'
 import { PublishedList } from './own-list.ts'
-import { type ListChangeUrgency, type ListPublishRateLimiter, rateLimitCostOf } from './pacing.ts'
+import {
+  type ListChangeUrgency,
+  type RateLimiterForPublishingLists,
+  rateLimitCostOf,
+} from './pacing.ts'
 import {
   applyLineDiff,
   emptyList,
@@ -29,7 +33,7 @@ const gatherMs = 10
 
 export interface ListPublisherDeps {
   readonly records: RecordMap
-  readonly pacing: ListPublishRateLimiter
+  readonly pacing: RateLimiterForPublishingLists
   /** Called when a record with changed lists has been signed. */
   published(): void
 }

@@ -46,7 +46,7 @@ export const rateLimitCostOf = (envelope: Uint8Array): number =>
 export const longestPublishIntervalMs = (nodes: number): Millis =>
   Math.max(spacingMsMin, (1_250 * nodes) / load.most)
 
-export class ListPublishRateLimiter {
+export class RateLimiterForPublishingLists {
   readonly #rng: Rng
   readonly #origins = new Map<NodeId, { readonly bucket: TokenBucket; isExcessive: boolean }>()
   #load = { perSecond: 0, at: 0 }

@@ -30,7 +30,7 @@ import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import { FailureReports, isHostGone, isNodeDown, type Liveness } from './failure-reports.ts'
-import { StaleFailureReportTracker } from './stale-reports.ts'
+import { PossiblyStaleFailureReports } from './stale-reports.ts'
 import { type PeerProbeResult, RingFailureDetector } from './watch.ts'
 
 /** If a timer fires this late, the process is assumed to have been suspended. */
@@ -94,7 +94,7 @@ export class LivenessTracker {
   readonly #missed = new Map<NodeId, NodeOutage>()
   /** Nodes that are reported as down although they recently sent this node a message. */
   readonly #suspects = new Set<NodeId>()
-  readonly #staleReports: StaleFailureReportTracker
+  readonly #staleReports: PossiblyStaleFailureReports
   /** Nodes whose failure reports may be outdated. They keep their routes while this node checks them by dialling. */
   readonly #doubted = new Set<NodeId>()
   /** When this node last refuted failure reports about itself. */
@@ -129,7 +129,7 @@ export class LivenessTracker {
       },
       context.rng,
     )
-    this.#staleReports = new StaleFailureReportTracker(context, (node) => this.#evaluate(node))
+    this.#staleReports = new PossiblyStaleFailureReports(context, (node) => this.#evaluate(node))
     this.#watchTimer = context.timer('watch', () => context.wake('liveness'))
     this.#suspectTimer = context.timer('suspects', () => this.#reevaluateSuspects())
     this.#refuteTimer = context.timer('refute', () => this.#refute())

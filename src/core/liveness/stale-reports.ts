@@ -15,7 +15,7 @@ import type { Timer } from '../step/timer.ts'
  */
 const returnMs = 120_000
 
-export class StaleFailureReportTracker {
+export class PossiblyStaleFailureReports {
   readonly #context: Context
   readonly #reevaluate: (node: NodeId) => void
   readonly #timer: Timer

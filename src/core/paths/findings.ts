@@ -5,7 +5,7 @@ import type { EncapsulationReason } from '../kernel/route.ts'
 import type { NodeId } from '../records/record.ts'
 import type { ProbeFailureReason } from './probe.ts'
 
-export interface PathProblemDestination {
+export interface DestinationWithPathProblem {
   readonly node: NodeId
   readonly name: string
   /** The node's subnet. */

@@ -12,7 +12,7 @@ import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import { commonRelays } from './candidates.ts'
 import type { Path } from './path.ts'
-import type { PathTest, PathTestRequestOutcome } from './path-test.ts'
+import type { OutcomeOfRequestingPathTest, PathTest } from './path-test.ts'
 import type { PathTable } from './paths.ts'
 import type { PathTestMessage } from './probe.ts'
 import type { PathTestReason } from './test-schedule.ts'
@@ -54,7 +54,7 @@ export class PathTestSender {
    * Asks the other agent to join a round of probes, and dials it if necessary. Declines if a routine test does not
    * justify the cost.
    */
-  ask(test: PathTest, occasion: PathTestReason | undefined): PathTestRequestOutcome {
+  ask(test: PathTest, occasion: PathTestReason | undefined): OutcomeOfRequestingPathTest {
     const { now } = this.#context
     const { records, sites, peers } = this.#deps
     const { path, candidate, purpose } = test.plan

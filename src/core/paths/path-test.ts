@@ -27,14 +27,14 @@ export interface PathTestDeps {
   readiness(test: PathTest): ProbeReadiness
   probe(test: PathTest, sizes: readonly number[]): void
   /** Asks the agent at the other end of the path to take part in the next round of probes. */
-  ask(test: PathTest): PathTestRequestOutcome
+  ask(test: PathTest): OutcomeOfRequestingPathTest
 }
 
 /**
  * The outcome of asking the other agent to join a test. `unconnected`: the request is waiting for a connection.
  * `declined`: the test does not justify opening a connection.
  */
-export type PathTestRequestOutcome = 'requested' | 'unconnected' | 'declined'
+export type OutcomeOfRequestingPathTest = 'requested' | 'unconnected' | 'declined'
 
 const roundMs = 100
 const askAgainMs = 2 * roundMs

@@ -119,7 +119,7 @@ export class Path {
   }
 
   probeAddressIn(subnet: Prefix): Address {
-    return this.usesTrialAddresses ? pathTestAddressOf(subnet) : gatewayOf(subnet)
+    return this.usesTrialAddresses ? addressForPathTests(subnet) : gatewayOf(subnet)
   }
 
   /** The MTU for the routes that use this path. */
@@ -175,4 +175,4 @@ export interface StoredRelayChoice {
  * Returns the address used for probing alternative paths: the subnet's network address. No container has it, so
  * rerouting it affects no traffic.
  */
-export const pathTestAddressOf = ({ family, first }: Prefix): Address => address(family, first)
+export const addressForPathTests = ({ family, first }: Prefix): Address => address(family, first)

@@ -11,14 +11,14 @@ import type { Uplink } from '../kernel/uplink.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
 import {
-  type AdvertisedTunnel,
-  type AdvertisedWireguard,
+  type AdvertisedTunnelSettings,
+  type AdvertisedWireguardSettings,
   type Entry,
   type EntryBody,
+  type LocationBehindNat,
   multiaddrOf,
-  type NatLocation,
   type NodeRecord,
-  type ProofsOfHoldingClusterKeys,
+  type ProofsOfKeyPossession,
   recordLimits,
   recordOfEntry,
   type StagedSetting,
@@ -64,10 +64,10 @@ export class OwnRecord {
   moves: number
   /** Addresses of other hosts that use this node's identity. */
   copies: readonly Address[] = []
-  nat: NatLocation | undefined
+  nat: LocationBehindNat | undefined
   /** The published WireGuard settings that can change while the agent runs. */
-  wireguard: Pick<AdvertisedWireguard, 'relays' | 'isUserspace' | 'isRequired'>
-  keys: ProofsOfHoldingClusterKeys | undefined
+  wireguard: Pick<AdvertisedWireguardSettings, 'relays' | 'isUserspace' | 'isRequired'>
+  keys: ProofsOfKeyPossession | undefined
   staged: readonly StagedSetting[] = []
   #uplink: Uplink = { ifindex: 0, name: '', nextHops: [] }
   /**
@@ -253,7 +253,10 @@ export class OwnRecord {
   }
 }
 
-const offerOf = ({ bridge }: CoreConfig, { port, isAlways }: TunnelConfig): AdvertisedTunnel => ({
+const offerOf = (
+  { bridge }: CoreConfig,
+  { port, isAlways }: TunnelConfig,
+): AdvertisedTunnelSettings => ({
   port,
   isAlways,
   hasGateway: bridge !== '',

@@ -6,7 +6,7 @@ import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { EntryWithTtl } from '../sync-message.ts'
-import { isContainerListChangeOnly, recordOfEntry } from './record.ts'
+import { haveOnlyContainerListsChanged, recordOfEntry } from './record.ts'
 import type { RecordChange, RecordMap } from './record-map.ts'
 
 /**
@@ -58,7 +58,7 @@ export class RecordCache {
     // restored only if the stored record names it.
     const hasNewList =
       (recordOfEntry(after)?.lists?.length ?? 0) > (recordOfEntry(before)?.lists?.length ?? 0)
-    if (isContainerListChangeOnly(change) && !hasNewList) this.#storeTimer.dueIn(listsStoreMs)
+    if (haveOnlyContainerListsChanged(change) && !hasNewList) this.#storeTimer.dueIn(listsStoreMs)
     else this.storeSoon(timing.rememberMs)
   }
 

@@ -69,7 +69,7 @@ export interface PrefixFencingToken {
  * Advertises that the host accepts VXLAN packets at its routable addresses. Another kind of tunnel would get its own
  * field.
  */
-export interface AdvertisedTunnel {
+export interface AdvertisedTunnelSettings {
   readonly port: number
   /** True if the tunnel is used even between hosts on the same LAN. */
   readonly isAlways: boolean
@@ -93,7 +93,7 @@ export interface AdvertisedPathInfo {
 }
 
 /** The location of a host that is behind NAT, and so cannot be dialled from other sites. */
-export interface NatLocation {
+export interface LocationBehindNat {
   /** The host's external address. For IPv6, the first address of its /64. */
   readonly outside: Address
   /**
@@ -119,7 +119,7 @@ export interface PublicKeyWithProof {
   readonly proof: string
 }
 
-export interface AdvertisedWireguard extends PublicKeyWithProof {
+export interface AdvertisedWireguardSettings extends PublicKeyWithProof {
   readonly port: number
   /** True if the host requires encryption, and so exchanges no plaintext container traffic with other hosts. */
   readonly isRequired: boolean
@@ -132,7 +132,7 @@ export interface AdvertisedWireguard extends PublicKeyWithProof {
 }
 
 /** Shows which cluster keys a node has. */
-export interface ProofsOfHoldingClusterKeys {
+export interface ProofsOfKeyPossession {
   /** The serial number of the node's last cluster key rotation, or 0. */
   readonly serial: number
   /** One MAC of the node's id for each key that the node accepts, newest first. */
@@ -202,18 +202,18 @@ export interface NodeRecord {
   /** Addresses of other hosts that use this node's identity. Usually absent. */
   readonly copies?: readonly Address[]
   /** The tunnel endpoint through which hosts behind routers reach this host. Absent if there is none. */
-  readonly tunnel?: AdvertisedTunnel
+  readonly tunnel?: AdvertisedTunnelSettings
   /** What other nodes need to probe their paths to this host. Absent in records of agents that do not test paths. */
   readonly paths?: AdvertisedPathInfo
   /** The host's external address and its group of directly reachable hosts. Present only if the host is behind NAT. */
-  readonly nat?: NatLocation
+  readonly nat?: LocationBehindNat
   /** The host's WireGuard key and settings. Absent if the host does not encrypt. */
-  readonly wireguard?: AdvertisedWireguard
+  readonly wireguard?: AdvertisedWireguardSettings
   /**
    * Proofs of which cluster keys the node has. Absent without a cluster key, and in records of agents that cannot
    * rotate it.
    */
-  readonly keys?: ProofsOfHoldingClusterKeys
+  readonly keys?: ProofsOfKeyPossession
   /** The settings that are waiting for other nodes before they take full effect, if any. */
   readonly staged?: readonly StagedSetting[]
   /**
@@ -303,7 +303,7 @@ export function readLegacyListField(
 }
 
 /** True if only the node's container lists have changed, which happens often. */
-export function isContainerListChangeOnly({
+export function haveOnlyContainerListsChanged({
   before,
   after,
 }: Record<'before' | 'after', Entry | undefined>): boolean {

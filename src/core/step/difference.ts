@@ -9,7 +9,7 @@ export interface Difference<Item> {
  * Returns the added and removed items, compared by identity. Only items between the common prefix and the common suffix
  * are hashed.
  */
-export function difference<Item>(
+export function diffByIdentity<Item>(
   before: readonly Item[],
   after: readonly Item[],
 ): Difference<Item> {

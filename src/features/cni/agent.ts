@@ -8,7 +8,7 @@ import type { CniSettings } from './feature.ts'
 import { maintainCniNetworkFile } from './kept-network.ts'
 import { listenForCni } from './listener.ts'
 import { pollPodmanStates } from './podman-states.ts'
-import { cniSocketPathFor, nonDefaultCniSocket } from './socket-path.ts'
+import { cniSocketPathFor, cniSocketPathUnlessDefault } from './socket-path.ts'
 
 export async function start(context: DaemonContext<CniSettings>): Promise<RunningFeature> {
   const { socket, cniConfDir: confDir, cniBinDir: binDir } = context.config
@@ -23,7 +23,7 @@ export async function start(context: DaemonContext<CniSettings>): Promise<Runnin
   const places = confDir !== undefined && {
     confDir,
     binDir,
-    cniSocket: nonDefaultCniSocket(socket),
+    cniSocket: cniSocketPathUnlessDefault(socket),
   }
   const all = [
     listener,

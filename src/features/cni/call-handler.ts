@@ -36,7 +36,7 @@ import {
   type UptimeTimestamp,
 } from './wire/call-time.ts'
 import { CniFailure, formatCniFailure, toCniFailure } from './wire/failure.ts'
-import { responseVersionOf } from './wire/netconf.ts'
+import { cniVersionForResponse } from './wire/netconf.ts'
 import {
   type AddRequest,
   type CheckRequest,
@@ -368,7 +368,7 @@ const unfinished = new CniFailure(
 
 const failed = (failure: CniFailure, call: CniCall): PluginResponse => ({
   exitCode: 1,
-  text: formatCniFailure(failure, responseVersionOf(call.config)),
+  text: formatCniFailure(failure, cniVersionForResponse(call.config)),
 })
 
 const answerOf = (failure: CniFailure | undefined, call: CniCall): PluginResponse =>

@@ -1,11 +1,11 @@
 /** Gives addresses to the containers of CNI runtimes. */
 
-import { defineOptionalSetting, withSettingGroup } from '../../config/field.ts'
+import { assignSettingsToGroup, defineOptionalSetting } from '../../config/field.ts'
 import { absolutePathParser } from '../../config/parsers.ts'
 import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'
 
-const settings = withSettingGroup('Process', {
+const settings = assignSettingsToGroup('Process', {
   cniConfDir: defineOptionalSetting(absolutePathParser(4_000), {
     value: 'directory',
     about:

@@ -25,9 +25,9 @@ import {
   conflistFileName,
   formatConflist,
   ipamPluginName,
+  networkNameIfConflistIsOurs,
   type OptionalPlugin,
   optionalPlugins,
-  parseStarlingNetworkName,
   parseSupportedVersions,
   whyConflistIsUnreadable,
 } from './wire/conflist.ts'
@@ -62,7 +62,9 @@ export interface CniInstallResult {
  * Installs the plugin and the networks, skipping files that are unchanged. Rejects with an InstallationError on
  * failure.
  */
-export async function install(wanted: CniInstallRequest): Promise<CniInstallResult> {
+export async function installCniPluginAndNetworks(
+  wanted: CniInstallRequest,
+): Promise<CniInstallResult> {
   const warnings: string[] = []
   const { confDir, networks, bridge, dns } = wanted
   if (wanted.binDir !== undefined)
@@ -136,7 +138,9 @@ export function socketsOfInstalledPlugins(
 }
 
 /** Removes starling's CNI plugins and network files, and returns their paths. */
-export async function uninstall(places: CniDirectories): Promise<readonly string[]> {
+export async function uninstallCniPluginAndNetworks(
+  places: CniDirectories,
+): Promise<readonly string[]> {
   const ours = await installedFiles(places)
   await rethrowAsInstallationError(async () => {
     for (const path of ours) await rm(path, { recursive: true })
@@ -151,7 +155,7 @@ export async function installedFiles({
 }: CniDirectories): Promise<readonly string[]> {
   const ours: string[] = []
   for (const path of await networkFiles(confDir)) {
-    const name = parseStarlingNetworkName(decodeText(await readFile(path)))
+    const name = networkNameIfConflistIsOurs(decodeText(await readFile(path)))
     // If the file name does not match the network's name, someone has edited the file, so it no longer counts as ours.
     if (name !== undefined && path.endsWith(`/${conflistFileName(name)}`)) ours.push(path)
   }
@@ -201,7 +205,7 @@ export async function inspectCniInstallation({
     const file = await readFile(path)
     const why = whyConflistIsUnreadable(file)
     if (why !== undefined) unread.push({ path, why })
-    else if (parseStarlingNetworkName(decodeText(file)) !== undefined) ours.push(path)
+    else if (networkNameIfConflistIsOurs(decodeText(file)) !== undefined) ours.push(path)
   }
   try {
     const { directory, versions } = await findStandardPlugins(binDir)
@@ -215,14 +219,14 @@ export async function inspectCniInstallation({
 
 /**
  * Returns the name of the CNI network in the file at `path`, or undefined if someone has edited the file. A file
- * counts as unedited if it equals what `install` writes with `dns` off.
+ * counts as unedited if it equals what the installation writes with `dns` off.
  */
 export async function readNetworkNameIfFileUnmodified(
   path: string,
   bridge: string,
 ): Promise<string | undefined> {
   const text = decodeText(await readFile(path))
-  const name = parseStarlingNetworkName(text)
+  const name = networkNameIfConflistIsOurs(text)
   if (name === undefined || basename(path) !== conflistFileName(name)) return undefined
   const mtu = Number(/"mtu": ([0-9]+)/.exec(text)?.[1]) || undefined
   return text === formatConflist({ ...(await findStandardPlugins(undefined)), name, bridge, mtu })
@@ -335,7 +339,7 @@ const pluginFile = (): string => {
 async function refuseForeign(path: string): Promise<void> {
   if (!existsSync(path)) return
   const text = decodeText(await readFile(path))
-  if (parseStarlingNetworkName(text) !== undefined) return
+  if (networkNameIfConflistIsOurs(text) !== undefined) return
   const parsed = parseJson(text)
   const fault =
     'faultAt' in parsed ? `is not JSON (${parsed.faultAt})` : "is not a network of starling's"

@@ -7,11 +7,11 @@ import type { ProblemReport } from '../../core/event.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
 import { type Clock, runRepeatedly } from '../../ports/clock.ts'
 import type { ClosableListener } from '../../ports/listener.ts'
-import { problemReporter } from '../../ports/problem-reporter.ts'
+import { createProblemReporter } from '../../ports/problem-reporter.ts'
 import {
   type CniInstallRequest,
   type CniInstallResult,
-  install,
+  installCniPluginAndNetworks,
   networkFilesTakingPrecedence,
 } from './installation.ts'
 
@@ -27,8 +27,14 @@ export function maintainCniNetworkFile(options: {
 }): ClosableListener {
   const { places, operator, clock } = options
   const subject = places.confDir
-  const unwritten = problemReporter(options.reportProblem, { code: 'network-unwritten', subject })
-  const preceded = problemReporter(options.reportProblem, { code: 'network-preceded', subject })
+  const unwritten = createProblemReporter(options.reportProblem, {
+    code: 'network-unwritten',
+    subject,
+  })
+  const preceded = createProblemReporter(options.reportProblem, {
+    code: 'network-preceded',
+    subject,
+  })
   let written: Written | undefined
 
   const check = async (): Promise<void> => {
@@ -41,7 +47,9 @@ export function maintainCniNetworkFile(options: {
     try {
       if (written === undefined || !(await isAsWritten(written))) {
         const host = { bridge: view.bridge, uplink: view.uplink, dns: view.names !== undefined }
-        written = await asWritten(await install({ ...places, ...host, networks: ['starling'] }))
+        written = await asWritten(
+          await installCniPluginAndNetworks({ ...places, ...host, networks: ['starling'] }),
+        )
       }
       unwritten(undefined)
       const earlier = await networkFilesTakingPrecedence(written.conflist)

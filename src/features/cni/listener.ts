@@ -8,7 +8,7 @@ import { withGracefulClose } from '../../api/socket.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import { runRepeatedly } from '../../ports/clock.ts'
 import type { ClosableListener } from '../../ports/listener.ts'
-import { problemReporter } from '../../ports/problem-reporter.ts'
+import { createProblemReporter } from '../../ports/problem-reporter.ts'
 import { CniCallHandler, type CniCallHandlerDeps } from './call-handler.ts'
 import { PluginConnection } from './plugin-connection.ts'
 
@@ -23,7 +23,7 @@ export async function listenForCni(
   const { listen, queue, clock, reportProblem, bootId, wallMs } = options
   const now = () => ({ bootId, uptimeMs: uptime() * 1_000, wallMs: wallMs() })
   const handler = new CniCallHandler({ ...options, now })
-  const report = problemReporter(reportProblem, { code: 'door-shut', subject: 'CNI' })
+  const report = createProblemReporter(reportProblem, { code: 'door-shut', subject: 'CNI' })
 
   const serve = async (socket: Socket): Promise<void> => {
     const caller = new PluginConnection(socket)

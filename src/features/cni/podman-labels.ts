@@ -4,7 +4,7 @@
  */
 
 import { containerDnsNames } from '../../core/addresses/naming.ts'
-import { createWorkload, starlingLabels, type Workload } from '../../core/addresses/workload.ts'
+import { createWorkload, pickStarlingLabels, type Workload } from '../../core/addresses/workload.ts'
 import { asStrings, type JsonObject, objectOrEmpty } from '../../wire/files/foreign-json.ts'
 import { mayBeServiceBackend } from '../offers.ts'
 import { PodmanReadFailure, readPodmanRows } from './podman-database.ts'
@@ -62,8 +62,8 @@ export function containerDetailsFromPodman(config: JsonObject, given: Workload):
   const workload = createWorkload({
     ...given,
     ...(project && { project, service: own.get('com.docker.compose.service') }),
-    labels: [...new Map([...(given.labels ?? []), ...starlingLabels(own)])],
-    imageLabels: starlingLabels(all.filter(([key]) => !own.has(key))),
+    labels: [...new Map([...(given.labels ?? []), ...pickStarlingLabels(own)])],
+    imageLabels: pickStarlingLabels(all.filter(([key]) => !own.has(key))),
   })
   const state = 'id' in config && mayBeServiceBackend(workload) ? 'starting' : undefined
   return {

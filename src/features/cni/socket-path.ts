@@ -7,7 +7,7 @@ export const cniSocketPathFor = (socket: string): string =>
   join(dirname(resolve(socket)), 'cni.sock')
 
 /** Returns the CNI socket's path if it differs from the plugin's default, or else undefined. */
-export function nonDefaultCniSocket(socket: string): string | undefined {
+export function cniSocketPathUnlessDefault(socket: string): string | undefined {
   const path = cniSocketPathFor(socket)
   return path === cniSocketPathFor(defaultSocket) ? undefined : path
 }

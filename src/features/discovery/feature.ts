@@ -1,6 +1,6 @@
 /** Finds other nodes on the LAN by multicast DNS. */
 
-import { defineScalarSetting, withSettingGroup } from '../../config/field.ts'
+import { assignSettingsToGroup, defineScalarSetting } from '../../config/field.ts'
 import { makeParseError, type SettingParser } from '../../config/parsers.ts'
 import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'
@@ -14,7 +14,7 @@ const onOffAuto: SettingParser<'on' | 'off' | 'auto'> = (written) => {
     : makeParseError('is not known here', 'write on, off or auto')
 }
 
-const settings = withSettingGroup('Cluster', {
+const settings = assignSettingsToGroup('Cluster', {
   discover: defineScalarSetting(onOffAuto, {
     value: 'on|off|auto',
     default: ['auto'],

@@ -8,7 +8,7 @@ import type { Millis } from '../../core/step/rng.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import { mayBeServiceBackend } from '../offers.ts'
 import { ContainerIndex } from './container-index.ts'
-import { labelProvenanceFile } from './dockerd.ts'
+import { pathOfLabelOriginsFile } from './dockerd.ts'
 import {
   type DockerEndpoint,
   type DockerEngine,
@@ -16,8 +16,8 @@ import {
   ignoreNotFound,
   isDockerErrorResponse,
 } from './engine.ts'
-import { LabelProvenanceStore } from './label-origins.ts'
-import { SharedNetworkWarnings } from './shared-networks.ts'
+import { LabelOriginStore } from './label-origins.ts'
+import { SharedNamespaceWarnings } from './shared-networks.ts'
 import {
   dockerWorkload,
   notReadyReasonOf,
@@ -45,7 +45,7 @@ export class ContainerMetadataSync {
   /** The ids of the containers for which Docker returned an error, and which are worth retrying. */
   readonly refused = new Set<string>()
   readonly #deps: ContainerMetadataSyncDeps
-  readonly #origins: LabelProvenanceStore
+  readonly #origins: LabelOriginStore
   /**
    * For each container that was sent a stop signal, the time until which it counts as stopping. This has to be
    * remembered, because Docker reports the signal only as an event, not in the container's state.
@@ -57,14 +57,14 @@ export class ContainerMetadataSync {
    * Warns about labels on containers that share a network namespace. Undefined unless the setting `isolate` is
    * `projects`.
    */
-  readonly #shared: SharedNetworkWarnings | undefined
+  readonly #shared: SharedNamespaceWarnings | undefined
 
   constructor(deps: ContainerMetadataSyncDeps) {
     this.#deps = deps
-    this.#origins = new LabelProvenanceStore(labelProvenanceFile(deps.stateDir))
+    this.#origins = new LabelOriginStore(pathOfLabelOriginsFile(deps.stateDir))
     const isolates = deps.operator.view().isolate === 'projects'
     this.#shared = isolates
-      ? new SharedNetworkWarnings(deps.reportProblem, (id) => this.#labelsOf(id))
+      ? new SharedNamespaceWarnings(deps.reportProblem, (id) => this.#labelsOf(id))
       : undefined
   }
 

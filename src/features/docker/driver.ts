@@ -18,10 +18,10 @@ export type UnresponsiveAddressFinder = (
   questions: readonly NeighbourQuery[],
 ) => Promise<readonly Address[]>
 
-/** Handles one request from Docker. Rejects with a `DriverError` on failure. */
-export type DriverHandler = (body: JsonObject) => Promise<object>
+/** Handles one request from Docker. Rejects with a `IpamDriverError` on failure. */
+export type IpamDriverHandler = (body: JsonObject) => Promise<object>
 
-export interface DriverDeps {
+export interface IpamDriverDeps {
   readonly operator: AgentControl
   readonly silent: UnresponsiveAddressFinder
   readonly clock: Clock
@@ -30,9 +30,11 @@ export interface DriverDeps {
 }
 
 /** Creates the request handlers, keyed by the method name in the URL path. */
-export function createDriverHandlers(deps: DriverDeps): ReadonlyMap<string, DriverHandler> {
+export function createIpamDriverHandlers(
+  deps: IpamDriverDeps,
+): ReadonlyMap<string, IpamDriverHandler> {
   const driver = new Driver(deps)
-  return new Map<string, DriverHandler>([
+  return new Map<string, IpamDriverHandler>([
     ['Plugin.Activate', async () => ({ Implements: ['IpamDriver'] })],
     // Ask Docker to send the MAC address. Address requests have no id, so the MAC address is what tells a repeated
     // request from a new one.
@@ -73,10 +75,10 @@ const claimMsMax = 10_000
 const pollMs = 100
 
 class Driver {
-  readonly #deps: DriverDeps
+  readonly #deps: IpamDriverDeps
   readonly #operator: AgentControl
 
-  constructor(deps: DriverDeps) {
+  constructor(deps: IpamDriverDeps) {
     this.#deps = deps
     this.#operator = deps.operator
   }
@@ -87,14 +89,15 @@ class Driver {
       // Require an explicit subnet. If the driver chose the subnet, Docker would reject it for overlapping the bridge's
       // network, and keep asking for another.
       const message = `this driver needs --subnet with the host's subnet: ${instead}`
-      throw new DriverError(message)
+      throw new IpamDriverError(message)
     }
     if (textIn(body, 'SubPool') !== '') {
-      throw new DriverError('addresses come from the whole subnet: leave --ip-range out')
+      throw new IpamDriverError('addresses come from the whole subnet: leave --ip-range out')
     }
     const { prefix, gateway } = await this.#served(pool)
     const family = body.V6 === true ? 6 : 4
-    if (prefix.family !== family) throw new DriverError(`${pool} is not a subnet of IPv${family}`)
+    if (prefix.family !== family)
+      throw new IpamDriverError(`${pool} is not a subnet of IPv${family}`)
     return {
       // The id is the subnet itself, so it remains valid after the agent restarts.
       PoolID: prefix.text,
@@ -104,13 +107,13 @@ class Driver {
   }
 
   async requestAddress(body: JsonObject): Promise<object> {
-    if (isEmptyRetry(body)) throw new DriverError(again)
+    if (isEmptyRetry(body)) throw new IpamDriverError(again)
     const options = checkedObject(body.Options ?? {}, 'Options')
     const { prefix, gateway } = await this.#served(textIn(body, 'PoolID'))
     const requested = addressIn(body)
     if (textIn(options, option.type) === option.gateway) {
       if (requested && requested.text !== gateway.text) {
-        throw new DriverError(
+        throw new IpamDriverError(
           `the gateway of ${prefix.text} is ${gateway.text}: leave --gateway out`,
         )
       }
@@ -118,7 +121,7 @@ class Driver {
     }
     const mac = macIn(options)
     if (mac === '' && !requested)
-      throw new DriverError('neither a MAC address nor an address is given')
+      throw new IpamDriverError('neither a MAC address nor an address is given')
     const held = mac === '' && requested && this.#leaseAt(requested, prefix)
     // When Docker replays requests at start-up, it may omit the MAC address. Answer with the existing lease on the
     // requested address.
@@ -149,7 +152,7 @@ class Driver {
     // the right subnet. A running container may be using it, since Docker replays old requests at start-up.
     if (!isServed || !isRepeated)
       await this.#operator.command({ type: 'release', attachment, address: lease.address })
-    throw new DriverError(refusal)
+    throw new IpamDriverError(refusal)
   }
 
   async releaseAddress(body: JsonObject): Promise<object> {
@@ -158,7 +161,7 @@ class Driver {
     if (isEmptyRetry(body)) return {}
     const network = textIn(body, 'PoolID')
     const address = addressIn(body)
-    if (!address) throw new DriverError('no address is given')
+    if (!address) throw new IpamDriverError('no address is given')
     const { ipam } = this.#operator.view()
     const lease = ipam.at(address)
     // There is nothing to release in two cases. An address without a lease was released by an earlier request. The
@@ -166,7 +169,9 @@ class Driver {
     if (!lease || ipam.subnets.some(({ gateway }) => gateway.text === address.text)) return {}
     const { attachment } = lease
     if (attachment.door !== 'docker' || attachment.network !== network) {
-      throw new DriverError(`${address.text} is not Docker's: it was granted by ${attachment.door}`)
+      throw new IpamDriverError(
+        `${address.text} is not Docker's: it was granted by ${attachment.door}`,
+      )
     }
     leasesOf(await this.#operator.command({ type: 'release', attachment, address }))
     return {}
@@ -185,7 +190,7 @@ class Driver {
     const isTaken = !result.ok && result.code === 'address-taken'
     if (isTaken && requested && (await this.#reclaim(requested))) result = await allocate()
     const [lease] = leasesOf(result)
-    if (!lease) throw new DriverError('the agent granted nothing')
+    if (!lease) throw new IpamDriverError('the agent granted nothing')
     return lease
   }
 
@@ -215,13 +220,13 @@ class Driver {
    */
   async #served(pool: string): Promise<SubnetView> {
     const wanted = parsePrefix(pool)
-    if (!wanted) throw new DriverError(`${JSON.stringify(pool)} is not a subnet: ${instead}`)
+    if (!wanted) throw new IpamDriverError(`${JSON.stringify(pool)} is not a subnet: ${instead}`)
     await this.#claimed(wanted.family)
     const { subnets } = this.#operator.view().ipam
     const found = subnets.find(({ prefix }) => prefix.text === wanted.text)
     if (found) return found
     const own = subnets.map(({ prefix }) => prefix)
-    throw new DriverError(notServed(pool, own))
+    throw new IpamDriverError(notServed(pool, own))
   }
 
   async #claimed(family: Family): Promise<void> {
@@ -232,7 +237,7 @@ class Driver {
       everyMs: pollMs,
       withinMs: claimMsMax,
     })
-    if (!isClaimed() && closing.aborted) throw new DriverError(again)
+    if (!isClaimed() && closing.aborted) throw new IpamDriverError(again)
   }
 }
 
@@ -253,38 +258,38 @@ function addressIn(body: JsonObject): Address | undefined {
   const [text = ''] = textIn(body, 'Address').split('/')
   if (text === '') return undefined
   const address = parseAddress(text)
-  if (!address) throw new DriverError(`${JSON.stringify(text)} is not an address`)
+  if (!address) throw new IpamDriverError(`${JSON.stringify(text)} is not an address`)
   return address
 }
 
 function macIn(options: JsonObject): string {
   const mac = textIn(options, option.mac).toLowerCase()
   if (mac === '' || /^([0-9a-f]{2}:){5}[0-9a-f]{2}$/.test(mac)) return mac
-  throw new DriverError(`${JSON.stringify(mac)} is not a MAC address`)
+  throw new IpamDriverError(`${JSON.stringify(mac)} is not a MAC address`)
 }
 
 function leasesOf(result: CommandResult): readonly Lease[] {
   if (result.ok) return result.leases ?? []
-  throw new DriverError(result.message)
+  throw new IpamDriverError(result.message)
 }
 
 /** An error whose message Docker shows to the user. */
-export class DriverError extends Error {}
+export class IpamDriverError extends Error {}
 
-/** Parses a request body. An empty string counts as an empty object. Throws a `DriverError` on invalid input. */
+/** Parses a request body. An empty string counts as an empty object. Throws a `IpamDriverError` on invalid input. */
 export function parseBody(text: string): JsonObject {
   if (text.trim() === '') return {}
   const parsed = parseJson(text)
-  if ('faultAt' in parsed) throw new DriverError('the request is not JSON')
+  if ('faultAt' in parsed) throw new IpamDriverError('the request is not JSON')
   return checkedObject(parsed.value, 'the request')
 }
 
-/** Returns a string field, or an empty string if it is missing. Throws a `DriverError` on invalid input. */
+/** Returns a string field, or an empty string if it is missing. Throws a `IpamDriverError` on invalid input. */
 function textIn(body: JsonObject, name: string): string {
   const value = body[name] ?? ''
-  if (typeof value !== 'string') throw new DriverError(`${name} is not text`)
+  if (typeof value !== 'string') throw new IpamDriverError(`${name} is not text`)
   if (value.length > textLengthMax)
-    throw new DriverError(`${name} has more than ${textLengthMax} characters`)
+    throw new IpamDriverError(`${name} has more than ${textLengthMax} characters`)
   return value
 }
 
@@ -292,6 +297,6 @@ const textLengthMax = 256
 
 function checkedObject(value: unknown, name: string): JsonObject {
   const object = asObject(value)
-  if (!object) throw new DriverError(`${name} is not a JSON object`)
+  if (!object) throw new IpamDriverError(`${name} is not a JSON object`)
   return object
 }

@@ -1,6 +1,6 @@
 /** Gives Docker's containers addresses, as its IPAM driver. */
 
-import { defineScalarSetting, withSettingGroup } from '../../config/field.ts'
+import { assignSettingsToGroup, defineScalarSetting } from '../../config/field.ts'
 import { absolutePathParser, makeParseError, type SettingParser } from '../../config/parsers.ts'
 import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'
@@ -15,7 +15,7 @@ const socketOrNone =
     return makeParseError('does not end in .sock', `write ${usual}`)
   }
 
-const settings = withSettingGroup('Process', {
+const settings = assignSettingsToGroup('Process', {
   dockerPlugin: defineScalarSetting(socketOrNone('/run/docker/plugins/starling.sock'), {
     value: 'path',
     default: ['none'],

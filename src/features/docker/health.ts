@@ -3,7 +3,7 @@
 import { readFile, writeFile } from 'node:fs/promises'
 import type { ProblemReport } from '../../core/event.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
-import { problemReporter } from '../../ports/problem-reporter.ts'
+import { createProblemReporter } from '../../ports/problem-reporter.ts'
 import { daemonJsonPath, findDaemonWideDnsSettings, networkNameFile } from './dockerd.ts'
 import { type DockerEngine, type DockerNetwork, isDockerErrorResponse } from './engine.ts'
 
@@ -15,7 +15,7 @@ export interface DockerHealthDeps {
   readonly reportProblem: (report: ProblemReport) => void
 }
 
-type Reporter = ReturnType<typeof problemReporter>
+type Reporter = ReturnType<typeof createProblemReporter>
 
 export class DockerHealthMonitor {
   readonly #deps: DockerHealthDeps
@@ -35,11 +35,11 @@ export class DockerHealthMonitor {
   constructor(deps: DockerHealthDeps) {
     const { reportProblem } = deps
     this.#deps = deps
-    this.#reportDown = problemReporter(reportProblem, {
+    this.#reportDown = createProblemReporter(reportProblem, {
       code: 'docker-containers-down',
       subject: 'Docker',
     })
-    this.#reportDns = problemReporter(reportProblem, {
+    this.#reportDns = createProblemReporter(reportProblem, {
       code: 'docker-dns-global',
       subject: daemonJsonPath,
     })
@@ -107,7 +107,7 @@ export class DockerHealthMonitor {
     this.#name = name
     this.#reportNetwork(undefined)
     const condition = { code: 'docker-network-missing', subject: name } as const
-    this.#reportNetwork = problemReporter(this.#deps.reportProblem, condition)
+    this.#reportNetwork = createProblemReporter(this.#deps.reportProblem, condition)
   }
 
   #updateDownReport(): void {

@@ -12,7 +12,7 @@ import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import { objectOrEmpty, parseObjectOrEmpty } from '../../wire/files/foreign-json.ts'
 import type { WorkloadLabels } from './workload.ts'
 
-export class LabelProvenanceStore {
+export class LabelOriginStore {
   /** Resolves once the latest change is on the disk. */
   written = Promise.resolve()
   readonly #byId: Map<string, WorkloadLabels>

@@ -7,10 +7,10 @@ import { runRepeatedly } from '../../ports/clock.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import type { ClosableListener } from '../../ports/listener.ts'
 import {
-  createDriverHandlers,
-  type DriverDeps,
-  DriverError,
-  type DriverHandler,
+  createIpamDriverHandlers,
+  type IpamDriverDeps,
+  IpamDriverError,
+  type IpamDriverHandler,
   parseBody,
 } from './driver.ts'
 import { readBody } from './engine.ts'
@@ -20,14 +20,14 @@ import { readBody } from './engine.ts'
  * socket.
  */
 export async function serveDockerIpamPlugin(
-  options: Omit<DriverDeps, 'closing'> & {
+  options: Omit<IpamDriverDeps, 'closing'> & {
     readonly listen: (server: Server) => Promise<void>
     readonly reportProblem: (report: ProblemReport) => void
   },
 ): Promise<ClosableListener> {
   const { listen, clock, reportProblem } = options
   const closing = new AbortController()
-  const calls = createDriverHandlers({ ...options, closing: closing.signal })
+  const calls = createIpamDriverHandlers({ ...options, closing: closing.signal })
   const report = { code: 'door-shut', subject: 'Docker' } as const
   const server = createServer(
     // Disconnects clients that send nothing.
@@ -65,7 +65,7 @@ const bodyBytesMax = 65_536
 const contentType = 'application/vnd.docker.plugins.v1.1+json'
 
 async function answerCall(
-  calls: ReadonlyMap<string, DriverHandler>,
+  calls: ReadonlyMap<string, IpamDriverHandler>,
   request: IncomingMessage,
   response: ServerResponse,
 ): Promise<void> {
@@ -76,7 +76,8 @@ async function answerCall(
     if (!call) return answer(response, 404, { Err: `there is no call ${request.url}` })
     // Do not destroy the request if it is too long, so that the client still receives the error.
     const text = await readBody(request.iterator({ destroyOnReturn: false }), bodyBytesMax)
-    if (text === undefined) throw new DriverError(`the request has more than ${bodyBytesMax} bytes`)
+    if (text === undefined)
+      throw new IpamDriverError(`the request has more than ${bodyBytesMax} bytes`)
     answer(response, 200, await call(parseBody(text)))
   } catch (thrown) {
     answer(response, 500, { Err: `starling: ${textOf(thrown)}` })
@@ -89,4 +90,4 @@ function answer(response: ServerResponse, status: number, body: object): void {
 }
 
 const textOf = (thrown: unknown): string =>
-  thrown instanceof DriverError ? thrown.message : `internal error: ${errorMessageOf(thrown)}`
+  thrown instanceof IpamDriverError ? thrown.message : `internal error: ${errorMessageOf(thrown)}`

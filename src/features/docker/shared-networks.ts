@@ -6,7 +6,7 @@
 import type { Label } from '../../core/addresses/workload.ts'
 import type { ProblemReport } from '../../core/event.ts'
 import { isEqual } from '../../core/step/equal.ts'
-import { problemReporter } from '../../ports/problem-reporter.ts'
+import { createProblemReporter } from '../../ports/problem-reporter.ts'
 
 interface Sharer {
   readonly name: string
@@ -14,7 +14,7 @@ interface Sharer {
   readonly labels: readonly Label[]
 }
 
-export class SharedNetworkWarnings {
+export class SharedNamespaceWarnings {
   /** The running containers that share a network namespace, by id. */
   readonly #sharers = new Map<string, Sharer>()
   readonly #labelsOf: (id: string) => readonly Label[] | undefined
@@ -26,7 +26,7 @@ export class SharedNetworkWarnings {
     labelsOf: (id: string) => readonly Label[] | undefined,
   ) {
     this.#labelsOf = labelsOf
-    this.#report = problemReporter(reportProblem, {
+    this.#report = createProblemReporter(reportProblem, {
       code: 'label-on-shared-network',
       subject: 'Docker',
     })

@@ -10,7 +10,7 @@ import type { Millis } from '../../core/step/rng.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import { runRepeatedly } from '../../ports/clock.ts'
 import type { ClosableListener } from '../../ports/listener.ts'
-import { problemReporter } from '../../ports/problem-reporter.ts'
+import { createProblemReporter } from '../../ports/problem-reporter.ts'
 import type { DockerContainer, DockerContainers } from '../offers.ts'
 import type { ContainerIndex } from './container-index.ts'
 import { ContainerMetadataSync, mayBeDockerLease } from './descriptions.ts'
@@ -86,10 +86,13 @@ export class DockerEventWatcher implements ClosableListener, DockerContainers {
     this.#index = this.#descriptions.index
     this.#health = new DockerHealthMonitor(deps)
     // Report missing container names only if the agent serves DNS. Otherwise the names are only used for display.
-    this.#reportProblem = problemReporter(operator.view().names ? reportProblem : () => undefined, {
-      code: 'docker-names-missing',
-      subject: 'Docker',
-    })
+    this.#reportProblem = createProblemReporter(
+      operator.view().names ? reportProblem : () => undefined,
+      {
+        code: 'docker-names-missing',
+        subject: 'Docker',
+      },
+    )
     this.#unsubscribe = deps.effects.subscribe({
       'lease-granted': ({ lease }) => this.#granted(lease),
       'lease-released': ({ lease }) => this.#unnamed.delete(lease.address.text),

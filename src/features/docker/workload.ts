@@ -7,7 +7,7 @@ import {
   type ContainerNotReadyReason,
   createWorkload,
   hostnameAddedByRuntime,
-  starlingLabels,
+  pickStarlingLabels,
   userDefinedAliases,
   type Workload,
 } from '../../core/addresses/workload.ts'
@@ -39,8 +39,8 @@ export function workloadLabelsOf(
   return createWorkload({
     project,
     service: project && service,
-    labels: starlingLabels([...labels].filter(([key]) => isOwn(key))),
-    imageLabels: starlingLabels([...labels].filter(([key]) => !isOwn(key))),
+    labels: pickStarlingLabels([...labels].filter(([key]) => isOwn(key))),
+    imageLabels: pickStarlingLabels([...labels].filter(([key]) => !isOwn(key))),
   })
 }
 

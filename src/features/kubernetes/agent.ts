@@ -10,7 +10,7 @@ import { formatShortList } from '../../core/text/listed.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import { type Clock, runRepeatedly } from '../../ports/clock.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
-import { problemReporter } from '../../ports/problem-reporter.ts'
+import { createProblemReporter } from '../../ports/problem-reporter.ts'
 import { KubernetesClient } from './api-server.ts'
 import { KubernetesNodes } from './nodes.ts'
 import { Reflector } from './reflector.ts'
@@ -83,7 +83,7 @@ function checkPolicies(
   { settings, clock, reportProblem }: DaemonContext,
 ): Task[] {
   if (!settings.some(({ key, from }) => key === 'isolate' && from === 'default')) return []
-  const report = problemReporter(reportProblem, {
+  const report = createProblemReporter(reportProblem, {
     code: 'policies-ignored',
     subject: 'NetworkPolicies',
   })
@@ -108,7 +108,7 @@ function checkPolicies(
 
 function checkBridgeNetfilter(family: Family, reportProblem: DaemonContext['reportProblem']): Task {
   const subject = `net.bridge.bridge-nf-call-${family === 4 ? 'iptables' : 'ip6tables'}`
-  const report = problemReporter(reportProblem, { code: 'bridge-netfilter-off', subject })
+  const report = createProblemReporter(reportProblem, { code: 'bridge-netfilter-off', subject })
   return async () => {
     const value = await readFile(`/proc/sys/${subject.replaceAll('.', '/')}`, 'utf8').catch(
       errorCodeOf,

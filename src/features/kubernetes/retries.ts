@@ -3,7 +3,7 @@
 import type { ProblemReport } from '../../core/event.ts'
 import { type Backoff, backoffMs } from '../../core/step/backoff.ts'
 import type { Rng } from '../../core/step/rng.ts'
-import { problemReporter } from '../../ports/problem-reporter.ts'
+import { createProblemReporter } from '../../ports/problem-reporter.ts'
 import { KubernetesStatusError } from './api-server.ts'
 
 /** The backoff keeps a thousand agents from overloading a server that has just recovered. */
@@ -20,7 +20,7 @@ export class ApiRetryBackoff {
 
   /** `subject` is the action, for the message "cannot SUBJECT in Kubernetes". */
   constructor(subject: string, reportProblem: (report: ProblemReport) => void, rng: Rng) {
-    this.#report = problemReporter(reportProblem, { code: 'kubernetes-failed', subject })
+    this.#report = createProblemReporter(reportProblem, { code: 'kubernetes-failed', subject })
     this.#rng = rng
   }
 

@@ -5,7 +5,7 @@ import { poolUsage } from '../../core/claims/subnets.ts'
 import { subnetCount } from '../../core/ip/pool.ts'
 import type { ClaimView, NodeView } from '../../core/view.ts'
 import {
-  allLabelValues,
+  allValuesOfUnion,
   countByLabel,
   counter,
   gauge,
@@ -18,7 +18,7 @@ import {
 export const ipFamilyLabels = ['ipv4', 'ipv6'] as const
 export const ipFamilyLabelOf = (family: 4 | 6): 'ipv4' | 'ipv6' => (family === 4 ? 'ipv4' : 'ipv6')
 
-const liveness = allLabelValues<NodeView['liveness']>({
+const liveness = allValuesOfUnion<NodeView['liveness']>({
   alive: true,
   suspect: true,
   'agent-down': true,
@@ -26,11 +26,11 @@ const liveness = allLabelValues<NodeView['liveness']>({
   displaced: true,
 })
 const digests = ['equal', 'different', 'unknown']
-const claimStates = allLabelValues<ClaimView['claim']['state']>({
+const claimStates = allValuesOfUnion<ClaimView['claim']['state']>({
   tentative: true,
   confirmed: true,
 })
-const standings = allLabelValues<ClaimView['standing']>({
+const standings = allValuesOfUnion<ClaimView['standing']>({
   winner: true,
   yielding: true,
   fenced: true,

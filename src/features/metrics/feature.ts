@@ -1,9 +1,9 @@
 /** Serves Prometheus metrics, and the liveness and readiness endpoints. */
 
-import { defineHttpListenerSetting, withSettingGroup } from '../../config/field.ts'
+import { assignSettingsToGroup, defineHttpListenerSetting } from '../../config/field.ts'
 import { defineFeature } from '../feature.ts'
 
-const settings = withSettingGroup('Process', {
+const settings = assignSettingsToGroup('Process', {
   metricsListen: defineHttpListenerSetting({
     about: 'Address and port of `/metrics`, `/healthz` and `/readyz`.',
     trade: 'Anyone who reaches it sees figures of the cluster, but no names.',

@@ -5,7 +5,7 @@ import type { EncapsulationReason } from '../../core/kernel/route.ts'
 import type { RouteState, RouteView, SubnetView } from '../../core/view.ts'
 import { ipFamilyLabelOf, ipFamilyLabels } from './cluster.ts'
 import {
-  allLabelValues,
+  allValuesOfUnion,
   countByLabel,
   counter,
   gauge,
@@ -17,7 +17,7 @@ import {
   samplesByLabel,
 } from './metric.ts'
 
-const routeStates = allLabelValues<RouteState>({
+const routeStates = allValuesOfUnion<RouteState>({
   installed: true,
   shadowed: true,
   dead: true,
@@ -29,7 +29,7 @@ const routeStates = allLabelValues<RouteState>({
   leftover: true,
 })
 
-const wrapReasons = allLabelValues<EncapsulationReason>({
+const wrapReasons = allValuesOfUnion<EncapsulationReason>({
   'behind-router': true,
   'other-family': true,
   always: true,
@@ -38,7 +38,12 @@ const wrapReasons = allLabelValues<EncapsulationReason>({
   encrypted: true,
 })
 
-const grantors = allLabelValues<LeaseSource>({ cni: true, docker: true, grpc: true, manual: true })
+const grantors = allValuesOfUnion<LeaseSource>({
+  cni: true,
+  docker: true,
+  grpc: true,
+  manual: true,
+})
 
 const repairs: Readonly<Record<string, NoteCode>> = {
   route: 'route-drifted',

@@ -49,8 +49,9 @@ export const counter = metricOf('counter')
 export const histogram = metricOf('histogram')
 
 /** Lists all values of a string union. It takes a record, so that the compiler reports missing values. */
-export const allLabelValues = <T extends string>(values: Readonly<Record<T, true>>): readonly T[] =>
-  Object.keys(values) as T[]
+export const allValuesOfUnion = <T extends string>(
+  values: Readonly<Record<T, true>>,
+): readonly T[] => Object.keys(values) as T[]
 
 /** One sample for each value of `label`. */
 export const samplesByLabel = (

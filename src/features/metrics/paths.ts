@@ -2,14 +2,14 @@
 
 import type { PathView } from '../../core/paths/findings.ts'
 import type { RouteView } from '../../core/view.ts'
-import { allLabelValues, countByLabel, gauge, type Metric, type ScrapeData } from './metric.ts'
+import { allValuesOfUnion, countByLabel, gauge, type Metric, type ScrapeData } from './metric.ts'
 
 /**
  * The path states in order of priority. If there are too many paths to export individually, those whose probes go
  * unanswered (`silent`) are exported first.
  */
-const states = allLabelValues<PathView['state']>({ silent: true, works: true, untested: true })
-const kinds = allLabelValues<PathView['kind']>({
+const states = allValuesOfUnion<PathView['state']>({ silent: true, works: true, untested: true })
+const kinds = allValuesOfUnion<PathView['kind']>({
   direct: true,
   vxlan: true,
   wireguard: true,

@@ -92,11 +92,11 @@ function scraper(
   }
 }
 
-const replyWithHealth = (response: ServerResponse, verdict: HealthProblem): void =>
+const replyWithHealth = (response: ServerResponse, verdict: HealthCheckFailure): void =>
   verdict === undefined ? replyWithText(response, 200, 'ok') : replyWithText(response, 503, verdict)
 
 /** One line that explains why a health check fails. Undefined if the check passes. */
-export type HealthProblem = string | undefined
+export type HealthCheckFailure = string | undefined
 
 /**
  * A kernel request that takes longer than this fails the liveness check. Requests normally take milliseconds, or
@@ -108,7 +108,7 @@ const kernelWaitMsMax = 30_000
  * The liveness check, which does not depend on other nodes. `kernelWaitMs` is the age of the pending kernel request, or
  * undefined while the agent is stopping.
  */
-export function checkLiveness(kernelWaitMs: Millis | undefined): HealthProblem {
+export function checkLiveness(kernelWaitMs: Millis | undefined): HealthCheckFailure {
   if (kernelWaitMs === undefined) return 'the agent is stopping'
   if (kernelWaitMs < kernelWaitMsMax) return undefined
   const seconds = Math.round(kernelWaitMs / 1_000)
@@ -119,7 +119,7 @@ export function checkLiveness(kernelWaitMs: Millis | undefined): HealthProblem {
  * Creates the readiness check. Once ready, the agent stays ready: later problems appear in the metrics, and a restart
  * would not fix them.
  */
-export function createReadinessCheck(view: () => AgentView): () => HealthProblem {
+export function createReadinessCheck(view: () => AgentView): () => HealthCheckFailure {
   let isReady = false
   return () => {
     if (isReady) return undefined
@@ -129,7 +129,7 @@ export function createReadinessCheck(view: () => AgentView): () => HealthProblem
   }
 }
 
-function unready(view: AgentView): HealthProblem {
+function unready(view: AgentView): HealthCheckFailure {
   const { phase, convergence, routes } = view
   if (phase === 'joining') return 'it is joining, and has not compared its records with a peer yet'
   if (!convergence.claimed) return 'it has no confirmed subnet'

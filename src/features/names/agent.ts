@@ -9,7 +9,7 @@ import { gatewayOf } from '../../core/ip/pool.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import { runRepeatedly } from '../../ports/clock.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
-import { problemReporter } from '../../ports/problem-reporter.ts'
+import { createProblemReporter } from '../../ports/problem-reporter.ts'
 import { dnsListenPort } from './core/table.ts'
 import type { DnsSettings } from './feature.ts'
 import { DnsForwarder } from './forwarder.ts'
@@ -32,7 +32,7 @@ export async function start(
   const forwarder = new DnsForwarder(clock, 53)
   const resolvers = new HostResolvers(forwarder, chosen, deliver)
   const responder = new NameResponder({ names, clock, docker, view, forwarder })
-  const report = problemReporter(reportProblem, {
+  const report = createProblemReporter(reportProblem, {
     code: 'dns-failed',
     subject: `port ${dnsListenPort}`,
   })

@@ -1,6 +1,10 @@
 /** Lets containers find each other by name, on all hosts. */
 
-import { defineBooleanSetting, defineListSetting, withSettingGroup } from '../../config/field.ts'
+import {
+  assignSettingsToGroup,
+  defineBooleanSetting,
+  defineListSetting,
+} from '../../config/field.ts'
 import { makeParseError, parserAllowingNone, type SettingParser } from '../../config/parsers.ts'
 import { type Address, isLoopback, isUnroutable, parseAddress } from '../../core/ip/address.ts'
 import { defineFeature } from '../feature.ts'
@@ -18,7 +22,7 @@ const serverAddress: SettingParser<Address> = (written) => {
       )
 }
 
-const settings = withSettingGroup('Host network', {
+const settings = assignSettingsToGroup('Host network', {
   dns: defineBooleanSetting({
     about:
       "Publishes the names of this host's containers, and answers their DNS queries (docs/guides/names.md).",

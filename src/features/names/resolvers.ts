@@ -7,7 +7,7 @@ import { isIP } from 'node:net'
 import { readLinkNames } from '../../api/link-names.ts'
 import type { Event } from '../../core/event.ts'
 import { type Address, isLoopback, parseAddress } from '../../core/ip/address.ts'
-import { problemReporter } from '../../ports/problem-reporter.ts'
+import { createProblemReporter } from '../../ports/problem-reporter.ts'
 import { decodeText } from '../../wire/files/text.ts'
 import type { DnsForwarder } from './forwarder.ts'
 import { parseResolvConf, type ResolvConf, resolvConfPath } from './resolv-conf.ts'
@@ -39,7 +39,7 @@ export class HostResolvers {
     this.#forwarder = forwarder
     this.#setting = setting?.map(({ text }) => text)
     this.#deliver = deliver
-    this.#reportProblem = problemReporter(
+    this.#reportProblem = createProblemReporter(
       (report) => deliver({ type: 'problem-reported', report }),
       {
         code: 'dns-no-resolver',

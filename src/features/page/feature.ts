@@ -1,9 +1,9 @@
 /** Serves a web page that shows the cluster. */
 
-import { defineHttpListenerSetting, withSettingGroup } from '../../config/field.ts'
+import { assignSettingsToGroup, defineHttpListenerSetting } from '../../config/field.ts'
 import { defineFeature } from '../feature.ts'
 
-const settings = withSettingGroup('Process', {
+const settings = assignSettingsToGroup('Process', {
   uiListen: defineHttpListenerSetting({
     about: 'Address and port of the web page that shows the cluster.',
     trade: 'Whoever reaches it sees names, addresses and leases of the whole cluster.',

@@ -9,7 +9,7 @@ import type { DaemonContext, FeatureMetric, RunningFeature } from '../../daemon/
 import { runRepeatedly } from '../../ports/clock.ts'
 import type { FlowTraceHook } from '../../ports/inspection.ts'
 import { ConntrackCleaner } from './conntrack.ts'
-import { directions } from './core/connection-rules.ts'
+import { policyDirections } from './core/connection-rules.ts'
 import { explainPolicy } from './core/explain.ts'
 import { policyTable } from './core/table.ts'
 import type { PolicySettings } from './feature.ts'
@@ -94,11 +94,11 @@ export const metrics: readonly FeatureMetric[] = [
     name: 'starling_policy_dropped_packets_total',
     type: 'counter',
     help: 'Packets that network policy dropped, for each isolated container of this host.',
-    labels: { container: 'its name', address: 'its first address', direction: directions },
+    labels: { container: 'its name', address: 'its first address', direction: policyDirections },
     read: async ({ policy }) =>
       ((await policy?.containers()) ?? []).flatMap(
         ({ name: container, addresses: [address = ''], ...rules }) =>
-          directions
+          policyDirections
             .filter((direction) => rules[direction].isolated)
             .map((direction) => ({
               labels: { container, address, direction },

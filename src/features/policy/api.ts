@@ -12,7 +12,7 @@ export const proto = {
 }
 
 declare module '../../ports/offers.ts' {
-  interface SharedFeatureServices {
+  interface ApisOfferedByFeatures {
     policy?: ContainerPolicyLookup
   }
 }

@@ -1,15 +1,15 @@
 /** Lets containers reach only what their project, their labels or Kubernetes' NetworkPolicies allow. */
 
-import { defineScalarSetting, withSettingGroup } from '../../config/field.ts'
+import { assignSettingsToGroup, defineScalarSetting } from '../../config/field.ts'
 import { oneOf } from '../../config/parsers.ts'
-import type { DisabledFeatureCheck } from '../../core/feature-part.ts'
+import type { ProblemCheckWhileFeatureIsOff } from '../../core/feature-part.ts'
 import { hasPublishedList } from '../../core/lists/list-kind.ts'
 import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'
 import { legacyProjectMembersField } from './core/fields.ts'
 import { policyTable } from './core/table.ts'
 
-const settings = withSettingGroup('Host network', {
+const settings = assignSettingsToGroup('Host network', {
   isolate: defineScalarSetting(oneOf('off', 'projects', 'policies'), {
     default: ['off'],
     about:
@@ -26,7 +26,7 @@ const settings = withSettingGroup('Host network', {
 
 export type PolicySettings = typeof settings
 
-const checkWhileOff: DisabledFeatureCheck = ({ ipam, cluster }) => {
+const checkWhileOff: ProblemCheckWhileFeatureIsOff = ({ ipam, cluster }) => {
   const labelled = ipam
     .view()
     .leases()

@@ -6,7 +6,7 @@ import type {
   MetricSample,
   RunningFeature,
 } from '../../daemon/hooks.ts'
-import type { SharedFeatureServices } from '../../ports/offers.ts'
+import type { ApisOfferedByFeatures } from '../../ports/offers.ts'
 import type { ServiceView } from '../offers.ts'
 
 /**
@@ -45,7 +45,7 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
 
 const ofOwn =
   (
-    samplesOf: (service: ServiceView, offers: SharedFeatureServices) => MetricSample[],
+    samplesOf: (service: ServiceView, offers: ApisOfferedByFeatures) => MetricSample[],
   ): FeatureMetric['read'] =>
   async (offers) =>
     offers.services?.own().flatMap((service) => samplesOf(service, offers)) ?? []

@@ -16,7 +16,7 @@ export const proto = {
 }
 
 declare module '../../ports/offers.ts' {
-  interface SharedFeatureServices {
+  interface ApisOfferedByFeatures {
     services?: {
       /** The services that have a container on this host. */
       own(): ServiceView[]

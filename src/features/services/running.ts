@@ -8,13 +8,13 @@ import { isEqual } from '../../core/step/equal.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import { runRepeatedly, sleep } from '../../ports/clock.ts'
 import { coalesceRuns } from '../../ports/coalesce-runs.ts'
-import { problemReporter } from '../../ports/problem-reporter.ts'
+import { createProblemReporter } from '../../ports/problem-reporter.ts'
 import { ServiceBridgePorts } from './bridge.ts'
 import type { ConntrackCleanupRequest } from './core/effects.ts'
 import { servicesFeatureFactory } from './core/services.ts'
 import { startLanReachabilityChecks } from './lan/answers.ts'
 import { runLanAddressElections } from './lan/elections.ts'
-import { LanAddressKernelAdapter } from './lan/kernel.ts'
+import { KernelAdapterForLanAddresses } from './lan/kernel.ts'
 import { startTcpReadinessChecks } from './port-checks.ts'
 
 const routineMs = 5_000
@@ -24,7 +24,7 @@ export async function startServiceAdapters(context: DaemonContext): Promise<Runn
   const view = operator.view()
   /** Wraps a task so that its failures are reported as problems. The next periodic run retries it. */
   const guarded = (subject: string, task: () => Promise<void>): (() => Promise<void>) => {
-    const report = problemReporter(reportProblem, { code: 'services-failed', subject })
+    const report = createProblemReporter(reportProblem, { code: 'services-failed', subject })
     return coalesceRuns(() => task().then(() => report(undefined), report))
   }
   const socket = new RequestSocket(65_536)
@@ -62,7 +62,7 @@ export async function startServiceAdapters(context: DaemonContext): Promise<Runn
   const closing = new AbortController()
   setMaxListeners(0, closing.signal)
   const checks = startTcpReadinessChecks(context, closing.signal)
-  const kernel = new LanAddressKernelAdapter({ socket, clock, protocol: config.protocol })
+  const kernel = new KernelAdapterForLanAddresses({ socket, clock, protocol: config.protocol })
   const lan = runLanAddressElections(context, { kernel, guarded })
   const answers = startLanReachabilityChecks(context, closing.signal)
   const unsubscribe = context.effects.subscribe({

@@ -10,7 +10,7 @@ import { type FeatureGrpcService, loadService, type UnaryHandler } from '../../a
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import { StellarNetwork } from './network.ts'
 import files from './proto/files.json' with { type: 'json' }
-import { listenOnTcp, type TcpSettings } from './tcp.ts'
+import { type GrpcOverTcpSettings, listenOnTcp } from './tcp.ts'
 
 const descriptor = readProto(new URL('./proto/network.proto', import.meta.url))
 
@@ -29,7 +29,7 @@ export function service({
   operator,
   remote,
 }: Pick<DaemonContext, 'operator' | 'remote'> & {
-  readonly config: TcpSettings
+  readonly config: GrpcOverTcpSettings
 }): FeatureGrpcService {
   const { grpcListen } = config
   const definition = loadService(descriptor, name)

@@ -1,11 +1,15 @@
 /** Serves the gRPC network API of the Stellar container system, for compatibility with its clients. */
 
-import { defineOptionalSetting, definePathSetting, withSettingGroup } from '../../config/field.ts'
+import {
+  assignSettingsToGroup,
+  defineOptionalSetting,
+  definePathSetting,
+} from '../../config/field.ts'
 import { endpointParser } from '../../config/parsers.ts'
 import { isLoopback } from '../../core/ip/address.ts'
 import { defineFeature } from '../feature.ts'
 
-const settings = withSettingGroup('Process', {
+const settings = assignSettingsToGroup('Process', {
   grpcListen: defineOptionalSetting(endpointParser, {
     value: 'address:port',
     about: "Address and port of Stellar's network service over TCP.",

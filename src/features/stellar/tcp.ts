@@ -13,10 +13,10 @@ import { describeListenError } from '../../ports/listener.ts'
 import { decodeText } from '../../wire/files/text.ts'
 import type { StellarSettings } from './feature.ts'
 
-export type TcpSettings = Partial<SettingValuesOf<StellarSettings>>
+export type GrpcOverTcpSettings = Partial<SettingValuesOf<StellarSettings>>
 
 /** Throws a SocketError if a certificate cannot be read. */
-export function listenOnTcp(at: ListenEndpoint, settings: TcpSettings): TcpServiceBinding {
+export function listenOnTcp(at: ListenEndpoint, settings: GrpcOverTcpSettings): TcpServiceBinding {
   const { grpcCertFile: certificate, grpcKeyFile: key, grpcClientCaFile: clientCa } = settings
   const place = { host: at.host.text, port: at.port }
   const listen = async (listener: Server) => {

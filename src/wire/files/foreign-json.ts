@@ -23,7 +23,7 @@ export const asStrings = (value: unknown): readonly string[] | undefined =>
   Array.isArray(value) && value.every((each) => typeof each === 'string') ? value : undefined
 
 /** Truncates and escapes an untrusted value for use in a message. */
-export const quoteValue = (value: unknown): string => {
+export const quoteAndTruncate = (value: unknown): string => {
   const text = JSON.stringify(value) ?? 'undefined'
   return text.length <= 80 ? text : `${text.slice(0, 77)}...`
 }

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
-  agentIptablesChainFor,
+  iptablesChainOfAgent,
   scriptToAddAcceptRules,
 } from '../../../src/adapters/firewall/filter.ts'
 
-const ours = agentIptablesChainFor('starling')
+const ours = iptablesChainOfAgent('starling')
 
 for (const [targets, inserted] of [
   ['KUBE-SERVICES KUBE-FORWARD other', 'FORWARD 3'],

@@ -23,7 +23,7 @@ import { ManagedTable } from '../../../src/adapters/firewall/table.ts'
 import { NftablesListener } from '../../../src/adapters/netlink/nftables-listener.ts'
 import type { DesiredResources } from '../../../src/core/kernel/resources.ts'
 import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
-import type { MasqueradeState } from '../../../src/core/kernel/tables/masquerade.ts'
+import type { DesiredMasqueradeState } from '../../../src/core/kernel/tables/masquerade.ts'
 import { masqueradeTable } from '../../../src/core/kernel/tables/masquerade.ts'
 import type { OwnNftTableStates } from '../../../src/core/kernel/tables/tables.ts'
 import type { Firewall } from '../../../src/ports/firewall.ts'
@@ -58,7 +58,7 @@ const nothing: HostFirewall = { masquerade: undefined, opening: undefined }
 
 const masquerade = (
   inside: readonly string[],
-  more: Partial<MasqueradeState> = {},
+  more: Partial<DesiredMasqueradeState> = {},
 ): HostFirewall => ({
   ...nothing,
   masquerade: {

@@ -5,7 +5,7 @@ import { Socket } from 'node:net'
 import { test } from 'node:test'
 import type { MultiaddrConnection } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
-import { PeerRateLimiters, peerRateLimits } from '../../../src/adapters/libp2p/accounts.ts'
+import { peerRateLimits, RateLimitersByPeer } from '../../../src/adapters/libp2p/accounts.ts'
 import {
   ConnectionGate,
   connectionGateLimits,
@@ -38,7 +38,7 @@ function world(known: readonly string[] = [], phase = { joins: false }) {
   const clock = new FakeClock()
   const knows = (node: NodeId) => known.includes(node)
   const reports: ProblemReport[] = []
-  const accounts = new PeerRateLimiters({
+  const accounts = new RateLimitersByPeer({
     clock,
     knows,
     joins: () => phase.joins,

@@ -5,7 +5,7 @@ import type { Connection, Stream } from '@libp2p/interface'
 import { lpStream, streamPair } from '@libp2p/utils'
 import { multiaddr } from '@multiformats/multiaddr'
 import { until } from '../../../simulations/lab/poll.ts'
-import { PeerRateLimiters } from '../../../src/adapters/libp2p/accounts.ts'
+import { RateLimitersByPeer } from '../../../src/adapters/libp2p/accounts.ts'
 import { InboundMessageQueue } from '../../../src/adapters/libp2p/inbox.ts'
 import { PeerLinks } from '../../../src/adapters/libp2p/links.ts'
 import { encodeHeartbeat } from '../../../src/adapters/libp2p/sync-stream.ts'
@@ -30,7 +30,7 @@ function world(gossips = () => true) {
   const clock = new FakeClock()
   const seen: string[] = []
   const lost: number[] = []
-  const accounts = new PeerRateLimiters({
+  const accounts = new RateLimitersByPeer({
     clock,
     knows: () => true,
     joins: () => false,

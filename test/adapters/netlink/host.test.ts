@@ -13,7 +13,7 @@ import {
   type NeighbourProxyConfig,
 } from '../../../src/core/kernel/route.ts'
 import { EventLog } from '../../conformance/event-log.ts'
-import type { ConformanceHost } from '../../conformance/kernel.ts'
+import type { KernelFixture } from '../../conformance/kernel.ts'
 import { addressOf, eventually, ip, makeHost, makeKernel, prefixOf } from './host.ts'
 import { rerunInNamespace } from './in-namespace.ts'
 
@@ -25,7 +25,7 @@ if (await rerunInNamespace(import.meta.url)) {
 }
 
 function bridges(): void {
-  let host: ConformanceHost
+  let host: KernelFixture
   let log: EventLog
   beforeEach(async () => {
     host = await makeHost()
@@ -303,7 +303,7 @@ const isLinkLocalNews = (change: KernelChange): boolean =>
 const advertiser = fileURLToPath(new URL('./advertise.py', import.meta.url))
 
 function uplinks(): void {
-  let host: ConformanceHost
+  let host: KernelFixture
   beforeEach(async () => {
     host = await makeHost()
     await ip('link add other0 type bridge')

@@ -16,15 +16,15 @@ import { type Prefix, parsePrefix } from '../../../src/core/ip/prefix.ts'
 import type { RouteChange, RouteKey, RouteResult } from '../../../src/core/kernel/route.ts'
 import type { Kernel, KernelRouteScope } from '../../../src/ports/kernel.ts'
 import type {
-  ConformanceHost,
   ExternalKernelEditor,
   ExternalRoute,
+  KernelFixture,
 } from '../../conformance/kernel.ts'
 
 const execute = promisify(execFile)
 
 export const uplinkName = 'uplink0'
-export const testRouteScope: KernelRouteScope = {
+export const routeScopeForTests: KernelRouteScope = {
   table: 254,
   protocol: 83,
   interest: [prefixOf('172.16.0.0/12'), prefixOf('fd00:10::/40')],
@@ -41,7 +41,10 @@ export class ExternalRouteWriter {
   readonly #writer: NetlinkRouteWriter
 
   constructor(protocol: number) {
-    this.#writer = new NetlinkRouteWriter(this.#socket, { table: testRouteScope.table, protocol })
+    this.#writer = new NetlinkRouteWriter(this.#socket, {
+      table: routeScopeForTests.table,
+      protocol,
+    })
   }
 
   async write(changes: readonly RouteChange[]): Promise<readonly RouteResult[]> {
@@ -101,7 +104,7 @@ export async function ipBatch(commands: readonly string[], family: 4 | 6 = 4): P
 export async function makeHost(
   uplink: Partial<UplinkOptions> = {},
   reader?: string,
-): Promise<ConformanceHost> {
+): Promise<KernelFixture> {
   await removeHost()
   await ip('link set lo up')
   await ip(`link add ${uplinkName} type veth peer name ${uplinkName}p`)
@@ -125,7 +128,7 @@ export function makeKernel(uplink: Partial<UplinkOptions> = {}, reader?: string)
   return new NetlinkKernel({
     reader,
     node: 'test',
-    scope: testRouteScope,
+    scope: routeScopeForTests,
     uplink: {
       nextHops: [],
       bridge: 'starling0',
@@ -143,7 +146,7 @@ async function removeHost(): Promise<void> {
   // Use `ipBatch` because it ignores failures. An empty routing table does not exist in the kernel, so flushing it
   // fails.
   for (const family of [4, 6] as const) {
-    await ipBatch([`route flush table main proto ${testRouteScope.protocol}`], family)
+    await ipBatch([`route flush table main proto ${routeScopeForTests.protocol}`], family)
   }
 }
 
@@ -169,7 +172,7 @@ const hand: ExternalKernelEditor = {
 }
 
 function routeText({ prefix, via, metric, protocol, table }: ExternalRoute): string {
-  const number = protocol === 'ours' ? testRouteScope.protocol : 'static'
+  const number = protocol === 'ours' ? routeScopeForTests.protocol : 'static'
   return `${prefix} via ${via} proto ${number}${metric === undefined ? '' : ` metric ${metric}`}${table === undefined ? '' : ` table ${table}`}`
 }
 

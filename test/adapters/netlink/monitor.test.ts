@@ -18,7 +18,7 @@ import { MonitorProcess } from '../../../src/adapters/netlink/monitor-process.ts
 import { messageType } from '../../../src/adapters/netlink/rtnetlink.ts'
 import { prefixToMapKey, serializeKernelScope } from '../../../src/adapters/netlink/scope.ts'
 import type { KernelChange, RouteChange, RouteKey } from '../../../src/core/kernel/route.ts'
-import type { ConformanceHost } from '../../conformance/kernel.ts'
+import type { KernelFixture } from '../../conformance/kernel.ts'
 import {
   addressOf,
   ExternalRouteWriter,
@@ -29,7 +29,7 @@ import {
   kernelMonitorPid,
   makeHost,
   prefixOf,
-  testRouteScope,
+  routeScopeForTests,
 } from './host.ts'
 import { rerunInNamespace } from './in-namespace.ts'
 import { RouteModel } from './model.ts'
@@ -42,7 +42,7 @@ if (await rerunInNamespace(import.meta.url)) {
 }
 
 function suite(reader: string): void {
-  let host: ConformanceHost
+  let host: KernelFixture
   let model: RouteModel
   let ifindex: number
 
@@ -82,7 +82,7 @@ function suite(reader: string): void {
     await apply(own.map(add))
     const pid = pidOfMonitor()
     process.kill(pid, 'SIGSTOP')
-    const ours = new ExternalRouteWriter(testRouteScope.protocol)
+    const ours = new ExternalRouteWriter(routeScopeForTests.protocol)
     const alien = new ExternalRouteWriter(4)
     context.after(() => Promise.all([ours.stop(), alien.stop()]))
     const keys = hostRouteKeys(12_500)
@@ -219,7 +219,7 @@ function readers(): void {
     const config: MonitorConfig = {
       ownPort: 1,
       readsRoutes: true,
-      scope: serializeKernelScope(testRouteScope),
+      scope: serializeKernelScope(routeScopeForTests),
       watched: ['192.168.7.0/24', 'fd00:99::/64'].map((text) => prefixToMapKey(prefixOf(text))),
     }
     const output = [nativeMonitorPath(), ''].map((program) => ({ program, texts: [] as string[] }))

@@ -6,7 +6,7 @@ import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { afterEach, beforeEach, describe, test } from 'node:test'
 import { disabledNeighbourProxyConfig } from '../../../src/core/kernel/route.ts'
-import type { ConformanceHost } from '../../conformance/kernel.ts'
+import type { KernelFixture } from '../../conformance/kernel.ts'
 import { addressOf, ip, ipBatch, makeHost } from './host.ts'
 import { rerunInNamespace } from './in-namespace.ts'
 
@@ -16,7 +16,7 @@ const bridge = 'starling0'
 const gateways = { 4: '172.16.8.1', 6: 'fd00:10:0:8::1' } as const
 
 function suite(): void {
-  let host: ConformanceHost
+  let host: KernelFixture
   /** The running containers, with their ports. */
   const ports = new Map<ChildProcess, string>()
 

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { OwnRouteWriteLog } from '../../../src/adapters/netlink/own-write-log.ts'
+import { LogOfOwnRouteWrites } from '../../../src/adapters/netlink/own-write-log.ts'
 import type { KernelRoute, RouteResult } from '../../../src/core/kernel/route.ts'
 import { hostRouteKeys, prefixOf } from './host.ts'
 
@@ -21,7 +21,7 @@ function written(
 }
 
 test('a successful add makes everything before it old, and nothing after it', () => {
-  const ledger = new OwnRouteWriteLog()
+  const ledger = new LogOfOwnRouteWrites()
   ledger.record(written(5, 'add'))
   assert.equal(ledger.supersedes(owned, 4), true)
   assert.equal(ledger.supersedes(alien, 4), true)
@@ -29,14 +29,14 @@ test('a successful add makes everything before it old, and nothing after it', ()
 })
 
 test('a successful removal makes only owned routes old', () => {
-  const ledger = new OwnRouteWriteLog()
+  const ledger = new LogOfOwnRouteWrites()
   ledger.record(written(5, 'remove'))
   assert.equal(ledger.supersedes(owned, 4), true)
   assert.equal(ledger.supersedes(alien, 4), false)
 })
 
 test('a failed write, or one to another key, makes nothing old', () => {
-  const ledger = new OwnRouteWriteLog()
+  const ledger = new LogOfOwnRouteWrites()
   ledger.record(written(5, 'add', 'exists'))
   assert.equal(ledger.supersedes(owned, 4), false)
   ledger.record(written(6, 'add'))
@@ -44,7 +44,7 @@ test('a failed write, or one to another key, makes nothing old', () => {
 })
 
 test('writes that the monitor has seen are forgotten', () => {
-  const ledger = new OwnRouteWriteLog()
+  const ledger = new LogOfOwnRouteWrites()
   ledger.record(written(5, 'add'))
   ledger.seen(4)
   assert.equal(ledger.unseen, 1)
@@ -53,7 +53,7 @@ test('writes that the monitor has seen are forgotten', () => {
 })
 
 test('sequence numbers wrap', () => {
-  const ledger = new OwnRouteWriteLog()
+  const ledger = new LogOfOwnRouteWrites()
   ledger.record(written(0xffffffff, 'remove'))
   ledger.record(written(0, 'add'))
   assert.equal(ledger.supersedes(owned, 0xfffffffe), true)
@@ -63,7 +63,7 @@ test('sequence numbers wrap', () => {
 })
 
 test('writes forgotten too early cannot be judged until the monitor has passed them', () => {
-  const ledger = new OwnRouteWriteLog()
+  const ledger = new LogOfOwnRouteWrites()
   const results = hostRouteKeys(65_000).map(
     (one): RouteResult => ({
       change: { type: 'remove', key: one },

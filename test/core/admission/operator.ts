@@ -60,7 +60,7 @@ export const certificateFromToken = (token: JoinToken, node: NodeFixture): Uint8
  * Returns the settings for a cluster that admits only nodes with a certificate from the operator. Omit `certificate`
  * for a node that has none.
  */
-export const signedAdmissionConfig = (
+export const configRequiringCertificates = (
   certificate?: Uint8Array,
 ): { admission: AdmissionConfig } => ({
   admission: {

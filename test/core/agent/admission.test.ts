@@ -7,8 +7,8 @@ import { createTombstoneFor as endOf, isRecord } from '../../../src/core/records
 import {
   certificateFor,
   certificateFromToken,
+  configRequiringCertificates,
   makeRevocation,
-  signedAdmissionConfig,
   testJoinToken,
   untrustedOperatorKeyPair,
   verifyTestCredential,
@@ -40,7 +40,11 @@ function cluster(
   for (const node of nodes) {
     const seeded = hosts.length > 0
     hosts.push(
-      testCluster.running(node, { seeded, ...signedAdmissionConfig(certify(node)), ...options }),
+      testCluster.running(node, {
+        seeded,
+        ...configRequiringCertificates(certify(node)),
+        ...options,
+      }),
     )
     testCluster.connectAll()
     testCluster.pass(3_000)
@@ -74,7 +78,7 @@ describe('a cluster of certified nodes', () => {
 
   it('gives the seeds their full time when a certificate arrives just before the timeout', () => {
     const { table, hosts } = cluster([a])
-    const late = table.running(b, { seeded: true, ...signedAdmissionConfig(undefined) })
+    const late = table.running(b, { seeded: true, ...configRequiringCertificates(undefined) })
     table.pass(29_990)
     late.command({ type: 'install', credentials: [certificateFor(b)] })
     table.pass(10_000)
@@ -201,7 +205,7 @@ describe('a cluster of certified nodes', () => {
     assert.deepEqual(first.claims, [subnet.text])
     const late = table.running(c, {
       seeded: true,
-      ...signedAdmissionConfig(certificateFor(c, { pinned: [subnet] })),
+      ...configRequiringCertificates(certificateFor(c, { pinned: [subnet] })),
     })
     table.connectAll()
     table.pass(5_000)
@@ -213,7 +217,10 @@ describe('a cluster of certified nodes', () => {
     table.pass(60_000)
     assert.match(asked(table, first, { type: 'evict', node: c.name }), /evicted/)
     table.pass(11_000)
-    const newcomer = table.running(d, { seeded: true, ...signedAdmissionConfig(certificateFor(d)) })
+    const newcomer = table.running(d, {
+      seeded: true,
+      ...configRequiringCertificates(certificateFor(d)),
+    })
     table.connect(newcomer, first)
     table.connect(newcomer, second)
     table.pass(5_000)
@@ -305,7 +312,10 @@ describe('a cluster of certified nodes', () => {
     assert.match(asked(table, first, { type: 'evict', node: c.name }), /evicted/)
     table.pass(11_000)
     assert.deepEqual(names(first), [a.name])
-    const late = table.running(d, { seeded: true, ...signedAdmissionConfig(certificateFor(d)) })
+    const late = table.running(d, {
+      seeded: true,
+      ...configRequiringCertificates(certificateFor(d)),
+    })
     table.connect(first, late)
     table.pass(5_000)
     assert.deepEqual(names(late), [a.name, d.name].sort())
@@ -316,7 +326,7 @@ describe('a cluster of certified nodes', () => {
 describe('a node without a certificate', () => {
   it('claims nothing, says which command helps, and joins once it has one', () => {
     const { table, hosts } = cluster([a])
-    const host = table.running(b, { seeded: true, ...signedAdmissionConfig() })
+    const host = table.running(b, { seeded: true, ...configRequiringCertificates() })
     table.pass(120_000)
     assert.deepEqual([host.claims, host.routes], [[], []])
     assert.deepEqual(codes(host), ['not-admitted-self'])
@@ -328,14 +338,14 @@ describe('a node without a certificate', () => {
     assert.deepEqual(host.claims, ['172.16.4.0/22'])
     assert.equal(hosts[0]?.routes.length, 1)
     assert.deepEqual(codes(host), [])
-    host.restart(signedAdmissionConfig())
+    host.restart(configRequiringCertificates())
     table.pass(100)
     assert.deepEqual(codes(host), [], 'it keeps its certificate')
   })
 
   it('refuses a certificate that would not admit it', () => {
     const testCluster = new TestCluster()
-    const host = testCluster.running(b, { seeded: true, ...signedAdmissionConfig() })
+    const host = testCluster.running(b, { seeded: true, ...configRequiringCertificates() })
     for (const [code, credential] of [
       ['other-node', certificateFor(a)],
       ['wrong-name', certificateFor(b, { name: 'else' })],
@@ -397,8 +407,8 @@ describe('a pin that a later certificate removes', () => {
     const subnet = prefixOf('172.16.0.0/22')
     const testCluster = new TestCluster()
     const pinned = certificateFor(b, { pinned: [subnet] })
-    const first = testCluster.running(a, signedAdmissionConfig(certificateFor(a)))
-    const second = testCluster.running(b, signedAdmissionConfig(pinned))
+    const first = testCluster.running(a, configRequiringCertificates(certificateFor(a)))
+    const second = testCluster.running(b, configRequiringCertificates(pinned))
     testCluster.pass(5_000)
     asked(testCluster, second, { type: 'install', credentials: [certificateFor(b, { serial: 2 })] })
     testCluster.pass(5_000)

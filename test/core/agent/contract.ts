@@ -7,7 +7,7 @@ import { type Address, addressBits } from '../../../src/core/ip/address.ts'
 import { gatewayOf } from '../../../src/core/ip/pool.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 
-export class AgentInvariants {
+export class AgentInvariantChecker {
   readonly #self: NodeId
   #isInSync = false
   /**

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import {
+  entrySignerOfLegacyVersion,
   handleEventAsLegacyAgent,
-  legacyEntrySigner,
   toLegacyState,
 } from '../../../simulations/sim/earlier-version.ts'
 import type { AdapterCallKind, AdapterCallWrapper } from '../../../simulations/sim/host-ports.ts'
@@ -52,7 +52,7 @@ import {
   type NodeFixture,
   testNode,
 } from '../fixtures.ts'
-import { AgentInvariants } from './contract.ts'
+import { AgentInvariantChecker } from './contract.ts'
 
 /** The limit on steps without time passing. No test needs this many, so reaching it indicates an endless loop. */
 const stepsMax = 20_000
@@ -100,7 +100,7 @@ export class TestHost {
   readonly #options: TestHostOptions
   readonly #awaitingValidation = new Map<number, { entry: Entry; from: NodeId }>()
   #agent: Agent
-  #contract: AgentInvariants
+  #contract: AgentInvariantChecker
   #inbox: Event[] = []
   #loop: EventLoop
   /** Callbacks that the event loop has deferred with `soon`. */
@@ -140,7 +140,7 @@ export class TestHost {
     this.#options = options
     this.node = node
     this.stored = options.snapshot ?? nothing
-    this.#contract = new AgentInvariants(this.node.id, this.stored.own)
+    this.#contract = new AgentInvariantChecker(this.node.id, this.stored.own)
     this.kernel = options.kernel ?? this.#makeKernel()
     this.#agent = this.#makeAgent()
     this.#loop = this.#makeLoop()
@@ -187,7 +187,7 @@ export class TestHost {
     this.#soon = []
     this.#alarm = undefined
     this.exitCode = undefined
-    this.#contract = new AgentInvariants(this.node.id, this.stored.own)
+    this.#contract = new AgentInvariantChecker(this.node.id, this.stored.own)
     this.#agent = this.#makeAgent(changed)
     this.#loop.close()
     this.#loop = this.#makeLoop()
@@ -492,7 +492,7 @@ export class TestHost {
     const rng = () => random.next()
     this.#isEarlier = isEarlier
     if (!isEarlier) return new Agent(config, this.stored, rng, this.#cluster.now)
-    const earlier = { ...config, seal: legacyEntrySigner(config.seal) }
+    const earlier = { ...config, seal: entrySignerOfLegacyVersion(config.seal) }
     return new Agent(earlier, toLegacyState(this.stored), rng, this.#cluster.now)
   }
 

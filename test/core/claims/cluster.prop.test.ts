@@ -12,7 +12,11 @@ import type { Entry, NodeRecord } from '../../../src/core/records/record.ts'
 import { RecordMap } from '../../../src/core/records/record-map.ts'
 import { Context } from '../../../src/core/step/context.ts'
 import { fc } from '../../seed.ts'
-import { certificateFor, makeRevocation, signedAdmissionConfig } from '../admission/operator.ts'
+import {
+  certificateFor,
+  configRequiringCertificates,
+  makeRevocation,
+} from '../admission/operator.ts'
 import { plainObjectArbitrary } from '../arbitraries.ts'
 import {
   addressOf,
@@ -33,7 +37,7 @@ const tombstoneMs = 100
 
 const config: CoreConfig = {
   ...makeCoreConfig(testNode(9)),
-  ...signedAdmissionConfig(certificateFor(testNode(9))),
+  ...configRequiringCertificates(certificateFor(testNode(9))),
   // This excludes what the node has observed itself, which depends on time and not on the records.
   timing: { ...makeCoreConfig(testNode(9)).timing, tenureMs: Number.POSITIVE_INFINITY },
 }

@@ -5,8 +5,8 @@ import { it } from 'node:test'
 import { Random } from '../../../simulations/sim/random.ts'
 import {
   type ListChangeUrgency,
-  ListPublishRateLimiter,
   longestPublishIntervalMs,
+  RateLimiterForPublishingLists,
 } from '../../../src/core/lists/pacing.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 
@@ -18,7 +18,7 @@ function publications(busy: number, urgency: ListChangeUrgency, forMs: number): 
   const random = new Random(1)
   const all = Array.from({ length: busy }, (_, at) => ({
     id: `n${at}` as NodeId,
-    pacing: new ListPublishRateLimiter(() => random.next()),
+    pacing: new RateLimiterForPublishingLists(() => random.next()),
     times: [] as number[],
   }))
   for (let now = 0; now < forMs; now += tickMs) {
@@ -53,7 +53,7 @@ for (const busy of [16, 128, nodes]) {
 }
 
 it('a stop passes at once while starts wait', () => {
-  const pacing = new ListPublishRateLimiter(() => 0)
+  const pacing = new RateLimiterForPublishingLists(() => 0)
   for (let count = 0; count < 100; count += 1) pacing.received(`n${count}` as NodeId, 1, 0)
   let starts = 0
   for (; pacing.dueAt('start') <= 0; starts += 1) pacing.published({ cost: 1, nodes }, 0)
@@ -62,14 +62,14 @@ it('a stop passes at once while starts wait', () => {
 })
 
 it('a long record delays a stop no more than a short one in a busy cluster', () => {
-  const pacing = new ListPublishRateLimiter(() => 0)
+  const pacing = new RateLimiterForPublishingLists(() => 0)
   for (let count = 0; count < 100; count += 1) pacing.received(`n${count}` as NodeId, 6, 0)
   for (let count = 0; count < 20; count += 1) pacing.published({ cost: 6, nodes }, 0)
   assert.equal(pacing.dueAt('stop'), longestPublishIntervalMs(nodes))
 })
 
 it('a node that floods is recognised, and does not slow the others', () => {
-  const pacing = new ListPublishRateLimiter(() => 0)
+  const pacing = new RateLimiterForPublishingLists(() => 0)
   const hostile = 'hostile' as NodeId
   for (let now = 0; now < 20_000; now += 1) pacing.received(hostile, 1, now)
   assert.ok(pacing.isExcessive(hostile))

@@ -4,11 +4,11 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { PathCandidate } from '../../../src/core/paths/candidates.ts'
 import type { Path } from '../../../src/core/paths/path.ts'
-import { PathTest, type PathTestRequestOutcome } from '../../../src/core/paths/path-test.ts'
+import { type OutcomeOfRequestingPathTest, PathTest } from '../../../src/core/paths/path-test.ts'
 import type { ProbeReadiness } from '../../../src/core/paths/probe.ts'
 
 interface Other {
-  readonly asking?: PathTestRequestOutcome
+  readonly asking?: OutcomeOfRequestingPathTest
   /** Its reply to a question at that time, if any. */
   readonly reply?: (now: number) => ProbeReadiness
   /** From when on probes return. */

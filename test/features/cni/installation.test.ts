@@ -5,7 +5,10 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, before, beforeEach, describe, it } from 'node:test'
-import { installPlugin, uninstall } from '../../../src/features/cni/installation.ts'
+import {
+  installPlugin,
+  uninstallCniPluginAndNetworks,
+} from '../../../src/features/cni/installation.ts'
 import { ensureNativePluginBuilt } from './wire/plugins.ts'
 
 let directory: string
@@ -60,7 +63,10 @@ describe('the installation of the plugin', () => {
   it('removes nothing that others have put there', async () => {
     await installPlugin(directory, undefined)
     writeFileSync(join(directory, '.bridge'), '')
-    const removed = await uninstall({ binDir: directory, confDir: join(directory, 'none') })
+    const removed = await uninstallCniPluginAndNetworks({
+      binDir: directory,
+      confDir: join(directory, 'none'),
+    })
     assert.deepEqual(removed, [binary])
     assert.deepEqual(readdirSync(directory), ['.bridge'])
   })

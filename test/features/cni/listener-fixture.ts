@@ -160,7 +160,7 @@ export class CniListenerFixture {
     command: string,
     config?: object | string,
     given?: EnvOverrides,
-  ): Promise<ListenerResponse | undefined> {
+  ): Promise<CniListenerResponse | undefined> {
     const caller = await this.call(command, config, given)
     const reply = await caller.answer()
     caller.acknowledge()
@@ -215,7 +215,7 @@ export const encodeTimestampedCniCall = (
 
 export const uptimeMs = (agoMs = 0): string => `${Math.round(uptime() * 1_000 - agoMs)}`
 
-export interface ListenerResponse {
+export interface CniListenerResponse {
   readonly exitCode: number
   readonly text: string
 }
@@ -223,7 +223,7 @@ export interface ListenerResponse {
 /** The plugin's end of a connection. */
 export class FakePluginClient {
   readonly #socket: Socket
-  readonly #answer = Promise.withResolvers<ListenerResponse | undefined>()
+  readonly #answer = Promise.withResolvers<CniListenerResponse | undefined>()
   readonly gone: Promise<unknown>
   #reply = Buffer.alloc(0)
 
@@ -253,7 +253,7 @@ export class FakePluginClient {
   }
 
   /** Resolves with the agent's response, or undefined if the agent closed the connection without one. */
-  answer(): Promise<ListenerResponse | undefined> {
+  answer(): Promise<CniListenerResponse | undefined> {
     return this.#answer.promise
   }
 

@@ -15,7 +15,7 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { before, type TestContext, test } from 'node:test'
-import { uninstall } from '../../../src/features/cni/installation.ts'
+import { uninstallCniPluginAndNetworks } from '../../../src/features/cni/installation.ts'
 import { addMissingPlugins } from '../../../src/features/cni/standard-plugins.ts'
 import { projectRoot } from '../../tiers.ts'
 import { ensureNativePluginBuilt } from './wire/plugins.ts'
@@ -36,7 +36,7 @@ function node(t: TestContext) {
     source,
     at: (name = '') => join(binDir, name),
     add: () => addMissingPlugins(binDir, { launcher, source }),
-    remove: () => uninstall({ binDir, confDir: join(directory, 'net.d') }),
+    remove: () => uninstallCniPluginAndNetworks({ binDir, confDir: join(directory, 'net.d') }),
   }
 }
 

@@ -36,7 +36,7 @@ export const errorResponse =
   (response) =>
     response.writeHead(status.code ?? 500, headers).end(JSON.stringify(status))
 
-export const errorEvent =
+export const answerWithErrorEvent =
   (status: Status): Answer =>
   (response) =>
     response.end(`${JSON.stringify({ type: 'ERROR', object: status })}\n`)
@@ -146,7 +146,7 @@ export class FakeKubernetesApi {
   /** Serves a watch. Like the real server, it accepts a resource version that is newer than its own. */
   #watch(from: number, response: ServerResponse): void {
     if (from < this.oldest) {
-      errorEvent(expiredStatus)(response)
+      answerWithErrorEvent(expiredStatus)(response)
       return
     }
     response.flushHeaders()

@@ -8,7 +8,12 @@ import { until } from '../../../simulations/lab/poll.ts'
 import { KubernetesNodes } from '../../../src/features/kubernetes/nodes.ts'
 import { Reflector } from '../../../src/features/kubernetes/reflector.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
-import { errorEvent, errorResponse, expiredStatus, FakeKubernetesApi } from './fake-api.ts'
+import {
+  answerWithErrorEvent,
+  errorResponse,
+  expiredStatus,
+  FakeKubernetesApi,
+} from './fake-api.ts'
 
 const status = { addresses: [{ type: 'InternalIP', address: '10.0.0.1' }] }
 const marked = {
@@ -125,8 +130,8 @@ describe('following Nodes', () => {
 
 describe('a server that fails', () => {
   const failures = [
-    ['sends ERROR 410 after each list', errorEvent(expiredStatus), /too old/],
-    ['sends ERROR 500', errorEvent({ code: 500, message: 'no leader' }), /no leader/],
+    ['sends ERROR 410 after each list', answerWithErrorEvent(expiredStatus), /too old/],
+    ['sends ERROR 500', answerWithErrorEvent({ code: 500, message: 'no leader' }), /no leader/],
     ['forbids the watch', errorResponse({ code: 403, message: 'forbidden' }), /forbidden/],
     ['ends each watch at once', (response) => response.end(), /at once/],
     ['sends no JSON', (response) => response.end('<html>\n'), /JSON/],
@@ -165,13 +170,13 @@ describe('a server that fails', () => {
     api.answers.list = errorResponse({ code: 503 }, { 'retry-after': '86400' })
     assert.deepEqual(await rounds(1), [375_000])
     api.answers.list = undefined
-    api.answers.watch = errorEvent({ code: 429, details: { retryAfterSeconds: 8 } })
+    api.answers.watch = answerWithErrorEvent({ code: 429, details: { retryAfterSeconds: 8 } })
     assert.deepEqual(await rounds(1), [10_000])
   })
 
   it('takes no Node away with a list that is cut off, or is none', async (t) => {
     const { api, rounds, names } = await setUp(t)
-    api.answers.watch = errorEvent(expiredStatus)
+    api.answers.watch = answerWithErrorEvent(expiredStatus)
     await rounds(1)
     const start = '{"metadata":{"resourceVersion":"13"},"items":[{"metadata":{"name":"a"}}'
     const packed = gzipSync(`${start}]}`).subarray(0, -12)
@@ -267,7 +272,7 @@ describe('the mark on the own Node', () => {
 
   it('is set once, also while lists and watch do not show it', async (t) => {
     const { api, nodes, rounds } = await setUp(t)
-    api.answers.watch = errorEvent(expiredStatus)
+    api.answers.watch = answerWithErrorEvent(expiredStatus)
     for (const _ of [1, 2, 3]) {
       await rounds(1)
       await nodes.mark('a', () => true)

@@ -16,7 +16,7 @@ import type { AgentView, NodeView, RouteView } from '../../../src/core/view.ts'
 import { serveWebPage } from '../../../src/features/page/server.ts'
 import { createSnapshotBuilder } from '../../../src/features/page/snapshot.ts'
 import { clusterView, defaultPool, fakeNodeId } from '../../cli/cluster-view.ts'
-import { addressOf, namesView, realClock } from '../../cli/fake-agent.ts'
+import { addressOf, fakeContainerNamesView, realClock } from '../../cli/fake-agent.ts'
 import { catalogue } from '../../product.ts'
 import { launchBrowser } from './browser.ts'
 
@@ -68,7 +68,7 @@ function troubled(view: AgentView): AgentView {
     convergence: { ...view.convergence, kernelEqual: false, converged: false },
     problems: [downNote(17, 'host-down'), downNote(29, 'agent-down')],
     kept: [],
-    names: { ...namesView, all: () => containers },
+    names: { ...fakeContainerNamesView, all: () => containers },
   }
 }
 

@@ -24,7 +24,7 @@ import { cellRangeOf, layOutPoolMap } from '../../../src/features/page/pool-map.
 import { createSnapshotBuilder } from '../../../src/features/page/snapshot.ts'
 import { summarizeStatus } from '../../../src/messages/status/verdict.ts'
 import { clusterView, defaultPool } from '../../cli/cluster-view.ts'
-import { addressOf, namesView, nodeB, prefixOf } from '../../cli/fake-agent.ts'
+import { addressOf, fakeContainerNamesView, nodeB, prefixOf } from '../../cli/fake-agent.ts'
 import { catalogue } from '../../product.ts'
 
 type View = ReturnType<typeof clusterView>
@@ -49,7 +49,7 @@ describe('names', () => {
 
   test('are sent only with dns', () => {
     assert.equal(pageOf(view).lists.names.size, 0)
-    const { head, lists } = pageOf({ ...view, names: namesView })
+    const { head, lists } = pageOf({ ...view, names: fakeContainerNamesView })
     assert.deepEqual(
       [...lists.names.values()],
       [{ names: ['db'], addresses: ['172.16.4.7'], node: nodeB }],
@@ -65,7 +65,7 @@ describe('names', () => {
         yield { names: [`web-${read}`], addresses, node: nodeB }
       }
     }
-    const { head, lists } = pageOf({ ...view, names: { ...namesView, all } })
+    const { head, lists } = pageOf({ ...view, names: { ...fakeContainerNamesView, all } })
     assert.deepEqual([lists.names.size, head?.hasMoreNames, read], [1_000, true, 1_000])
   })
 })

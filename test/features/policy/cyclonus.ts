@@ -8,7 +8,7 @@ import { parseArgs } from 'node:util'
 import type { ContainerPort } from 'kubernetes-types/core/v1.d.ts'
 import { withLab } from '../../e2e/lab.ts'
 import {
-  type ConnectionProbe,
+  type ConnectionAttempt,
   type KubernetesClusterState,
   type Labels,
   PolicyCompilerFixture,
@@ -74,7 +74,7 @@ async function check(
   wrongIn: (
     scene: KubernetesClusterState,
     probes: ReturnType<typeof probesOf>,
-  ) => Promise<readonly ConnectionProbe[]>,
+  ) => Promise<readonly ConnectionAttempt[]>,
 ): Promise<void> {
   let agreeing = 0
   let verdicts = 0
@@ -108,10 +108,10 @@ function sceneOf({ namespaces, policies, pods, portNames }: Line): KubernetesClu
 function probesOf({
   pods,
   expected,
-}: Line): (ConnectionProbe & { readonly isExpected: boolean })[] {
+}: Line): (ConnectionAttempt & { readonly isExpected: boolean })[] {
   return Object.entries(expected).flatMap(([target, rows]) => {
     const [protocol, port] = target.toLowerCase().split('/') as [
-      ConnectionProbe['protocol'],
+      ConnectionAttempt['protocol'],
       string,
     ]
     return pods.flatMap(({ ip: from }, row) =>

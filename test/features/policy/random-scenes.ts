@@ -5,7 +5,7 @@
 
 import type { NetworkPolicy } from 'kubernetes-types/networking/v1.d.ts'
 import { fc } from '../../seed.ts'
-import type { ConnectionProbe, KubernetesClusterState, TestPod } from './scene.ts'
+import type { ConnectionAttempt, KubernetesClusterState, TestPod } from './scene.ts'
 
 export const maxGeneratedPods = 6
 export const podAddressesForIndex = (slot: number): string[] => [
@@ -135,7 +135,7 @@ export const anyClusterStateSequence = (length: number): fc.Arbitrary<Kubernetes
 export function connectionProbesFor(
   { pods }: KubernetesClusterState,
   others: readonly string[] = [],
-): ConnectionProbe[] {
+): ConnectionAttempt[] {
   const all = [...pods.flatMap(({ addresses }) => addresses), ...others]
   return all.flatMap((from) =>
     all

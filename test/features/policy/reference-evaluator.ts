@@ -10,14 +10,14 @@ import type {
   NetworkPolicyPeer,
   NetworkPolicyPort,
 } from 'kubernetes-types/networking/v1.d.ts'
-import type { ConnectionProbe, KubernetesClusterState, Labels, TestPod } from './scene.ts'
+import type { ConnectionAttempt, KubernetesClusterState, Labels, TestPod } from './scene.ts'
 
-export const isAllowedBySpec = (scene: KubernetesClusterState, probe: ConnectionProbe): boolean =>
+export const isAllowedBySpec = (scene: KubernetesClusterState, probe: ConnectionAttempt): boolean =>
   allows(scene, probe, 'Egress') && allows(scene, probe, 'Ingress')
 
 function allows(
   scene: KubernetesClusterState,
-  probe: ConnectionProbe,
+  probe: ConnectionAttempt,
   type: 'Ingress' | 'Egress',
 ): boolean {
   const [own, peer] = type === 'Ingress' ? [probe.to, probe.from] : [probe.from, probe.to]
@@ -55,7 +55,7 @@ function isPeer(
 
 function isPort(
   { protocol = 'TCP', port, endPort }: NetworkPolicyPort,
-  probe: ConnectionProbe,
+  probe: ConnectionAttempt,
   server?: TestPod,
 ): boolean {
   if (protocol !== probe.protocol.toUpperCase()) return false

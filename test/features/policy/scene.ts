@@ -39,7 +39,7 @@ export interface TestPod {
   readonly node: 0 | 1
 }
 
-export interface ConnectionProbe {
+export interface ConnectionAttempt {
   readonly from: string
   readonly to: string
   readonly protocol: Protocol
@@ -117,7 +117,7 @@ export class PolicyCompilerFixture {
     }
   }
 
-  passes({ from, to, protocol, port: number }: ConnectionProbe): boolean {
+  passes({ from, to, protocol, port: number }: ConnectionAttempt): boolean {
     const connection = { server: addressOf(to), port: { protocol, number } }
     const allows = (own: string, direction: 'ingress' | 'egress', peer: string): boolean => {
       const rules = this.containers.find(({ pod }) => pod.addresses.includes(own))?.[direction]

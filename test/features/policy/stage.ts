@@ -13,7 +13,7 @@ import { buildPolicyTable } from '../../../src/features/policy/core/connection-r
 import type { PolicyRuleInputs } from '../../../src/features/policy/core/layout.ts'
 import { shell } from '../../e2e/lab.ts'
 import {
-  type ConnectionProbe,
+  type ConnectionAttempt,
   type KubernetesClusterState,
   PolicyCompilerFixture,
   type TestPod,
@@ -63,8 +63,8 @@ export class PolicyTestbed {
    * SCTP sockets.
    */
   async wrong(
-    probes: readonly (ConnectionProbe & { readonly isExpected: boolean })[],
-  ): Promise<ConnectionProbe[]> {
+    probes: readonly (ConnectionAttempt & { readonly isExpected: boolean })[],
+  ): Promise<ConnectionAttempt[]> {
     const sendable = probes.flatMap(({ protocol, ...rest }) =>
       protocol === 'sctp' ? [] : { protocol, ...rest },
     )

@@ -71,7 +71,7 @@ export const isDockerEnabledAtBoot = (): boolean =>
 export const isBridgeNetfilterLoaded = (): boolean => existsSync('/proc/sys/net/bridge')
 
 /** The interfaces that have a global IPv6 address. */
-export const linksWithIpv6 = (): string[] =>
+export const linksWithGlobalIpv6Address = (): string[] =>
   readFileOrEmpty('/proc/net/if_inet6')
     .split('\n')
     .map((line) => line.split(/ +/))

@@ -17,7 +17,7 @@ const marks = [
   'left-alone',
 ] as const
 
-export type ForwardingChangeMarker = (typeof marks)[number]
+export type ForwardingChangeByAgent = (typeof marks)[number]
 
 /**
  * The kernel ignores this sysctl, so it can store our marker. The value is 83 (starling's route protocol number),
@@ -25,7 +25,7 @@ export type ForwardingChangeMarker = (typeof marks)[number]
  */
 const tag = '/proc/sys/net/ipv4/conf/lo/tag'
 
-export function readForwardingChangeMarker(family: Family): ForwardingChangeMarker {
+export function readRecordedForwardingChange(family: Family): ForwardingChangeByAgent {
   const digits = /^83(\d)(\d)$/.exec(readFileOrEmpty(tag))
   return marks[Number(digits?.[family === 4 ? 1 : 2])] ?? 'none'
 }
@@ -34,9 +34,9 @@ export function readForwardingChangeMarker(family: Family): ForwardingChangeMark
  * Stores the marker of one address family. Both families share one sysctl, so this is synchronous to keep their updates
  * from overwriting each other.
  */
-export function writeForwardingChangeMarker(family: Family, mark: ForwardingChangeMarker): void {
+export function recordForwardingChange(family: Family, mark: ForwardingChangeByAgent): void {
   const digitOf = (each: Family) =>
-    marks.indexOf(each === family ? mark : readForwardingChangeMarker(each))
+    marks.indexOf(each === family ? mark : readRecordedForwardingChange(each))
   const digits = `${digitOf(4)}${digitOf(6)}`
   try {
     writeFileSync(tag, digits === '00' ? '0' : `83${digits}`)

@@ -95,7 +95,7 @@ export function rulesAcceptingBridgeTraffic(bridge: string, pools?: readonly Pre
  * Returns the lines for `iptables-restore --noflush` that set `chain` and its two helper chains to the `wanted` rules.
  * A chain that would be empty is removed.
  */
-export function passThroughChainChanges(
+export function linesToUpdatePassThroughChain(
   filter: IptablesTable,
   chain: string,
   wanted: PassThroughChainRules,

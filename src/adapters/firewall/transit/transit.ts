@@ -8,7 +8,7 @@
  */
 
 import type { Family } from '../../../core/ip/address.ts'
-import type { ForwardPolicyState } from '../../../core/kernel/resources.ts'
+import type { DesiredForwardPolicy } from '../../../core/kernel/resources.ts'
 import { type FirewallCommandRunner, runProgram } from '../program.ts'
 import { applyFilterTableChanges, type FilterTable, readFilterTables } from './docker-filter.ts'
 import {
@@ -16,15 +16,15 @@ import {
   isConfiguredAsRouter,
   isDockerPossiblyRunning,
   isForwardingSetByOurSysctlFile,
-  linksWithIpv6,
+  linksWithGlobalIpv6Address,
   wouldDockerSetDropPolicy,
 } from './host-settings.ts'
 import {
   hasAgentEnabledIpv6Forwarding,
   isForwardingOff,
-  readForwardingChangeMarker,
+  readRecordedForwardingChange,
+  recordForwardingChange,
   switchForwardingOff,
-  writeForwardingChangeMarker,
 } from './mark.ts'
 import {
   dockerBridgesIn,
@@ -32,7 +32,7 @@ import {
   hasDockerChains,
   hasPassThroughChain,
   isPassThroughChain,
-  passThroughChainChanges,
+  linesToUpdatePassThroughChain,
   passThroughChainName,
   rulesAcceptingBridgeTraffic,
   rulesAcceptingClusterTraffic,
@@ -73,7 +73,7 @@ export class ForwardPolicyInstaller {
    * Updates the FORWARD policy, and the chain that exempts cluster traffic from it. Rejects with a ProgramError on
    * failure.
    */
-  async keep(transit: ForwardPolicyState): Promise<void> {
+  async keep(transit: DesiredForwardPolicy): Promise<void> {
     const owed = families.filter((family) => isPolicyUndecided(family, transit))
     for (const family of owed) this.#mark(family, 'switched-on')
     const isLimited = isAnyLimited()
@@ -91,12 +91,12 @@ export class ForwardPolicyInstaller {
     await this.#update(transit, owed).catch(() => undefined)
   }
 
-  async #update(transit: ForwardPolicyState, owed: readonly Family[]): Promise<void> {
+  async #update(transit: DesiredForwardPolicy, owed: readonly Family[]): Promise<void> {
     const { name, expectsDocker, isGuess, write = runProgram } = this.#options
     const { pools, traffic } = transit
     const chain = passThroughChainName(name)
     const usesIpv6 =
-      readForwardingChangeMarker(6) !== 'none' || pools.some(({ family }) => family === 6)
+      readRecordedForwardingChange(6) !== 'none' || pools.some(({ family }) => family === 6)
     const filters = await readFilterTables(usesIpv6 ? families : [4])
     const hasDocker = expectsDocker || filters.some(hasDockerChains)
     const dockerBridges = [...new Set(filters.flatMap(dockerBridgesIn))].filter(
@@ -107,7 +107,7 @@ export class ForwardPolicyInstaller {
       const { family } = filter
       const isDue = hasDocker && owed.includes(family) && !this.#isReadOnly(family)
       const isLimited =
-        readForwardingChangeMarker(family) === 'limited' || (isDue && shouldLimit(filter))
+        readRecordedForwardingChange(family) === 'limited' || (isDue && shouldLimit(filter))
       // Detect a firewall reload, which both resets the policy to ACCEPT and removes our chain. If our chain still
       // exists, it was the operator who changed the policy.
       const wasReset = isLimited && !isDue && isOpen(filter) && !hasPassThroughChain(filter)
@@ -122,7 +122,7 @@ export class ForwardPolicyInstaller {
       const changes =
         isGuess && filter.chains.has(chain)
           ? []
-          : passThroughChainChanges(filter, chain, { ...own, pass })
+          : linesToUpdatePassThroughChain(filter, chain, { ...own, pass })
       const drops = (isDue && isLimited) || (wasReset && pass.length > 0)
       await applyFilterTableChanges(
         filter,
@@ -135,8 +135,8 @@ export class ForwardPolicyInstaller {
     this.#hasChain = hasChain
   }
 
-  #mark(...words: Parameters<typeof writeForwardingChangeMarker>): void {
-    if (!this.#options.write) writeForwardingChangeMarker(...words)
+  #mark(...words: Parameters<typeof recordForwardingChange>): void {
+    if (!this.#options.write) recordForwardingChange(...words)
   }
 
   /**
@@ -144,7 +144,7 @@ export class ForwardPolicyInstaller {
    * forwarding marker to its sysctl: a missing marker is taken to mean that the write failed.
    */
   #isReadOnly(family: Family): boolean {
-    return !this.#options.write && readForwardingChangeMarker(family) === 'none'
+    return !this.#options.write && readRecordedForwardingChange(family) === 'none'
   }
 }
 
@@ -155,10 +155,10 @@ export class ForwardPolicyInstaller {
 export function recordThatOldAgentEnabledForwarding(): void {
   for (const family of hasAgentEnabledIpv6Forwarding() ? families : ([4] as const)) {
     const isUnexplained =
-      readForwardingChangeMarker(family) === 'none' &&
+      readRecordedForwardingChange(family) === 'none' &&
       !isForwardingOff(family) &&
       !isConfiguredAsRouter(family)
-    if (isUnexplained) writeForwardingChangeMarker(family, 'switched-on')
+    if (isUnexplained) recordForwardingChange(family, 'switched-on')
   }
 }
 
@@ -166,7 +166,7 @@ export function recordThatOldAgentEnabledForwarding(): void {
 export const familiesWhereAgentEnabledForwarding = (): Family[] =>
   families.filter(
     (family) =>
-      (readForwardingChangeMarker(family) !== 'none' || isForwardingSetByOurSysctlFile(family)) &&
+      (readRecordedForwardingChange(family) !== 'none' || isForwardingSetByOurSysctlFile(family)) &&
       !isForwardingOff(family) &&
       !isConfiguredAsRouter(family),
   )
@@ -175,7 +175,8 @@ export const familiesWhereAgentEnabledForwarding = (): Family[] =>
  * True if starling set the IPv6 FORWARD policy to DROP. If so, `removeForwardPolicyRules` must run to undo the policy,
  * even if our chain of accept rules is already gone.
  */
-export const hasSetIpv6DropPolicy = (): boolean => readForwardingChangeMarker(6) === 'limited'
+export const didAgentSetIpv6DropPolicy = (): boolean =>
+  readRecordedForwardingChange(6) === 'limited'
 
 /**
  * Removes our chain that accepts cluster traffic, and undoes our changes to IPv6 forwarding and its policy. For IPv4,
@@ -195,10 +196,10 @@ export async function removeForwardPolicyRules(name: string): Promise<void> {
       .some((each) => each !== chain && isPassThroughChain(each))
     await applyFilterTableChanges(
       filter,
-      passThroughChainChanges(filter, chain, emptyPassThroughChainRules),
+      linesToUpdatePassThroughChain(filter, chain, emptyPassThroughChainRules),
       runProgram,
     )
-    if (filter.family === 6 && hasSetIpv6DropPolicy() && !hasOtherAgent)
+    if (filter.family === 6 && didAgentSetIpv6DropPolicy() && !hasOtherAgent)
       await undoIpv6(filter, filters.flatMap(dockerBridgesIn))
   }
 }
@@ -208,7 +209,7 @@ export async function removeForwardPolicyRules(name: string): Promise<void> {
  * the current setting.
  */
 async function undoIpv6(filter: FilterTable, dockerBridges: readonly string[]): Promise<void> {
-  const links = linksWithIpv6()
+  const links = linksWithGlobalIpv6Address()
   const acceptedLinks = [...filter.rules]
     .flatMap(([chain, rules]) => (/^STARLING|INP|OUT/i.test(chain) ? [] : rules))
     .flatMap((rule) => /-i (\S+) .*-j ACCEPT$/.exec(rule)?.[1] ?? [])
@@ -218,14 +219,14 @@ async function undoIpv6(filter: FilterTable, dockerBridges: readonly string[]): 
   if (!isNeeded) switchForwardingOff(6)
   if (wouldBeOpen || !isNeeded)
     await applyFilterTableChanges(filter, ['-P FORWARD ACCEPT'], runProgram)
-  writeForwardingChangeMarker(6, 'none')
+  recordForwardingChange(6, 'none')
 }
 
 const isAnyLimited = (): boolean =>
-  families.some((family) => readForwardingChangeMarker(family) === 'limited')
+  families.some((family) => readRecordedForwardingChange(family) === 'limited')
 
 const existingFamilies = (): readonly Family[] =>
-  hasSetIpv6DropPolicy() || linksWithIpv6().length > 0 ? families : [4]
+  didAgentSetIpv6DropPolicy() || linksWithGlobalIpv6Address().length > 0 ? families : [4]
 
 /**
  * True if starling has yet to decide whether to set the FORWARD policy to DROP. That decision is due once starling has
@@ -233,10 +234,10 @@ const existingFamilies = (): readonly Family[] =>
  */
 function isPolicyUndecided(
   family: Family,
-  { pools, switchedOn, traffic }: ForwardPolicyState,
+  { pools, switchedOn, traffic }: DesiredForwardPolicy,
 ): boolean {
-  if (readForwardingChangeMarker(family) !== 'none')
-    return readForwardingChangeMarker(family) === 'switched-on'
+  if (readRecordedForwardingChange(family) !== 'none')
+    return readRecordedForwardingChange(family) === 'switched-on'
   const isWanted = traffic !== undefined && pools.some((pool) => pool.family === family)
   return (
     switchedOn.includes(family) ||
@@ -249,7 +250,7 @@ function isPolicyUndecided(
  * True if the `openForward` setting is on and this host announces extra networks to the cluster. Those networks then
  * need accept rules, no matter whether starling or Docker set the DROP policy.
  */
-const opensAnnounced = ({ traffic }: ForwardPolicyState): boolean =>
+const opensAnnounced = ({ traffic }: DesiredForwardPolicy): boolean =>
   traffic?.opens === true && traffic.announced.length > 0
 
 /**

@@ -3,5 +3,5 @@
 import { errorMessageOf } from '../../../ports/errors.ts'
 
 /** Matches on the message, because libp2p wraps errors from the encryption handshake and keeps only their text. */
-export const isEncryptionTimeout = (error: unknown): boolean =>
+export const isEncryptionHandshakeTimeout = (error: unknown): boolean =>
   errorMessageOf(error).includes('due to timeout')

@@ -16,7 +16,7 @@ interface Components {
  * Creates a stand-in for the identify service that reports every peer as speaking `protocol`. If a peer does not, it
  * simply refuses the stream.
  */
-export const staticIdentifyService =
+export const createStubIdentifyService =
   (protocol: string) =>
   ({ events, registrar }: Components) => {
     events.addEventListener('connection:open', ({ detail: connection }) => {

@@ -1,6 +1,9 @@
 /** Keeps the WireGuard device in its desired state. Uses kernel WireGuard if available, and wireguard-go otherwise. */
 
-import type { ResourceReconcileResult, WireguardState } from '../../../core/kernel/resources.ts'
+import type {
+  DesiredWireguardState,
+  ResourceReconcileResult,
+} from '../../../core/kernel/resources.ts'
 import {
   bytesReceivedFromKeepalivePeers,
   WireguardPeerPlanner,
@@ -29,7 +32,7 @@ export class WireguardDevice {
     this.#userspace = new WireguardGoControl(this.#name)
   }
 
-  async configure(wanted: WireguardState | undefined): Promise<ResourceReconcileResult> {
+  async configure(wanted: DesiredWireguardState | undefined): Promise<ResourceReconcileResult> {
     const privateKey = this.#privateKey
     let link = await this.#find()
     if (link && link.kind !== 'wireguard' && link.kind !== 'tun')

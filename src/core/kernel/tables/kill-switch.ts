@@ -14,7 +14,7 @@ import { buildTunnelSnatChains, buildTunnelSnatSets, type TunnelSnatConfig } fro
  * The inputs of the rules that block plaintext. Two kinds of traffic must use the WireGuard device: packets from or to
  * a `covered` prefix, and packets from the other `hosts` to this host's containers.
  */
-export interface KillSwitchState extends TunnelSnatConfig {
+export interface DesiredKillSwitchState extends TunnelSnatConfig {
   readonly covered: readonly Prefix[]
   /** This host's own networks inside `covered`, which are exempt. */
   readonly spared: readonly Prefix[]
@@ -33,14 +33,14 @@ export interface KillSwitchState extends TunnelSnatConfig {
   readonly untrackedPort: number
 }
 
-export const killSwitchTable: NftTableDefinition<KillSwitchState> = {
+export const killSwitchTable: NftTableDefinition<DesiredKillSwitchState> = {
   name: 'killSwitch',
   suffix: '-encrypt',
   part: 'kill-switch',
   contents: contentsOf,
 }
 
-function contentsOf(killSwitch: KillSwitchState): NftTableContents {
+function contentsOf(killSwitch: DesiredKillSwitchState): NftTableContents {
   const { covered, spared, pools, aliens, own, deliveries, device, bridge, untrackedPort } =
     killSwitch
   // Bypass connection tracking only if both the source and the destination port match. A different remote port suggests
@@ -110,7 +110,7 @@ function contentsOf(killSwitch: KillSwitchState): NftTableContents {
  * Drops decrypted packets that would leave through the wrong interface. Another program's routing rule, such as a VPN
  * exit node's, may divert them.
  */
-function strayRule({ prefix, links }: KillSwitchState['deliveries'][number]): string {
+function strayRule({ prefix, links }: DesiredKillSwitchState['deliveries'][number]): string {
   const others = links.map((link) => `oifname != "${link}" `).join('')
   return `${nftFamilyKeyword[prefix.family]} daddr ${prefix.text} ${others}counter drop`
 }

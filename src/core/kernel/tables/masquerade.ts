@@ -4,7 +4,7 @@ import type { Prefix } from '../../ip/prefix.ts'
 import { buildNftPrefixSets, type NftTableContents, type NftTableDefinition } from './table.ts'
 
 /** Packets from `sources` leave with the host's address, unless they go to `inside`. */
-export interface MasqueradeState {
+export interface DesiredMasqueradeState {
   readonly sources: readonly Prefix[]
   /** The cluster's prefixes, sorted and disjoint. */
   readonly inside: readonly Prefix[]
@@ -14,14 +14,14 @@ export interface MasqueradeState {
   readonly probePort: number
 }
 
-export const masqueradeTable: NftTableDefinition<MasqueradeState> = {
+export const masqueradeTable: NftTableDefinition<DesiredMasqueradeState> = {
   name: 'masquerade',
   suffix: '',
   part: 'masquerade',
   contents: contentsOf,
 }
 
-function contentsOf(masquerade: MasqueradeState): NftTableContents {
+function contentsOf(masquerade: DesiredMasqueradeState): NftTableContents {
   return {
     sets: buildNftPrefixSets({ sources: masquerade.sources, inside: masquerade.inside }),
     chains: [
@@ -48,7 +48,7 @@ const neverMasqueraded = {
   6: 'fe80::/10, ff00::/8',
 } as const
 
-function rulesOf({ bridge }: MasqueradeState): string[] {
+function rulesOf({ bridge }: DesiredMasqueradeState): string[] {
   const staying = ['lo', ...(bridge === '' ? [] : [bridge])].map((link) => `"${link}"`).join(', ')
   return ([4, 6] as const).map((family) => {
     const word = family === 4 ? 'ip' : 'ip6'

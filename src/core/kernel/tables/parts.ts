@@ -3,7 +3,7 @@
  * rather than all.
  */
 
-import { difference } from '../../step/difference.ts'
+import { diffByIdentity } from '../../step/difference.ts'
 import { isEqual } from '../../step/equal.ts'
 import { fastFlatMap, memoized } from '../../step/memoized.ts'
 import { fnv1aWithFinalizer } from '../../text/fnv1a.ts'
@@ -32,7 +32,7 @@ export function flattenTablesForDiff(
   before: NftTableObjects,
   after: NftTableObjects,
 ): [before: NftTableObjects, after: NftTableObjects] {
-  const { added, removed } = difference(before.parts ?? [], after.parts ?? [])
+  const { added, removed } = diffByIdentity(before.parts ?? [], after.parts ?? [])
   return [
     flattenTableParts({ ...before, parts: removed }),
     flattenTableParts({ ...after, parts: added }),

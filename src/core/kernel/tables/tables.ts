@@ -2,8 +2,8 @@
 
 import { trafficActivityTable } from './activity.ts'
 import { type TunnelGuardConfig, tunnelGuardTable } from './guard.ts'
-import { type KillSwitchState, killSwitchTable } from './kill-switch.ts'
-import { type MasqueradeState, masqueradeTable } from './masquerade.ts'
+import { type DesiredKillSwitchState, killSwitchTable } from './kill-switch.ts'
+import { type DesiredMasqueradeState, masqueradeTable } from './masquerade.ts'
 import type { NftTableDefinition } from './table.ts'
 
 export const baseNftTables: readonly NftTableDefinition[] = [
@@ -15,7 +15,7 @@ export const baseNftTables: readonly NftTableDefinition[] = [
 
 /** The tables that `starling explain` reads, as they were last written. */
 export interface OwnNftTableStates {
-  readonly masquerade?: MasqueradeState | undefined
+  readonly masquerade?: DesiredMasqueradeState | undefined
   readonly guard?: TunnelGuardConfig | undefined
-  readonly killSwitch?: KillSwitchState | undefined
+  readonly killSwitch?: DesiredKillSwitchState | undefined
 }

@@ -19,7 +19,7 @@ interface EncryptionStageDeps {
  * Postpones `encrypt=required` until all hosts offer encryption and all encrypted paths work. Until then, plaintext
  * still works, so encryption can safely be switched off again on any host.
  */
-export function registerStagedEncryption(deps: EncryptionStageDeps): void {
+export function requireEncryptionOnceAllAreReady(deps: EncryptionStageDeps): void {
   const { staged, own, liveness, finder, hasDevice } = deps
   const isDoubtful = (path: Path): boolean =>
     path.isSilent || path.isUndecided || (path.state === 'untested' && !finder.isSettled)

@@ -2,7 +2,7 @@
 
 import { type Address, includesAddress } from '../../ip/address.ts'
 import { containsAddress, type Prefix } from '../../ip/prefix.ts'
-import type { KillSwitchState } from '../../kernel/tables/kill-switch.ts'
+import type { DesiredKillSwitchState } from '../../kernel/tables/kill-switch.ts'
 import type { OwnNftTableStates } from '../../kernel/tables/tables.ts'
 import type { RouteLookup } from './lookup.ts'
 import { type TraceStep, traceStep } from './step.ts'
@@ -24,7 +24,10 @@ interface Passage {
 }
 
 /** Evaluates the tunnel's filter for a packet that arrives from another host. */
-export function traceTunnelGuard({ from, back }: Passage, { guard }: NftTraceContext): TraceStep[] {
+export function tracePacketThroughTunnelGuard(
+  { from, back }: Passage,
+  { guard }: NftTraceContext,
+): TraceStep[] {
   if (back.type !== 'tunnel' || !back.nextHop) return []
   if (!guard) return [traceStep('guard', 'unknown', "the agent has not written the tunnel's guard")]
   const sender = back.nextHop.text
@@ -84,7 +87,7 @@ export function traceOutboundNat(passage: Passage, tables: NftTraceContext): Tra
 
 function isKilled(
   { from, to }: Passage,
-  { covered, spared, sources, pools, aliens, hosts }: KillSwitchState,
+  { covered, spared, sources, pools, aliens, hosts }: DesiredKillSwitchState,
 ): boolean {
   if (isIn(covered, to)) return !isIn(spared, to)
   return isIn(sources, from) && isIn(pools, to) && !isIn(aliens, to) && !includesAddress(hosts, to)

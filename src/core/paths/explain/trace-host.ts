@@ -11,7 +11,7 @@ import {
   type RouteLookup,
 } from './lookup.ts'
 import { type TraceStep, traceStep } from './step.ts'
-import { type NftTraceContext, traceOutboundNat, traceTunnelGuard } from './tables.ts'
+import { type NftTraceContext, traceOutboundNat, tracePacketThroughTunnelGuard } from './tables.ts'
 
 export interface PacketTraceContext {
   readonly from: Address
@@ -67,7 +67,7 @@ export function tracePacketOnHost(facts: PacketTraceContext): TraceStep[] {
     return [traceStep('subnet', 'wrong', message, 'starling status there: has it converged?')]
   }
   const steps: TraceStep[] = [ends.to ? subnetStep(facts) : sourceStep(facts), routeStep(facts)]
-  if (tables && !ends.from) steps.unshift(...traceTunnelGuard(facts, tables))
+  if (tables && !ends.from) steps.unshift(...tracePacketThroughTunnelGuard(facts, tables))
   if (!isRouteUsable(ahead) || steps.some(({ verdict }) => verdict === 'wrong')) return steps
   // Packets between ports of one bridge are not forwarded, nor are packets that the host sends or receives itself.
   const isForwarded = back.type !== 'own' && ahead.type !== 'own' && back.ifindex !== ahead.ifindex

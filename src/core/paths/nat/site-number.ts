@@ -7,7 +7,7 @@ import { type Address, includesAddress } from '../../ip/address.ts'
 import { isNodeDown } from '../../liveness/failure-reports.ts'
 import type { LivenessTracker } from '../../liveness/liveness.ts'
 import {
-  type NatLocation,
+  type LocationBehindNat,
   type NodeId,
   type NodeRecord,
   recordLimits,
@@ -27,7 +27,7 @@ export interface NatDetectorDeps extends DialBackProberDeps {
   moved(): void
 }
 
-export type ExternalAddress = Omit<NatLocation, 'site' | 'former'>
+export type ExternalAddress = Omit<LocationBehindNat, 'site' | 'former'>
 
 /**
  * Hosts behind one NAT share a site number. When that number changes, the live hosts get this long to adopt the new
@@ -103,7 +103,7 @@ export class NatSiteIdAllocator {
     this.#settle({ ...own.nat, site: Math.max(0, own.nat.site - this.#draw(1, numbers.step)) })
   }
 
-  #settle(nat: NatLocation | undefined): void {
+  #settle(nat: LocationBehindNat | undefined): void {
     const { own, moved } = this.#deps
     if (isEqual(nat, own.nat)) return
     const isRenumbered = own.nat?.outside.text === nat?.outside.text && own.nat?.site !== nat?.site

@@ -15,12 +15,12 @@ import { dnsServersFromStatus } from '../../offers.ts'
 import {
   type CniDirectories,
   type CniInstallResult,
-  install as installAll,
+  installCniPluginAndNetworks as installAll,
   installPlugin,
   networkFilesTakingPrecedence,
-  uninstall as removeAll,
+  uninstallCniPluginAndNetworks as removeAll,
 } from '../installation.ts'
-import { nonDefaultCniSocket } from '../socket-path.ts'
+import { cniSocketPathUnlessDefault } from '../socket-path.ts'
 import { cniNameRuleText, isCniName } from '../wire/netconf.ts'
 
 export type InstallOptions = CommonOptions &
@@ -36,7 +36,7 @@ export async function install(options: InstallOptions): Promise<number> {
       `${JSON.stringify(wrong)} is not a network name: ${cniNameRuleText}`,
     )
   }
-  const cniSocket = nonDefaultCniSocket(options.socket)
+  const cniSocket = cniSocketPathUnlessDefault(options.socket)
   if (options.pluginOnly) {
     // Require `--bin-dir`. The directory is normally found by looking for other CNI plugins, but with `--plugin-only`
     // there may be none yet.

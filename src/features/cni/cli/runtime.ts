@@ -15,9 +15,9 @@ import {
   installedFiles,
   readNetworkNameIfFileUnmodified,
   socketsOfInstalledPlugins,
-  uninstall,
+  uninstallCniPluginAndNetworks,
 } from '../installation.ts'
-import { nonDefaultCniSocket } from '../socket-path.ts'
+import { cniSocketPathUnlessDefault } from '../socket-path.ts'
 
 export const runtime: ContainerRuntime<CniSettings> = {
   name: 'CNI',
@@ -58,7 +58,7 @@ async function refresh(
   const found = await inspectCniInstallation({ confDir: '/etc/cni/net.d' }).catch(errorMessageOf)
   if (typeof found === 'string' || !found.directory) return false
   if (
-    !arePluginsOwnedByThisAgent(
+    !doCniFilesBelongToThisAgent(
       { config, isUsual: false },
       await socketsOfInstalledPlugins(found.directory),
     )
@@ -90,8 +90,10 @@ async function findLeftovers(agent: InstalledAgent<CniSettings>): Promise<Runtim
     async remove(steps) {
       const files = (await installedFiles({ confDir, binDir })).join(' and ')
       if (files === '') return
-      if (arePluginsOwnedByThisAgent(agent, await socketsOfInstalledPlugins(binDir)))
-        await steps.perform('CNI', ['remove', files], () => uninstall({ confDir, binDir }))
+      if (doCniFilesBelongToThisAgent(agent, await socketsOfInstalledPlugins(binDir)))
+        await steps.perform('CNI', ['remove', files], () =>
+          uninstallCniPluginAndNetworks({ confDir, binDir }),
+        )
       else steps.print('CNI', `kept ${files}${uninstallAdvice('cni')}`)
     },
   }
@@ -105,10 +107,10 @@ export const uninstallAdvice = (command: string): string =>
  * installed plugin calls this agent's socket. If no plugin is installed, they belong to the host's main agent
  * (`isUsual`).
  */
-export const arePluginsOwnedByThisAgent = (
+export const doCniFilesBelongToThisAgent = (
   { config, isUsual }: Pick<InstalledAgent, 'config' | 'isUsual'>,
   sockets: readonly (string | undefined)[],
 ): boolean =>
   sockets.length === 0
     ? isUsual
-    : sockets.every((each) => each === nonDefaultCniSocket(config.socket))
+    : sockets.every((each) => each === cniSocketPathUnlessDefault(config.socket))

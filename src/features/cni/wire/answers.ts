@@ -5,7 +5,7 @@ import { type Address, type Family, parseAddress } from '../../../core/ip/addres
 import { gatewayOf } from '../../../core/ip/pool.ts'
 import { containsAddress, parseInterfaceAddress } from '../../../core/ip/prefix.ts'
 import type { AgentView } from '../../../core/view.ts'
-import { asObject, type JsonObject, quoteValue } from '../../../wire/files/foreign-json.ts'
+import { asObject, type JsonObject, quoteAndTruncate } from '../../../wire/files/foreign-json.ts'
 import { type HostClockReadings, isLeaseNewerThanCall, type UptimeTimestamp } from './call-time.ts'
 import { CniFailure } from './failure.ts'
 import { type CniDns, isVersionAtLeast, type Netconf, type RouteSpec } from './netconf.ts'
@@ -72,7 +72,7 @@ export function parsePrevResultAddresses({
         ? (parseInterfaceAddress(text)?.address ?? parseAddress(text))
         : undefined
     if (!address)
-      return new CniFailure('config', `prevResult.ips: ${quoteValue(each)} is not an address`)
+      return new CniFailure('config', `prevResult.ips: ${quoteAndTruncate(each)} is not an address`)
     addresses.push(address)
   }
   return addresses

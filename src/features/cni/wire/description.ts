@@ -10,7 +10,7 @@ import {
   hostnameAddedByRuntime,
   nomadWorkload,
   parseComposeName,
-  starlingLabels,
+  pickStarlingLabels,
   userDefinedAliases,
   type Workload,
 } from '../../../core/addresses/workload.ts'
@@ -38,7 +38,7 @@ export function parseContainerDescription(
     ...objectOrEmpty(ofPodman.labels),
     ...objectOrEmpty(ofPodman.options),
   })
-  const labels = starlingLabels([...given, ...options])
+  const labels = pickStarlingLabels([...given, ...options])
   const isPodman = typeof ofPodman.name === 'string'
   const job = isPodman ? undefined : jobIn(given)
   const workload = createWorkload({

@@ -6,7 +6,7 @@ import {
   asObject,
   asStrings,
   type JsonObject,
-  quoteValue,
+  quoteAndTruncate,
 } from '../../../wire/files/foreign-json.ts'
 import { parseJson } from '../../../wire/files/json.ts'
 import { CniFailure } from './failure.ts'
@@ -38,7 +38,7 @@ export interface RouteSpec
 }
 
 /** Returns the CNI version in which to respond, even if the rest of the configuration is invalid. */
-export function responseVersionOf(config: string): CniVersion {
+export function cniVersionForResponse(config: string): CniVersion {
   const json = jsonIn(config)
   const version = json instanceof CniFailure ? undefined : versionOf(json)
   return isCniVersion(version) ? version : '1.0.0'
@@ -53,7 +53,7 @@ export function parseNetconf(config: string): Netconf | CniFailure {
   if (typeof network !== 'string' || (network !== '' && !isCniName(network))) {
     return new CniFailure(
       'config',
-      `the network's name ${quoteValue(network)} is invalid: ${cniNameRuleText}`,
+      `the network's name ${quoteAndTruncate(network)} is invalid: ${cniNameRuleText}`,
     )
   }
   const ipam = json.ipam === undefined ? {} : asObject(json.ipam)
@@ -88,7 +88,7 @@ function versionOf({ cniVersion }: JsonObject): CniVersion | CniFailure {
   if (isCniVersion(cniVersion)) return cniVersion
   return new CniFailure(
     'version',
-    `incompatible CNI versions: the configuration is ${quoteValue(cniVersion)}, starling-ipam knows ${cniVersions.join(', ')}`,
+    `incompatible CNI versions: the configuration is ${quoteAndTruncate(cniVersion)}, starling-ipam knows ${cniVersions.join(', ')}`,
   )
 }
 
@@ -109,7 +109,7 @@ function unsupportedIn(ipam: JsonObject): CniFailure | undefined {
   const key = foreign.find((each) => ipam[each] !== undefined)
   if (!key) return undefined
   const fix = instead.get(key) ?? "addresses are those of this host's subnet"
-  const message = `ipam.${key} ${quoteValue(ipam[key])} is not supported by starling-ipam: ${fix}`
+  const message = `ipam.${key} ${quoteAndTruncate(ipam[key])} is not supported by starling-ipam: ${fix}`
   return new CniFailure('unsupportedField', message)
 }
 
@@ -141,7 +141,7 @@ function routesOf(value: unknown): readonly RouteSpec[] | undefined | CniFailure
     if (other !== undefined) {
       return new CniFailure(
         'unsupportedField',
-        `ipam.routes: ${quoteValue(other)} is not supported`,
+        `ipam.routes: ${quoteAndTruncate(other)} is not supported`,
       )
     }
     const isRoute = typeof dst === 'string' && parsePrefix(dst)
@@ -151,7 +151,7 @@ function routesOf(value: unknown): readonly RouteSpec[] | undefined | CniFailure
       (value) => Number.isInteger(value) && Number(value) >= 0 && Number(value) < 2 ** 32,
     )
     if (!isRoute || !isVia || !areNumbers) {
-      return new CniFailure('config', `ipam.routes: ${quoteValue(each)} is not a valid route`)
+      return new CniFailure('config', `ipam.routes: ${quoteAndTruncate(each)} is not a valid route`)
     }
     routes.push({ dst, ...(gw === undefined ? {} : { gw: gw as string }), ...others })
   }

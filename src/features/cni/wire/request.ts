@@ -2,7 +2,7 @@
 
 import type { ContainerAttachment, NamespaceIdentity } from '../../../core/addresses/lease.ts'
 import type { Address } from '../../../core/ip/address.ts'
-import { asObject, type JsonObject, quoteValue } from '../../../wire/files/foreign-json.ts'
+import { asObject, type JsonObject, quoteAndTruncate } from '../../../wire/files/foreign-json.ts'
 import {
   type PrevResultAddresses,
   parsePrevResultAddresses,
@@ -101,7 +101,7 @@ function parse(command: string, call: CniCall): CniRequest | CniFailure {
   }
   const needed = variables.get(command)
   if (!needed) {
-    return new CniFailure('environment', `unknown CNI_COMMAND ${quoteValue(command)}`)
+    return new CniFailure('environment', `unknown CNI_COMMAND ${quoteAndTruncate(command)}`)
   }
   const missing = needed.filter((name) => !call.entries.get(name))
   if (missing.length > 0) {
@@ -156,11 +156,11 @@ function attachmentOf(
   if (!isCniName(id)) {
     return new CniFailure(
       'environment',
-      `CNI_CONTAINERID ${quoteValue(id)} is invalid: ${cniNameRuleText}`,
+      `CNI_CONTAINERID ${quoteAndTruncate(id)} is invalid: ${cniNameRuleText}`,
     )
   }
   if (!isInterface(ifname)) {
-    const message = `CNI_IFNAME ${quoteValue(ifname)} is invalid: use 1 to 15 characters without /, : and blanks`
+    const message = `CNI_IFNAME ${quoteAndTruncate(ifname)} is invalid: use 1 to 15 characters without /, : and blanks`
     return new CniFailure('environment', message)
   }
   return { door: 'cni', network, id, ifname }

@@ -9,7 +9,7 @@ import {
   asObject,
   asStrings,
   type JsonObject,
-  quoteValue,
+  quoteAndTruncate,
 } from '../../../wire/files/foreign-json.ts'
 import { CniFailure } from './failure.ts'
 
@@ -41,7 +41,7 @@ export function requestedAddresses(
     const wrong = (what: unknown) =>
       new CniFailure(
         source.startsWith('CNI_ARGS') ? 'environment' : 'config',
-        `${source}: ${quoteValue(what)} is not an address`,
+        `${source}: ${quoteAndTruncate(what)} is not an address`,
       )
     const texts = textsIn(value)
     if (!texts) return wrong(value)

@@ -10,7 +10,7 @@ import {
   okFinding,
   warningFinding,
 } from '../../../cli/doctor/check.ts'
-import { withFirewallGroup } from '../../../cli/doctor/firewall-checks.ts'
+import { assignChecksToFirewallGroup } from '../../../cli/doctor/firewall-checks.ts'
 import { contains, type Prefix, parsePrefix } from '../../../core/ip/prefix.ts'
 import { formatCountedNoun, formatShortList } from '../../../core/text/listed.ts'
 import {
@@ -29,7 +29,7 @@ export const gatherFeatureFacts = async (): Promise<Omit<DockerCheckFacts, keyof
     (await readDockerdInstanceId()) === '' ? await findRootlessDockerSocket() : undefined,
 })
 
-const firewallChecks = withFirewallGroup([
+const firewallChecks = assignChecksToFirewallGroup([
   {
     code: 'docker-raw',
     wrong:

@@ -1,10 +1,10 @@
 /** Implements `starling docker network NAME`, which creates the network for Docker's containers. */
 
 import {
+  type ActualAndWantedProperty,
   assertNetworkMatches,
   type NetworkParameters,
-  type NetworkPropertyComparison,
-  printNetworkOutcome,
+  printOutcomeOfCreatingNetwork,
   withNetworkParameters,
 } from '../../../cli/network-parameters.ts'
 import { type CommonOptions, reportFailure } from '../../../cli/session.ts'
@@ -36,7 +36,7 @@ async function onBridge(place: NetworkParameters, options: DockerOptions): Promi
   }
   const wanted = desiredDockerNetwork({ ...place, version })
   if (options.print)
-    return printNetworkOutcome(options, place, formatCreateCommand(wanted), 'printed')
+    return printOutcomeOfCreatingNetwork(options, place, formatCreateCommand(wanted), 'printed')
   return make(engine, wanted, place, options)
 }
 
@@ -75,7 +75,7 @@ async function make(
   const existing = networks.find((each) => each.name === name)
   if (existing) {
     assertNetworkMatches('docker', place, compareNetworks(existing, wanted))
-    return printNetworkOutcome(options, place, formatCreateCommand(wanted), 'existed')
+    return printOutcomeOfCreatingNetwork(options, place, formatCreateCommand(wanted), 'existed')
   }
   const user = networks.find((each) => sharesPlace(each, wanted))?.name
   if (user !== undefined) {
@@ -92,7 +92,7 @@ async function make(
       `Docker refuses network ${name}: ${refusal(thrown.message)}`,
     )
   }
-  return printNetworkOutcome(options, place, formatCreateCommand(wanted), 'created')
+  return printOutcomeOfCreatingNetwork(options, place, formatCreateCommand(wanted), 'created')
 }
 
 /** Adds advice to the Docker error messages that we recognize. */
@@ -170,7 +170,7 @@ const sharesPlace = (one: DockerNetwork, other: DockerNetwork): boolean =>
 export function compareNetworks(
   is: DockerNetwork,
   wanted: DockerNetwork,
-): NetworkPropertyComparison[] {
+): ActualAndWantedProperty[] {
   const familiesOf = ({ families }: DockerNetwork) =>
     listText(families.map((family) => `IPv${family}`))
   return [

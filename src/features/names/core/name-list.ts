@@ -34,7 +34,7 @@ export const formatNameLines = memoized((leases: readonly Lease[]): string[] => 
  * Returns the keys under which a page (one chunk of a node's name list) is indexed: each name and its suffixes, such as
  * `.shop` for `db.shop`. The names are not validated.
  */
-export function extractNameIndexKeys(page: string): string[] {
+export function extractNamesAndSuffixes(page: string): string[] {
   const words: string[] = []
   for (const line of page.split('\n')) {
     for (const name of line.split(' ', wordsMax + 1).slice(1)) {

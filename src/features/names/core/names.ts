@@ -13,12 +13,12 @@ import { isHostGone } from '../../../core/liveness/failure-reports.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { fastFlatMap } from '../../../core/step/memoized.ts'
-import type { ContainerNamesView, ContainerNameView, NameQuery } from '../../offers.ts'
+import type { ContainerNamesAndAddresses, ContainerNamesView, NameQuery } from '../../offers.ts'
 import { isLocalClient } from './local-networks.ts'
 import {
   addressesInLine,
   dnsNameListDefinition,
-  extractNameIndexKeys,
+  extractNamesAndSuffixes,
   formatNameLines,
   indexKeyForSubdomains,
   isNameInLine,
@@ -45,7 +45,7 @@ class Names implements FeaturePart, ContainerNamesView {
   readonly #base: Base
   readonly #redirect: DnsRedirector
   readonly #list: PublishedList
-  readonly #index = new ListPageSearchIndex(extractNameIndexKeys)
+  readonly #index = new ListPageSearchIndex(extractNamesAndSuffixes)
   /** Caches the node that holds each subnet, by the subnet's index in the pool. */
   readonly #holders = { 4: new Map<bigint, NodeId>(), 6: new Map<bigint, NodeId>() }
   #revision = 0
@@ -136,7 +136,7 @@ class Names implements FeaturePart, ContainerNamesView {
     return pool && this.#base.cluster.ownerOf(address, this.#holderOf(pool, address), this.#isGone)
   }
 
-  *all(): Generator<ContainerNameView> {
+  *all(): Generator<ContainerNamesAndAddresses> {
     for (const node of [...this.#index.nodes]) {
       if (this.#isGone(node)) continue
       for (const container of allLinesOfList(this.#index.listOf(node)).map(parseNameLine)) {

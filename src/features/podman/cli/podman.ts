@@ -2,17 +2,17 @@
 
 import { resolve } from 'node:path'
 import {
+  type ActualAndWantedProperty,
   assertNetworkMatches,
   type NetworkParameters,
-  type NetworkPropertyComparison,
-  printNetworkOutcome,
+  printOutcomeOfCreatingNetwork,
   withNetworkParameters,
 } from '../../../cli/network-parameters.ts'
 import { type CommonOptions, printResult, reportFailure } from '../../../cli/session.ts'
 import { toPrintable } from '../../../core/text/printable.ts'
 import { printRemovedFiles } from '../../cni/cli/install.ts'
 import { findStandardPlugins, installPlugin, removePlugin } from '../../cni/installation.ts'
-import { nonDefaultCniSocket } from '../../cni/socket-path.ts'
+import { cniSocketPathUnlessDefault } from '../../cni/socket-path.ts'
 import {
   createNetwork,
   formatPodmanCommand,
@@ -38,7 +38,7 @@ export const createPodmanNetwork = (name: string, options: NetworkOptions): Prom
   withNetworkParameters(name, options, async (place) => {
     const wanted = wantedNetwork(place, options)
     if (options.print)
-      return printNetworkOutcome(options, place, formatPodmanCommand(wanted), 'printed')
+      return printOutcomeOfCreatingNetwork(options, place, formatPodmanCommand(wanted), 'printed')
     return make(wanted, place, options)
   })
 
@@ -66,7 +66,7 @@ const usualMtu = 1_500
 const lacksPlugin = /(unsupported|find) driver|not found in plugin directories/
 
 const installDriver = ({ pluginDir, socket }: PluginOptions): Promise<string> =>
-  installPlugin(resolve(pluginDir), nonDefaultCniSocket(socket), podmanDriver)
+  installPlugin(resolve(pluginDir), cniSocketPathUnlessDefault(socket), podmanDriver)
 
 /** Returns the podman network to create. It names no subnet, so it remains valid if the host's subnet changes. */
 function wantedNetwork(
@@ -97,7 +97,8 @@ async function make(
   if (!further.includes('portmap'))
     console.error('starling: there is no CNI plugin portmap: containers get no published ports')
   await installDriver(options)
-  if (existing) return printNetworkOutcome(options, place, formatPodmanCommand(wanted), 'existed')
+  if (existing)
+    return printOutcomeOfCreatingNetwork(options, place, formatPodmanCommand(wanted), 'existed')
   try {
     await createNetwork(wanted)
   } catch (thrown) {
@@ -105,10 +106,10 @@ async function make(
     const message = `podman does not find the plugin in ${options.pluginDir}: use podman 5 or later, with that directory in netavark_plugin_dirs of containers.conf`
     return reportFailure(options, thrown.code, message)
   }
-  return printNetworkOutcome(options, place, formatPodmanCommand(wanted), 'created')
+  return printOutcomeOfCreatingNetwork(options, place, formatPodmanCommand(wanted), 'created')
 }
 
-const compared = (is: PodmanNetwork, wanted: PodmanNetwork): NetworkPropertyComparison[] => [
+const compared = (is: PodmanNetwork, wanted: PodmanNetwork): ActualAndWantedProperty[] => [
   ['driver', is.driver, podmanDriver],
   // Report the MTU only if it is too large. A smaller MTU than the wanted one still works.
   ...(mtuIn(is) > mtuIn(wanted) ? [['MTU', `${mtuIn(is)}`, `${mtuIn(wanted)}`] as const] : []),

@@ -10,7 +10,7 @@ import {
   type RuntimeLeftovers,
   type RuntimeSetupPlan,
 } from '../../../cli/runtime.ts'
-import { arePluginsOwnedByThisAgent, uninstallAdvice } from '../../cni/cli/runtime.ts'
+import { doCniFilesBelongToThisAgent, uninstallAdvice } from '../../cni/cli/runtime.ts'
 import {
   compareWithBundledPlugin,
   removePlugin,
@@ -32,7 +32,7 @@ export const runtime: ContainerRuntime = {
 }
 
 async function refresh(config: InstalledAgent['config']): Promise<RuntimeSetupPlan | false> {
-  const isOwn = arePluginsOwnedByThisAgent(
+  const isOwn = doCniFilesBelongToThisAgent(
     { config, isUsual: false },
     await socketsOfInstalledPlugins(podmanPluginDir, podmanDriver),
   )
@@ -42,7 +42,7 @@ async function refresh(config: InstalledAgent['config']): Promise<RuntimeSetupPl
 }
 
 async function findLeftovers(agent: InstalledAgent): Promise<RuntimeLeftovers> {
-  const isOwn = arePluginsOwnedByThisAgent(
+  const isOwn = doCniFilesBelongToThisAgent(
     agent,
     await socketsOfInstalledPlugins(podmanPluginDir, podmanDriver),
   )

@@ -13,7 +13,7 @@ import {
   mergeIntervals,
   toAddressIntervals,
 } from './blocks.ts'
-import type { NodeGateway } from './gateways.ts'
+import type { GatewayAndNodeAddress } from './gateways.ts'
 import type { AllowRule, PolicyPeer, PolicyPort } from './isolation.ts'
 import { type HashedNftSet, hashNftSet, type SharedNftObjects } from './shared-objects.ts'
 
@@ -29,7 +29,7 @@ export interface RuleCompilerContext {
    * Other hosts' addresses on their container bridges. Policy treats a packet from such an address as coming from that
    * host.
    */
-  readonly gateways: readonly NodeGateway[]
+  readonly gateways: readonly GatewayAndNodeAddress[]
   readonly shared: SharedNftObjects
   readonly pool: string
 }
@@ -112,7 +112,7 @@ interface Networks {
 }
 
 interface GatewayEvaluation {
-  readonly gateways: readonly NodeGateway[]
+  readonly gateways: readonly GatewayAndNodeAddress[]
   readonly admitted: HashedNftSet
   /**
    * True if the IP blocks give the wrong verdict for some host's address on its container bridge. That address must
@@ -145,7 +145,10 @@ function networksOf(blocks: readonly IpBlock[], v: Family): Networks {
   return networks
 }
 
-function evaluateGateways(networks: Networks, gateways: readonly NodeGateway[]): GatewayEvaluation {
+function evaluateGateways(
+  networks: Networks,
+  gateways: readonly GatewayAndNodeAddress[],
+): GatewayEvaluation {
   if (networks.evaluation?.gateways === gateways) return networks.evaluation
   const { v, intervals, singles } = networks
   const admitted: string[] = []

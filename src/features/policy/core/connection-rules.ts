@@ -24,8 +24,12 @@ import {
   hostSetName,
   serverAddressExpr,
 } from './admitting-rules.ts'
-import { buildAntiSpoofingRules, buildBridgeRules, leasedAddressSets } from './frame-rules.ts'
-import type { NodeGateway } from './gateways.ts'
+import {
+  buildAntiSpoofingRules,
+  buildBridgeRules,
+  nftSetsOfLeasedAddresses,
+} from './frame-rules.ts'
+import type { GatewayAndNodeAddress } from './gateways.ts'
 import type { AddressGroup } from './groups.ts'
 import {
   addressStringsOfFamily,
@@ -38,8 +42,8 @@ import {
 } from './layout.ts'
 import { SharedNftObjects } from './shared-objects.ts'
 
-export const directions = ['ingress', 'egress'] as const
-export type PolicyDirection = (typeof directions)[number]
+export const policyDirections = ['ingress', 'egress'] as const
+export type PolicyDirection = (typeof policyDirections)[number]
 
 const ends = {
   ingress: { own: serverAddressExpr, peer: clientAddressExpr, header: 'daddr' },
@@ -66,7 +70,9 @@ export function buildPolicyTable(given: PolicyRuleInputs): NftTableContents {
   const served = servedIn(layout)
   const isIsolated = (direction: PolicyDirection) =>
     direction === 'ingress' || given.containers.some(({ egress }) => egress.rules)
-  const filters = directions.filter(isIsolated).flatMap((direction) => filter(layout, direction))
+  const filters = policyDirections
+    .filter(isIsolated)
+    .flatMap((direction) => filter(layout, direction))
   const translation = secondaryAddressSnat(layout)
   const gateways = layout.gateways.map(({ gateway }) => gateway)
   const addressSets = served.flatMap((v) => [
@@ -119,10 +125,10 @@ function containerParts(
   const layout = { ...common, containers }
   const suffix = block === undefined ? '' : `${block}`
   const shared = new SharedNftObjects(suffix)
-  const all = directions.map((direction) => isolationOf(layout, direction, shared))
+  const all = policyDirections.map((direction) => isolationOf(layout, direction, shared))
   return {
     packets: {
-      sets: [...leasedAddressSets(layout), ...[shared, ...all].flatMap(({ sets }) => sets)],
+      sets: [...nftSetsOfLeasedAddresses(layout), ...[shared, ...all].flatMap(({ sets }) => sets)],
       chains: [shared, ...all].flatMap(({ chains }) => chains),
     },
     frames: buildAntiSpoofingRules(layout, suffix),
@@ -135,7 +141,7 @@ const groupParts = new WeakMap<object, NftTableObjects>()
 function groupPart(
   group: AddressGroup,
   served: readonly Family[],
-  otherAddresses: readonly NodeGateway[],
+  otherAddresses: readonly GatewayAndNodeAddress[],
 ): NftTableObjects {
   const known = otherAddresses.length === 0 && groupParts.get(group.version)
   if (known) return known

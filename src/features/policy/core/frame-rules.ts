@@ -74,14 +74,16 @@ export function buildAntiSpoofingRules(layout: PolicyRuleInputs, suffix: string)
   return {
     sets: [
       ...portSets(layout),
-      ...leasedAddressSets(layout),
+      ...nftSetsOfLeasedAddresses(layout),
       set('advertisers', 'ifname : verdict', advertisers),
     ],
     chains: rules.length > 0 ? [{ name, rules: [...rules, 'drop'] }] : [],
   }
 }
 
-export const leasedAddressSets = ({ containers }: PolicyRuleInputs): NftTableObjects['sets'] =>
+export const nftSetsOfLeasedAddresses = ({
+  containers,
+}: PolicyRuleInputs): NftTableObjects['sets'] =>
   families.map((v) => ({
     name: `leased${v}`,
     type: `type ipv${v}_addr`,

@@ -8,7 +8,7 @@ import { type Address, compareAddresses, isLinkLocal } from '../../../core/ip/ad
 import { gatewayOf } from '../../../core/ip/pool.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 
-export interface NodeGateway {
+export interface GatewayAndNodeAddress {
   readonly gateway: Address
   /** The host's main address, which is the source of its packets when they are not tunnelled. */
   readonly node: Address
@@ -18,7 +18,7 @@ export interface NodeGateway {
  * Returns the other hosts' gateways, sorted by `node`. Omits a gateway whose host has no routable address in that
  * family.
  */
-export const gatewaysOfOtherNodes = ({ cluster }: Base, self: NodeId): NodeGateway[] =>
+export const gatewaysOfOtherNodes = ({ cluster }: Base, self: NodeId): GatewayAndNodeAddress[] =>
   cluster.records
     .records()
     .flatMap(({ origin, claims, nextHops }) =>

@@ -3,7 +3,7 @@
 import type { BridgePort, ContainerLeases } from '../../../core/addresses/lease.ts'
 import { type Address, type Family, parseAddress } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
-import type { NodeGateway } from './gateways.ts'
+import type { GatewayAndNodeAddress } from './gateways.ts'
 import type { AddressGroup } from './groups.ts'
 import type { ContainerIsolation } from './isolation.ts'
 
@@ -20,7 +20,7 @@ export interface PolicyRuleInputs {
    * Other hosts' bridge addresses, each with the host's main address. Empty unless a container admits peers by IP
    * block.
    */
-  readonly gateways: readonly NodeGateway[]
+  readonly gateways: readonly GatewayAndNodeAddress[]
   /** Ports of the bridge that lead to no container. */
   readonly trusted: readonly string[]
   /** The subnets of other hosts. Empty unless a container also has addresses on other networks. */
@@ -54,13 +54,13 @@ export interface ContainerWithPolicy extends ContainerIsolation {
 
 /**
  * Maps each container's addresses on other networks to its starling address, so that policy recognizes it under either.
- * A container may use such an address when it connects to a service. The result reuses the `NodeGateway` type:
+ * A container may use such an address when it connects to a service. The result reuses the `GatewayAndNodeAddress` type:
  * `gateway` is the other address, and `node` the starling address.
  */
 export const mapSecondaryAddressesToPrimary = ({
   containers,
   reserved,
-}: PolicyRuleInputs): NodeGateway[] =>
+}: PolicyRuleInputs): GatewayAndNodeAddress[] =>
   (reserved.length > 0 ? containers : []).flatMap(({ otherNetworks, addresses }) =>
     otherNetworks.addresses.flatMap((gateway) => {
       const node = addresses.find(({ family }) => family === gateway.family)

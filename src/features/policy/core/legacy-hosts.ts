@@ -12,7 +12,7 @@ import { legacyProjectMembersField } from './fields.ts'
 import type { AllowRule } from './isolation.ts'
 import { hasExactProjectNames, parseLegacyProjectMembers } from './member-text.ts'
 
-export class LegacyAgentHosts {
+export class HostsRunningLegacyAgent {
   readonly #records = new Map<NodeId, NodeRecord>()
   /** The cached rules. Undefined if no container has needed them since the last change. */
   #rules: readonly AllowRule[] | undefined

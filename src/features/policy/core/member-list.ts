@@ -18,7 +18,7 @@ import {
 } from './member-tokens.ts'
 
 /** Marks a line from an older agent, which publishes names only in their DNS spelling. */
-export const legacyLinePrefix = '~'
+export const prefixOfLinesFromOldAgents = '~'
 
 export interface ProjectMember {
   /** The addresses, which are parsed only when needed. */
@@ -44,13 +44,13 @@ export const formatProjectMemberLines = memoized((leases: readonly Lease[]): str
 
 export function parseProjectMemberLine(line: string): ProjectMember {
   const [addresses = '', ...all] = line.split(' ')
-  const plain = all.filter((word) => !word.startsWith('=') && word !== legacyLinePrefix)
+  const plain = all.filter((word) => !word.startsWith('=') && word !== prefixOfLinesFromOldAgents)
   const exact = all.flatMap((word) => (word.startsWith('=') ? word.slice(1) : []))
   const isReplaced = (word: string) =>
     exact.some((each) => isEncodedProjectName(each) === isEncodedProjectName(word))
   return {
     addresses: addresses.split(','),
-    isExact: all[0] !== legacyLinePrefix,
+    isExact: all[0] !== prefixOfLinesFromOldAgents,
     words: exact.length === 0 ? plain : [...exact, ...plain.filter((word) => !isReplaced(word))],
     plain,
   }
@@ -65,7 +65,7 @@ export const isEncodedProjectName = (word: string): boolean => word.startsWith('
 export const indexKeyForProject = (
   word: string,
   { isExact }: Pick<ProjectMember, 'isExact'>,
-): string => (isExact ? word : `${legacyLinePrefix}${word}`)
+): string => (isExact ? word : `${prefixOfLinesFromOldAgents}${word}`)
 
 /**
  * Returns the case-insensitive index key of a container or project name, for looking up the names in `starling.allow`
@@ -74,11 +74,11 @@ export const indexKeyForProject = (
 export const indexKeyForName = (word: string): string => decodeNameForAllowLabel(word).toLowerCase()
 
 /** Returns the index keys of all projects and names on a page (one chunk of a node's member list). */
-export function extractMemberIndexKeys(page: string): string[] {
+export function indexKeysOfMembersInPage(page: string): string[] {
   const keys: string[] = []
   for (const line of page.split('\n')) {
     const [, ...words] = line.split(' ')
-    const isExact = words[0] !== legacyLinePrefix
+    const isExact = words[0] !== prefixOfLinesFromOldAgents
     for (const each of words) {
       const word = each.startsWith('=') ? each.slice(1) : each
       if (isEncodedProjectName(word)) keys.push(indexKeyForProject(word, { isExact }))

@@ -16,7 +16,7 @@ import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { ReplicatedListDefinition } from '../../../core/lists/list-kind.ts'
 import { truncateLinesToLimit } from '../../../core/lists/pages.ts'
 import { legacyProjectMembersField } from './fields.ts'
-import { legacyLinePrefix } from './member-list.ts'
+import { prefixOfLinesFromOldAgents } from './member-list.ts'
 
 /**
  * The legacy format encodes addresses as offsets from a base address per subnet. This limits the number of base
@@ -45,7 +45,8 @@ export const projectMemberListDefinition = (
     )) {
       for (const each of addresses) {
         const words =
-          wordsByAddress.get(each.text) ?? (hasExactProjectNames(text) ? [] : [legacyLinePrefix])
+          wordsByAddress.get(each.text) ??
+          (hasExactProjectNames(text) ? [] : [prefixOfLinesFromOldAgents])
         wordsByAddress.set(each.text, words)
         words.push(word)
       }

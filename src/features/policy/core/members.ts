@@ -19,9 +19,9 @@ import type { NodeId } from '../../../core/records/record.ts'
 import { nodeOwningAddress } from './address-owner.ts'
 import { type AddressGroup, AddressGroups } from './groups.ts'
 import {
-  extractMemberIndexKeys,
   indexKeyForName,
   indexKeyForProject,
+  indexKeysOfMembersInPage,
   isEncodedProjectName,
   parseProjectMemberLine,
 } from './member-list.ts'
@@ -47,7 +47,7 @@ export interface AddressGroupReference {
 
 export class ProjectAddressGroups {
   readonly groups = new AddressGroups()
-  readonly index = new ListPageSearchIndex(extractMemberIndexKeys)
+  readonly index = new ListPageSearchIndex(indexKeysOfMembersInPage)
   readonly #base: Base
   /** For each page of a member list, the addresses that it has added to each group. */
   readonly #added = new Map<PageId, ReadonlyMap<AddressGroup, ReadonlySet<string>>>()

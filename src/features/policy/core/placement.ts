@@ -9,7 +9,7 @@ import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import {
   commonHeadAndTailLengths,
   type Difference,
-  difference,
+  diffByIdentity,
 } from '../../../core/step/difference.ts'
 import { isEqual } from '../../../core/step/equal.ts'
 import { memoized } from '../../../core/step/memoized.ts'
@@ -66,7 +66,7 @@ export class ContainerToBridgePortMatcher {
   }
 
   portsRead(ports: readonly ObservedBridgePort[]): void {
-    const { added, removed } = difference(this.#ports, ports)
+    const { added, removed } = diffByIdentity(this.#ports, ports)
     this.#ports = ports
     for (const { name } of removed) this.#portsByName.delete(name)
     for (const port of added) this.#portsByName.set(port.name, port)
@@ -76,7 +76,7 @@ export class ContainerToBridgePortMatcher {
   /** True if any of these containers may not have been matched with a bridge port yet. */
   mayLackPorts(attached: readonly ContainerLeases[]): boolean {
     if (this.#isOutdated) return true
-    const { added } = difference(this.#attached, attached)
+    const { added } = diffByIdentity(this.#attached, attached)
     const unsettled = [...this.unsettled].map(({ leases }) => leases)
     return ![...added, ...unsettled].every((leases) => this.#havePorts(leases))
   }
@@ -100,7 +100,7 @@ export class ContainerToBridgePortMatcher {
       if (!this.#isSettled(container)) unsettled.add(container)
       return container
     })
-    const change = difference(before, after)
+    const change = diffByIdentity(before, after)
     if (change.added.length + change.removed.length > 0) this.containers = after
     this.#index(change)
     this.#reuse.update(change)

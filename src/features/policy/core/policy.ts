@@ -28,7 +28,7 @@ import type { Millis } from '../../../core/step/rng.ts'
 import { buildPolicyTable } from './connection-rules.ts'
 import { ContainerProblemReporter } from './container-problems.ts'
 import { legacyProjectMembersField } from './fields.ts'
-import { gatewaysOfOtherNodes, type NodeGateway } from './gateways.ts'
+import { type GatewayAndNodeAddress, gatewaysOfOtherNodes } from './gateways.ts'
 import type { AddressGroups } from './groups.ts'
 import { allowedPorts, type ContainerIsolation } from './isolation.ts'
 import type { LocalContainer } from './layout.ts'
@@ -109,7 +109,7 @@ export interface PolicyView {
   readonly source: Pick<PolicySource, 'isKnown' | 'find' | 'admittedAt'>
   /** Why this host cannot enforce network policy, or undefined if it can. */
   readonly obstacle: { readonly why: EnforcementObstacle; readonly error: string } | undefined
-  readonly gateways: readonly NodeGateway[]
+  readonly gateways: readonly GatewayAndNodeAddress[]
   containerAt(address: string): LocalContainer | undefined
 }
 
@@ -131,7 +131,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
   readonly #reuse: AddressReuseGuard
   readonly #containersOf = new WeakMap<PolicyTableState, readonly LocalContainer[]>()
   #links: BridgeLinkSnapshot | undefined
-  #gateways = { all: [] as readonly NodeGateway[], isStale: true }
+  #gateways = { all: [] as readonly GatewayAndNodeAddress[], isStale: true }
   #coveredOtherAddresses = new Set<string>()
   #readError: string | undefined
   /** True if we need to enable netfilter on the bridge. Set at start-up, and whenever netfilter is found to be off. */
@@ -207,7 +207,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
   }
 
   /** The other hosts' addresses on their container bridges. The same array is returned until its contents change. */
-  get gateways(): readonly NodeGateway[] {
+  get gateways(): readonly GatewayAndNodeAddress[] {
     const { all, isStale } = this.#gateways
     const fresh = isStale ? gatewaysOfOtherNodes(this.#base, this.#context.config.self) : all
     this.#gateways = { all: isEqual(all, fresh) ? all : fresh, isStale: false }

@@ -13,7 +13,7 @@ import type { Problem } from '../../../core/note.ts'
 import { type NodeId, recordOfEntry } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
-import { difference } from '../../../core/step/difference.ts'
+import { diffByIdentity } from '../../../core/step/difference.ts'
 import { fastFlatMap } from '../../../core/step/memoized.ts'
 import { legacyProjectMembersField } from './fields.ts'
 import type { AddressGroups } from './groups.ts'
@@ -24,7 +24,7 @@ import {
   unrestrictedPolicy,
 } from './isolation.ts'
 import { type AllowedClient, parseLabels, withoutClusterDomain } from './labels.ts'
-import { LegacyAgentHosts } from './legacy-hosts.ts'
+import { HostsRunningLegacyAgent } from './legacy-hosts.ts'
 import {
   encodeProjectAndContainerNames,
   formatLegacyProjectTag,
@@ -56,7 +56,7 @@ class Projects implements PolicySource {
   readonly #base: Base
   readonly #members: ProjectAddressGroups
   readonly #collisions: NameCollisionDetector
-  readonly #earlier = new LegacyAgentHosts()
+  readonly #earlier = new HostsRunningLegacyAgent()
   readonly #list: PublishedList
   /**
    * Each container's isolation policy, as last computed. It is recomputed only if the container's leases have changed.
@@ -116,7 +116,9 @@ class Projects implements PolicySource {
   classify(containers: readonly ContainerLeases[]): ContainerIsolation[] {
     if (containers !== this.#containers) this.#listMembers(containers)
     const before = this.#containers ?? []
-    const outdated = this.#areEarlierHostsChanged ? before : difference(before, containers).removed
+    const outdated = this.#areEarlierHostsChanged
+      ? before
+      : diffByIdentity(before, containers).removed
     const ended = outdated.flatMap((leases) => this.#classified.get(leases)?.uses ?? [])
     for (const leases of outdated) this.#classified.delete(leases)
     this.#containers = containers
@@ -196,7 +198,7 @@ const egress = unrestrictedPolicy('projects limit only who calls a container')
 
 function isolationOf(
   leases: ContainerLeases,
-  earlier: LegacyAgentHosts,
+  earlier: HostsRunningLegacyAgent,
   groups: GroupPeers,
 ): ContainerIsolation {
   const [lease] = leases

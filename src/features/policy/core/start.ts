@@ -1,7 +1,7 @@
 /** Decides whether a container with new leases may start. */
 
 import type { Lease } from '../../../core/addresses/lease.ts'
-import { difference } from '../../../core/step/difference.ts'
+import { diffByIdentity } from '../../../core/step/difference.ts'
 import type { LocalContainer } from './layout.ts'
 import { formatEnforcementObstacle } from './obstacles.ts'
 import type { PolicyView } from './policy.ts'
@@ -30,7 +30,7 @@ export function decideContainerStart(
     )
   const atAddress = policy.containerAt(lease.address.text)
   const wanted = atAddress && hasLease(atAddress) ? atAddress : undefined
-  const unwritten = difference(written ?? [], containers)
+  const unwritten = diffByIdentity(written ?? [], containers)
   const inKernel =
     wanted && !unwritten.added.includes(wanted) ? wanted : unwritten.removed.find(hasLease)
   const isOpen = wanted !== undefined && !wanted.ingress.rules && !wanted.egress.rules

@@ -13,7 +13,7 @@ import type { Service, ServiceDirectory } from './directory.ts'
 import { dnsNameOf } from './labels.ts'
 import type { Backend, ServiceContainer } from './listing.ts'
 
-export interface ServiceAddressBackends {
+export interface BackendsOfServiceAddress {
   readonly service: string
   readonly backendSet: BackendSet
   /** The addresses of all backends, ready or not. Existing connections to these addresses are kept. */
@@ -33,10 +33,10 @@ export class ServiceBackends {
   readonly #context: Context
   readonly #base: Base
   readonly #directory: ServiceDirectory
-  readonly #byService = new Map<string, readonly ServiceAddressBackends[]>()
+  readonly #byService = new Map<string, readonly BackendsOfServiceAddress[]>()
   readonly #byAddress = {
-    4: new Map<bigint, ServiceAddressBackends>(),
-    6: new Map<bigint, ServiceAddressBackends>(),
+    4: new Map<bigint, BackendsOfServiceAddress>(),
+    6: new Map<bigint, BackendsOfServiceAddress>(),
   }
   readonly #byDnsName = new Map<string, Set<string>>()
   readonly #subnets = new Map<string, { readonly subnet: Prefix; count: number }>()
@@ -61,7 +61,7 @@ export class ServiceBackends {
     return backendSets
   }
 
-  at({ family, value }: Pick<Address, 'family' | 'value'>): ServiceAddressBackends | undefined {
+  at({ family, value }: Pick<Address, 'family' | 'value'>): BackendsOfServiceAddress | undefined {
     return this.#byAddress[family].get(value)
   }
 
@@ -177,7 +177,7 @@ export class ServiceBackends {
     )
   }
 
-  #servedOf(service: Service): ServiceAddressBackends[] {
+  #servedOf(service: Service): BackendsOfServiceAddress[] {
     const containers = this.containersOf(service).filter(
       ({ node }) => this.#lostAt(node) > this.#context.now,
     )
@@ -203,7 +203,7 @@ export class ServiceBackends {
     return missed && isHostGone(missed.state) ? missed.since + lostMs : Number.POSITIVE_INFINITY
   }
 
-  #index(served: ServiceAddressBackends, change: 1 | -1): void {
+  #index(served: BackendsOfServiceAddress, change: 1 | -1): void {
     const { address } = served.backendSet
     const dnsName = dnsNameOf(served.service)
     const named = this.#byDnsName.get(dnsName) ?? new Set()
@@ -224,8 +224,8 @@ export class ServiceBackends {
 }
 
 function hasLost(
-  before: ServiceAddressBackends,
-  after: ServiceAddressBackends | undefined,
+  before: BackendsOfServiceAddress,
+  after: BackendsOfServiceAddress | undefined,
 ): boolean {
   const ready = new Set(after?.backendSet.targets.map(({ value }) => value))
   return (
@@ -234,7 +234,7 @@ function hasLost(
   )
 }
 
-const textOf = (all: readonly ServiceAddressBackends[]): string =>
+const textOf = (all: readonly BackendsOfServiceAddress[]): string =>
   all
     .map(
       ({ backendSet }) =>

@@ -11,7 +11,7 @@ import { findListVersionHeader } from '../../../core/lists/replicas.ts'
 import { readLegacyListField, recordOfEntry } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
-import { difference } from '../../../core/step/difference.ts'
+import { diffByIdentity } from '../../../core/step/difference.ts'
 import { mayBeServiceBackend } from '../../offers.ts'
 import { servicesListDefinition } from './list.ts'
 import { lanAddressTable, servicesTable } from './table.ts'
@@ -113,7 +113,7 @@ class Dormant implements FeaturePart {
     const { ipam } = this.#base
     this.#part?.flush()
     if (this.#isNeeded) return
-    const leases = difference(this.#checked, ipam.containers).added.flat()
+    const leases = diffByIdentity(this.#checked, ipam.containers).added.flat()
     this.#checked = ipam.containers
     if (leases.some(({ workload }) => mayBeServiceBackend(workload))) this.#need()
   }

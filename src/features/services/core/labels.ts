@@ -13,17 +13,17 @@ import { type Address, isLinkLocal, isUnroutable, parseAddress } from '../../../
 import { containsAddress, type Prefix } from '../../../core/ip/prefix.ts'
 import { quoteShellWord } from '../../../core/text/shell-word.ts'
 import { labelKeysByFeature } from '../../offers.ts'
-import { emptyServiceGraceSeconds } from './listing.ts'
+import { graceSecondsForEmptyService } from './listing.ts'
 
 export interface ServiceLabels {
   /** Explicitly requested service addresses, at most one per family. Other families get an automatic address. */
   readonly pinned: readonly Address[]
   /** The TCP port to check for readiness, or 0 for no check. */
   readonly check: number
-  readonly lan: readonly LanAddress[]
+  readonly lan: readonly LanAddressWithPorts[]
 }
 
-export interface LanAddress {
+export interface LanAddressWithPorts {
   readonly address: Address
   readonly ports: readonly PortRange[]
 }
@@ -96,8 +96,8 @@ export function serviceDisplayName(service: string): string {
  * Explains that the service `owner` still reserves an address after losing its containers. The text is worded to follow
  * "because" in a message.
  */
-export const describeAddressReservation = (owner: string): string =>
-  `the service ${serviceDisplayName(owner)} keeps it for ${emptyServiceGraceSeconds / 60} minutes after its last container, unless you run starling services ${quoteShellWord(serviceDisplayName(owner))} --forget`
+export const explainWhyAddressIsReserved = (owner: string): string =>
+  `the service ${serviceDisplayName(owner)} keeps it for ${graceSecondsForEmptyService / 60} minutes after its last container, unless you run starling services ${quoteShellWord(serviceDisplayName(owner))} --forget`
 
 export const dnsNameOf = (service: string): string =>
   toDnsNames([serviceDisplayName(service)])?.names[0] ?? ''
@@ -122,7 +122,7 @@ function parseCheck([entry, another]: readonly string[]): number | string {
   return isOne && port.protocol === 'tcp' ? port.first : 'write one TCP port, such as 8080'
 }
 
-function parseLan(entries: readonly string[]): LanAddress[] | string {
+function parseLan(entries: readonly string[]): LanAddressWithPorts[] | string {
   const form = 'write an address with its ports, as in 192.168.1.200:80,443 or [fd00::200]:53/udp'
   const all: { address: Address; ports: PortRange[] }[] = []
   for (const entry of entries) {

@@ -53,7 +53,7 @@ export interface OfferToHoldLanAddress {
 }
 
 /**
- * A service's request for a LAN address. It exists while a container's label names the address, and for `emptyServiceGraceSeconds`
+ * A service's request for a LAN address. It exists while a container's label names the address, and for `graceSecondsForEmptyService`
  * afterwards.
  */
 export interface LanAddressRequest {
@@ -97,7 +97,7 @@ export const serviceIdLengthMax = 400
  * How long a service is assumed to be restarting after it loses its last container. During this time, it keeps its
  * addresses even if other services are waiting for them.
  */
-export const emptyServiceGraceSeconds = 600
+export const graceSecondsForEmptyService = 600
 
 /** Sorts listings by when they last had containers. Listings that still have containers come last. */
 export const compareByLastUse = (a: ServiceListing, b: ServiceListing): number =>

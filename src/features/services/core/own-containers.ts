@@ -48,21 +48,21 @@ export interface ContainerCheckResults {
 }
 
 /** Two addresses of one container: the first on another network, the second on the starling network. */
-export type SecondaryAddressMapping = readonly [otherAddress: Address, own: Address]
+export type SecondaryAndPrimaryAddress = readonly [otherAddress: Address, own: Address]
 
 interface Evaluated {
   container?: LocalServiceContainer
   readonly problem?: Problem
-  readonly otherAddresses: readonly SecondaryAddressMapping[]
+  readonly otherAddresses: readonly SecondaryAndPrimaryAddress[]
   /** The observations from which the container's readiness was computed. */
   findings?: ContainerCheckResults
 }
 
-export interface ServiceContainerEvaluation {
+export interface ServiceContainersAndProblems {
   /** Oldest first. A container stays the same object for as long as nothing about it changes. */
   readonly containers: readonly LocalServiceContainer[]
   readonly problems: readonly Problem[]
-  readonly otherAddresses: readonly SecondaryAddressMapping[]
+  readonly otherAddresses: readonly SecondaryAndPrimaryAddress[]
 }
 
 export class LocalServiceContainers {
@@ -72,7 +72,7 @@ export class LocalServiceContainers {
     | {
         all: readonly ContainerLeases[]
         findings: ContainerCheckResults
-        result: ServiceContainerEvaluation
+        result: ServiceContainersAndProblems
       }
     | undefined
 
@@ -84,11 +84,11 @@ export class LocalServiceContainers {
   evaluate(
     all: readonly ContainerLeases[],
     findings: ContainerCheckResults,
-  ): ServiceContainerEvaluation {
+  ): ServiceContainersAndProblems {
     if (this.#last?.all === all && this.#last.findings === findings) return this.#last.result
     const containers: LocalServiceContainer[] = []
     const problems: Problem[] = []
-    const otherAddresses: SecondaryAddressMapping[] = []
+    const otherAddresses: SecondaryAndPrimaryAddress[] = []
     for (const leases of containersOldestFirst(all)) {
       const known = this.#evaluated(leases)
       if (known.container && known.findings !== findings) {
@@ -168,14 +168,14 @@ export const tcpReadinessCheckOf = (
 const otherAddressesOf = (
   leases: readonly Lease[],
   { isolates }: HostNetworkSettings,
-): SecondaryAddressMapping[] =>
+): SecondaryAndPrimaryAddress[] =>
   leases.flatMap(({ address, workload, former, port }) =>
     // With network policy on, ignore a container's addresses on other networks until its anti-spoofing rules are in
     // place.
     (isolates && (former || !port) ? [] : (workload?.sideAddresses ?? []))
       .flatMap((text) => parseAddress(text) ?? [])
       .filter(({ family }) => family === address.family)
-      .map((otherAddress): SecondaryAddressMapping => [otherAddress, address]),
+      .map((otherAddress): SecondaryAndPrimaryAddress => [otherAddress, address]),
   )
 
 function whyUnready(

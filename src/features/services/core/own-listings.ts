@@ -10,16 +10,16 @@ import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { PublishedList } from '../../../core/lists/own-list.ts'
 import type { Problem } from '../../../core/note.ts'
 import type { Context } from '../../../core/step/context.ts'
-import { difference } from '../../../core/step/difference.ts'
+import { diffByIdentity } from '../../../core/step/difference.ts'
 import { isEqual } from '../../../core/step/equal.ts'
 import { fastFlatMap } from '../../../core/step/memoized.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { ServiceDirectory } from './directory.ts'
-import { describeAddressReservation, serviceDisplayName } from './labels.ts'
+import { explainWhyAddressIsReserved, serviceDisplayName } from './labels.ts'
 import {
-  emptyServiceGraceSeconds,
   emptyServiceListing,
   formatListingLines,
+  graceSecondsForEmptyService,
   type ServiceAddressClaim,
   type ServiceListing,
 } from './listing.ts'
@@ -141,7 +141,7 @@ export class LocalServicePublisher {
   }
 
   #regroup(containers: readonly LocalServiceContainer[]): void {
-    const { added, removed } = difference(this.#containers, containers)
+    const { added, removed } = diffByIdentity(this.#containers, containers)
     const changed = new Set([...added, ...removed].map(({ service }) => service))
     this.#containers = containers
     if (changed.size === 0) return
@@ -187,7 +187,7 @@ export class LocalServicePublisher {
    */
   #forgetOldest(served: number): void {
     const { now } = this.#context
-    if (served >= this.#peak.services || now > this.#peak.at + 1_000 * emptyServiceGraceSeconds)
+    if (served >= this.#peak.services || now > this.#peak.at + 1_000 * graceSecondsForEmptyService)
       this.#peak = { services: served, at: now }
     const excess = this.#listings.size - this.#peak.services - rememberedMax
     if (excess <= 0) return
@@ -208,7 +208,7 @@ export class LocalServicePublisher {
     // replace an expiry that is too far ahead, because the clock may have been set back.
     const fresh = Math.max(now + keptSeconds, directory.forgetsOf(service) + 1)
     const until =
-      hadContainers || old.until === 0 || old.until > fresh + emptyServiceGraceSeconds
+      hadContainers || old.until === 0 || old.until > fresh + graceSecondsForEmptyService
         ? fresh
         : old.until
     const isServed = directory.get(service)?.listings.some(([, each]) => each.containers.length > 0)
@@ -277,7 +277,7 @@ export class LocalServicePublisher {
   }
 
   #isInGrace(until: number): boolean {
-    return until >= this.#seconds + keptSeconds - emptyServiceGraceSeconds
+    return until >= this.#seconds + keptSeconds - graceSecondsForEmptyService
   }
 
   #problemsOf({ name: container, service, labels }: LocalServiceContainer): Problem[] {
@@ -297,7 +297,7 @@ export class LocalServicePublisher {
           : owner === undefined || owner === service
             ? `an older container of that service asks for ${present?.text}`
             : this.#isBeingReplaced(owner)
-              ? describeAddressReservation(owner)
+              ? explainWhyAddressIsReserved(owner)
               : `the service ${serviceDisplayName(owner)} has it`
       const asked = pinned?.text ?? 'auto'
       return {

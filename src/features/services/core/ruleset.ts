@@ -9,7 +9,7 @@ import type { ServiceBackends } from './backends.ts'
 import { isInRanges } from './ranges.ts'
 import { buildServiceRules } from './rules.ts'
 import { type ConntrackFlow, isFlowStale, type LocalServiceRuleInputs } from './stale-flows.ts'
-import { type RevisionedTableState, servicesTable } from './table.ts'
+import { servicesTable, type TableContentsWithRevision } from './table.ts'
 
 interface Written {
   /** The revision of this host's own state, such as its containers, from which these rules were built. */
@@ -32,9 +32,9 @@ export class ServiceRuleset {
   readonly #context: Context
   readonly #base: Base
   readonly #backends: ServiceBackends
-  readonly #writtenBy = new WeakMap<RevisionedTableState, Written>()
+  readonly #writtenBy = new WeakMap<TableContentsWithRevision, Written>()
   #layout: LocalServiceRuleInputs | undefined
-  #state: RevisionedTableState | undefined
+  #state: TableContentsWithRevision | undefined
   #revision = 0
   /** Counts the changes to the local rule inputs, such as this host's containers. */
   #ownRevision = 0
@@ -51,7 +51,7 @@ export class ServiceRuleset {
     base.kernel.keepTable({
       ...resource,
       spacingMs: 20,
-      applied: (state: RevisionedTableState | undefined, outcome) => {
+      applied: (state: TableContentsWithRevision | undefined, outcome) => {
         const before = this.written
         this.#hasFailed = outcome.error !== undefined
         this.written = state && !this.#hasFailed ? this.#writtenBy.get(state) : undefined
@@ -104,7 +104,7 @@ export class ServiceRuleset {
     return !isOff && ranges.length + lan.length + backends.length > 0
   }
 
-  #desired(): RevisionedTableState | undefined | 'undecided' {
+  #desired(): TableContentsWithRevision | undefined | 'undecided' {
     const layout = this.#layout
     const { config } = this.#context
     const { isInSync } = this.#base.lists

@@ -27,12 +27,12 @@ import type { ServiceListing } from './listing.ts'
 import { LocalBackendRules } from './local-calls.ts'
 import { ServiceLookup } from './lookup.ts'
 import { ServiceNameResolver } from './names.ts'
-import { ServiceCapabilityTracker } from './node-support.ts'
+import { NodesSupportingServices } from './node-support.ts'
 import {
   backendAddressesOf,
   type LocalServiceContainer,
   LocalServiceContainers,
-  type SecondaryAddressMapping,
+  type SecondaryAndPrimaryAddress,
 } from './own-containers.ts'
 import { LocalServicePublisher } from './own-listings.ts'
 import { isInRanges, ServiceAddressRanges } from './ranges.ts'
@@ -96,10 +96,10 @@ class Services implements FeaturePart {
   readonly #timer: Timer
   readonly #lookup: ServiceLookup
   readonly #effects: ServiceEffectEmitter
-  readonly #support: ServiceCapabilityTracker
+  readonly #support: NodesSupportingServices
   readonly #observations: ContainerObservations
   #containers: readonly LocalServiceContainer[] = []
-  #otherAddresses: readonly SecondaryAddressMapping[] = []
+  #otherAddresses: readonly SecondaryAndPrimaryAddress[] = []
   #reviewed = {
     at: Number.NEGATIVE_INFINITY,
     leases: [] as readonly ContainerLeases[],
@@ -123,7 +123,7 @@ class Services implements FeaturePart {
     list.isShownEmpty = true
     directory.update(self, { added: allLinesOfList(list.current), removed: [] })
     this.#observations = new ContainerObservations(context, facts, directory.listingsOf(self))
-    this.#support = new ServiceCapabilityTracker(context, base)
+    this.#support = new NodesSupportingServices(context, base)
     this.#list = list
     this.#ranges = ranges
     this.#directory = directory

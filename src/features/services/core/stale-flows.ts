@@ -2,7 +2,7 @@
 
 import type { Address, Family } from '../../../core/ip/address.ts'
 import { gatewayOf } from '../../../core/ip/pool.ts'
-import type { ServiceAddressBackends } from './backends.ts'
+import type { BackendsOfServiceAddress } from './backends.ts'
 import { isInRanges } from './ranges.ts'
 import type { ServiceRuleInputs } from './rules.ts'
 
@@ -31,7 +31,7 @@ const connectionProtocols = [6, 132]
 export function isFlowStale(
   flow: FamilyFlow,
   layout: LocalServiceRuleInputs,
-  served: ServiceAddressBackends | undefined,
+  served: BackendsOfServiceAddress | undefined,
 ): boolean {
   const { family, original, reply } = flow
   const isCalled = isAt(family, original.to)

@@ -9,12 +9,12 @@ import type { NftTableContents, NftTableDefinition } from '../../../core/kernel/
  * An nftables table's desired state. `revision` must be the first property, so that a deep comparison finds a
  * difference before it reaches the large `contents`.
  */
-export interface RevisionedTableState {
+export interface TableContentsWithRevision {
   readonly revision: number
   readonly contents: NftTableContents
 }
 
-export const servicesTable: NftTableDefinition<RevisionedTableState> = {
+export const servicesTable: NftTableDefinition<TableContentsWithRevision> = {
   name: 'services',
   suffix: '-services',
   part: 'service addresses',
@@ -23,7 +23,7 @@ export const servicesTable: NftTableDefinition<RevisionedTableState> = {
   contents: ({ contents }) => contents,
 }
 
-export const lanAddressTable: NftTableDefinition<RevisionedTableState> = {
+export const lanAddressTable: NftTableDefinition<TableContentsWithRevision> = {
   name: 'lan',
   suffix: '-lan',
   part: 'LAN addresses',

@@ -11,7 +11,7 @@ import type { ServiceView } from '../../offers.ts'
 import type { ServiceBackends } from './backends.ts'
 import type { Service, ServiceDirectory } from './directory.ts'
 import { serviceDisplayName } from './labels.ts'
-import type { LanAddressRequestIndex } from './lan/requests.ts'
+import type { RequestsForLanAddresses } from './lan/requests.ts'
 import { type Backend, isOwnershipConfirmed, type OfferToHoldLanAddress } from './listing.ts'
 import { readyAddresses } from './own-containers.ts'
 
@@ -33,7 +33,7 @@ interface ServiceViewBuilderDeps {
   readonly base: Base
   readonly directory: ServiceDirectory
   readonly backends: ServiceBackends
-  readonly requests: LanAddressRequestIndex
+  readonly requests: RequestsForLanAddresses
 }
 
 export class ServiceViewBuilder {

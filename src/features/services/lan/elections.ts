@@ -8,10 +8,10 @@ import { runRepeatedly } from '../../../ports/clock.ts'
 import { type LanAddressCandidacy, LanAddressElection } from '../core/lan/election.ts'
 import type { LanAddressElectionInput } from '../core/lan/lan.ts'
 import { isOwnershipConfirmed } from '../core/listing.ts'
-import type { LanAddressKernelAdapter } from './kernel.ts'
+import type { KernelAdapterForLanAddresses } from './kernel.ts'
 
 interface ElectionDeps {
-  readonly kernel: LanAddressKernelAdapter
+  readonly kernel: KernelAdapterForLanAddresses
   guarded(subject: string, task: () => Promise<void>): () => Promise<void>
 }
 

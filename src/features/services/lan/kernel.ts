@@ -7,7 +7,7 @@ import {
   decodeAddressMessage,
   encodeAddressChange,
 } from '../../../adapters/netlink/address-message.ts'
-import { dumpObjects, dumpRequestEncoder } from '../../../adapters/netlink/dump.ts'
+import { dumpObjects, encoderForDumpRequest } from '../../../adapters/netlink/dump.ts'
 import { readAddressValue } from '../../../adapters/netlink/interner.ts'
 import type { MessageWriter } from '../../../adapters/netlink/message.ts'
 import { encodeNeighbourRequest } from '../../../adapters/netlink/neighbour-message.ts'
@@ -26,16 +26,16 @@ import { firewallTableName } from '../../../core/text/device-names.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import { errorCodeOf } from '../../../ports/errors.ts'
 import {
-  type LanAddressElectionAction,
+  type ActionOnLanAddress,
   type LanAddressObservation,
   lanAddressLifetimeMs,
 } from '../core/lan/election.ts'
 import type { LanInterfaceInfo } from '../core/lan/lan.ts'
 import {
   type MacAddressSetKind,
-  macSetName,
-  macSetTimeoutMs,
+  nameOfMacAddressSet,
   placeholderAddressForProbe,
+  timeoutOfMacAddressSetsMs,
 } from '../core/lan/probe-rules.ts'
 import { lanAddressTable } from '../core/table.ts'
 
@@ -58,7 +58,7 @@ const useWord = 1 << 16
 /** The tolerance when comparing the ages of nftables set elements, which the kernel measures in clock ticks. */
 const tickMs = 10
 
-export class LanAddressKernelAdapter {
+export class KernelAdapterForLanAddresses {
   readonly #deps: LanKernelDeps
   #netfilter: RequestSocket | undefined
 
@@ -72,7 +72,7 @@ export class LanAddressKernelAdapter {
     for (const [family, wanted] of Map.groupBy(addresses, (each) => each.family)) {
       await dumpObjects(
         socket,
-        dumpRequestEncoder(rt.messageType.getRoute, family, 0, 0),
+        encoderForDumpRequest(rt.messageType.getRoute, family, 0, 0),
         (message) => {
           const route = decodeRouteMessage(message)
           if (route?.family !== family) return
@@ -99,11 +99,11 @@ export class LanAddressKernelAdapter {
       const all = await dumpSetElements(this.#netfilter, {
         family,
         table,
-        set: macSetName(kind, address),
+        set: nameOfMacAddressSet(kind, address),
       })
       const ageMsMax = clock.now() - since + tickMs
       return all.flatMap(({ key, leftMs }) =>
-        macSetTimeoutMs - leftMs <= ageMsMax ? formatMac(key) : [],
+        timeoutOfMacAddressSetsMs - leftMs <= ageMsMax ? formatMac(key) : [],
       )
     }
     const family = address.family === 4 ? 'arp' : 'inet'
@@ -118,7 +118,7 @@ export class LanAddressKernelAdapter {
     }
   }
 
-  async perform(move: LanAddressElectionAction, { address, ifindex }: Neighbour): Promise<void> {
+  async perform(move: ActionOnLanAddress, { address, ifindex }: Neighbour): Promise<void> {
     const { socket, protocol } = this.#deps
     if (move === 'probe' || move === 'announce')
       return this.#solicit({ address: placeholderAddressForProbe(address, move), ifindex })
@@ -153,7 +153,7 @@ export class LanAddressKernelAdapter {
     if (address.family === 6) return false
     const all = await dumpObjects(
       this.#deps.socket,
-      dumpRequestEncoder(rt.messageType.getAddress, 4, 0),
+      encoderForDumpRequest(rt.messageType.getAddress, 4, 0),
       (message) => {
         const facts = decodeAddressMessage(message)
         if (facts?.ifindex !== ifindex) return undefined

@@ -11,7 +11,7 @@ import { yamux } from '@libp2p/yamux'
 import { multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p, type Libp2pOptions } from 'libp2p'
 import { until } from '../../../../simulations/lab/poll.ts'
-import { PeerRateLimiters } from '../../../../src/adapters/libp2p/accounts.ts'
+import { RateLimitersByPeer } from '../../../../src/adapters/libp2p/accounts.ts'
 import {
   ConnectionGate,
   type ConnectionGateLimits,
@@ -22,7 +22,7 @@ import {
   toMultiaddrConnection,
 } from '../../../../src/adapters/libp2p/internals/connection.ts'
 import { createHandshakeTimeoutSetter } from '../../../../src/adapters/libp2p/internals/handshake-timeout.ts'
-import { staticIdentifyService } from '../../../../src/adapters/libp2p/internals/identify.ts'
+import { createStubIdentifyService } from '../../../../src/adapters/libp2p/internals/identify.ts'
 import { FakeClock } from '../fake-clock.ts'
 
 const protocol = '/test/1'
@@ -48,7 +48,7 @@ async function startNode(t: TestContext, options: Libp2pOptions = {}) {
 
 function gateWith(limits: Partial<ConnectionGateLimits>, clock = new FakeClock()): ConnectionGate {
   const knows = () => true
-  const accounts = new PeerRateLimiters({
+  const accounts = new RateLimitersByPeer({
     clock,
     knows,
     joins: () => false,
@@ -140,7 +140,7 @@ test("a dial of the node's own identity fails with the error that the dialler ex
 })
 
 test('a protocol learns of peers that come and go, without the identify service', async (t) => {
-  const node = await startNode(t, { services: { identify: staticIdentifyService(protocol) } })
+  const node = await startNode(t, { services: { identify: createStubIdentifyService(protocol) } })
   const seen = new Set<string>()
   await node.register(protocol, {
     onConnect: () => void seen.add('connect'),

@@ -23,7 +23,7 @@ import {
   bandwidthPluginCrashesOnCheck,
   commonCniVersions,
   formatConflist,
-  parseStarlingNetworkName,
+  networkNameIfConflistIsOurs,
   parseSupportedVersions,
   whyConflistIsUnreadable,
 } from '../../../../src/features/cni/wire/conflist.ts'
@@ -282,9 +282,9 @@ describe('the format of a network', () => {
     })
     assert.doesNotMatch(text, /mtu/)
     assert.match(text, /"cniVersion": "1\.1\.0"/)
-    assert.equal(parseStarlingNetworkName(text), 'pods')
+    assert.equal(networkNameIfConflistIsOurs(text), 'pods')
     for (const other of ['', '[]', 'null', '{"plugins":[null]}', '{"name":"x","plugins":[{}]}']) {
-      assert.equal(parseStarlingNetworkName(other), undefined, other)
+      assert.equal(networkNameIfConflistIsOurs(other), undefined, other)
     }
   })
 })

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { parseCall } from '../../../../src/features/cni/wire/call.ts'
 import { formatCniFailure } from '../../../../src/features/cni/wire/failure.ts'
-import { cniVersions, responseVersionOf } from '../../../../src/features/cni/wire/netconf.ts'
+import { cniVersionForResponse, cniVersions } from '../../../../src/features/cni/wire/netconf.ts'
 import { timestampOfCall } from '../../../../src/features/cni/wire/request.ts'
 import { textEncodings } from '../../../wire/files/text-encodings.ts'
 import {
@@ -391,10 +391,10 @@ describe('a wrong call', () => {
   })
 
   it('is answered in the version of its configuration, if that is valid', () => {
-    assert.equal(responseVersionOf('{"cniVersion":"0.4.0"}'), '0.4.0')
-    assert.equal(responseVersionOf('{}'), '0.1.0')
+    assert.equal(cniVersionForResponse('{"cniVersion":"0.4.0"}'), '0.4.0')
+    assert.equal(cniVersionForResponse('{}'), '0.1.0')
     for (const config of ['{', '[]', '{"cniVersion":"9.9.9"}'])
-      assert.equal(responseVersionOf(config), '1.0.0')
+      assert.equal(cniVersionForResponse(config), '1.0.0')
   })
 
   it('never causes an exception, whatever it contains', () => {

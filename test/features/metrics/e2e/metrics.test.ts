@@ -11,7 +11,7 @@ import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { ip } from '../../../../simulations/lab/iproute.ts'
 import { LabPrometheus, type PrometheusSample } from '../../../../simulations/lab/prometheus.ts'
 import { rerunInNamespace } from '../../../adapters/netlink/in-namespace.ts'
-import { alertRules, rulesFile } from '../../../deploy/alert-rules.ts'
+import { alertRules, alertRulesPath } from '../../../deploy/alert-rules.ts'
 import {
   copyProgramWithVersion,
   routeDestinations,
@@ -42,7 +42,7 @@ if (await rerunInNamespace(import.meta.url, '--pid')) {
         return host.startAgent([...pool, ...soon, ...listen, '--seed', h1.address], program)
       }
       const prometheus = await LabPrometheus.start(await lab.addHost('prometheus'), {
-        rules: hasty(readFileSync(rulesFile, 'utf8')),
+        rules: hasty(readFileSync(alertRulesPath, 'utf8')),
         job,
         targets: hosts.map(targetOf),
       })

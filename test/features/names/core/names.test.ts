@@ -12,7 +12,7 @@ import {
 } from '../../../../src/core/records/record.ts'
 import {
   dnsNameListDefinition,
-  extractNameIndexKeys,
+  extractNamesAndSuffixes,
 } from '../../../../src/features/names/core/name-list.ts'
 import { createFeatureCore } from '../../../../src/features/names/core/names.ts'
 import { dnsRedirectTable } from '../../../../src/features/names/core/table.ts'
@@ -405,5 +405,5 @@ it('knows each parent of a long name, and looks one up as a name without reading
     host.agent.view().names?.hasBelow({ name: parent, project: '' })
   const parents = ['shop', 'e.f.shop', 'd.e.f.shop', 'b.c.d.e.f.shop']
   assert.deepEqual([...parents, name, 'x.c.d.e.f.shop', 'f'].filter(hasBelow), parents)
-  assert.ok(!extractNameIndexKeys(`10.0.0.1 ${name}`).includes('shop'))
+  assert.ok(!extractNamesAndSuffixes(`10.0.0.1 ${name}`).includes('shop'))
 })

@@ -30,8 +30,8 @@ import {
   addContainerTo,
   dualStackPoolFlags,
   type HostWithContainer,
-  listen,
-  send,
+  listenAndRecordSourceAddresses,
+  sendUdpPacket,
 } from '../../../e2e/pair.ts'
 
 const db = 'db.starling.internal'
@@ -229,12 +229,12 @@ test('names', (t) =>
     })
 
     await t.test("leave the host's other packets alone, whatever bytes they carry", async () => {
-      using server = await listen(near.container)
+      using server = await listenAndRecordSourceAddresses(near.container)
       for (const family of [4, 6] as const) {
         // Each pair of bytes is the agent's port, and the first byte of the source port is a type of ICMP.
         const fromPort = family === 4 ? 0x0303 : 0x0104
         const text = '\x1e\xad'.repeat(40)
-        await send(h1, near.at(family, 9), { from: near.at(family, 1), fromPort, text })
+        await sendUdpPacket(h1, near.at(family, 9), { from: near.at(family, 1), fromPort, text })
       }
       await until('both arrive', () => server.sources.length === 2)
       for (const family of [4, 6] as const) {

@@ -2,13 +2,13 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { starlingLabels } from '../../../../src/core/addresses/workload.ts'
+import { pickStarlingLabels } from '../../../../src/core/addresses/workload.ts'
 import { formatPorts } from '../../../../src/features/policy/core/isolation.ts'
 import { parseLabels } from '../../../../src/features/policy/core/labels.ts'
 import { fc } from '../../../seed.ts'
 
 function read(value: string, key = 'starling.allow'): string {
-  const labels = parseLabels(starlingLabels([[key, value]]))
+  const labels = parseLabels(pickStarlingLabels([[key, value]]))
   if ('mistake' in labels) return labels.mistake
   const entries = labels.allowed?.map(({ caller, ports }) =>
     `${typeof caller === 'string' ? caller : caller.text} ${formatPorts(ports)}`.trim(),

@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
+  type ActionOnLanAddress,
   type LanAddressCandidacy,
   LanAddressElection,
-  type LanAddressElectionAction,
   lanAddressLifetimeMs,
 } from '../../../../src/features/services/core/lan/election.ts'
 import { isOwnershipConfirmed } from '../../../../src/features/services/core/listing.ts'
@@ -94,7 +94,7 @@ class Lan {
       this.#perform(member, move)
   }
 
-  #perform(member: Member, move: LanAddressElectionAction): void {
+  #perform(member: Member, move: ActionOnLanAddress): void {
     const near = this.members.filter((each) => each !== member && each.lan === member.lan)
     if (move === 'hold' && member.expiresAt <= this.now) this.takes += 1
     if (move === 'hold') member.expiresAt = this.now + lanAddressLifetimeMs

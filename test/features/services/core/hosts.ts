@@ -20,7 +20,7 @@ export const createFeatureCore = servicesFeatureFactory({
   absent: [],
   isolates: false,
 })
-export const serviceHostOptions = {
+export const hostOptionsWithServicesFeature = {
   parts: [createFeatureCore],
   tables: [servicesTable, lanAddressTable],
 }
@@ -31,7 +31,11 @@ export function startCluster(
 ): [TestCluster, TestHost, TestHost, TestHost] {
   const cluster = new TestCluster()
   const hosts = nodesInIdOrder(count).map((node, at) => {
-    const host = cluster.running(node, { ...serviceHostOptions, ...more, seeded: at > 0 })
+    const host = cluster.running(node, {
+      ...hostOptionsWithServicesFeature,
+      ...more,
+      seeded: at > 0,
+    })
     cluster.connectAll()
     cluster.pass(3_000)
     return host
@@ -106,7 +110,7 @@ export const serviceAddressSeenBy = (host: TestHost, name: string): string | und
   host.agent.view().services?.addressesOf(name)[0]?.text
 
 /** Returns the DNAT targets for the address in the host's latest rules, or undefined if the rules do not contain it. */
-export function dnatTargetsInRulesOf(
+export function dnatTargetsForAddress(
   host: TestHost,
   address: string | undefined,
 ): string[] | undefined {

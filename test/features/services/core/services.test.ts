@@ -18,7 +18,7 @@ import { readStoredListLines } from '../../../core/lists/stored-lines.ts'
 import {
   collidingServiceNames,
   createFeatureCore,
-  dnatTargetsInRulesOf,
+  dnatTargetsForAddress,
   problemsOf,
   runContainer,
   serviceAddressSeenBy,
@@ -58,7 +58,7 @@ describe('the address of a service', () => {
     const address = serviceAddressSeenBy(a, 'api.shop')
     assert.match(address ?? '', /^172\.31\.(19[2-9]|2\d\d)\./)
     for (const host of [a, b, c]) {
-      assert.deepEqual(dnatTargetsInRulesOf(host, address), containers.sort())
+      assert.deepEqual(dnatTargetsForAddress(host, address), containers.sort())
       assert.deepEqual(
         host.agent.view().own.exclusions.map(({ text }) => text),
         ['172.31.192.0/18'],
@@ -86,7 +86,7 @@ describe('the address of a service', () => {
     cluster.pass(5_000)
     assert.equal(serviceAddressSeenBy(b, first), undefined)
     const moved = runContainer(cluster, b, second)
-    assert.deepEqual(dnatTargetsInRulesOf(a, address), [moved.address])
+    assert.deepEqual(dnatTargetsForAddress(a, address), [moved.address])
   })
 
   it('stays for a day after the last container, and then leaves nothing', () => {
@@ -95,7 +95,7 @@ describe('the address of a service', () => {
     passHours(cluster, 12)
     a.restart()
     passHours(cluster, 11.75)
-    assert.deepEqual(dnatTargetsInRulesOf(a, serviceAddressSeenBy(a, 'api.shop') ?? 'none'), [])
+    assert.deepEqual(dnatTargetsForAddress(a, serviceAddressSeenBy(a, 'api.shop') ?? 'none'), [])
     passHours(cluster, 0.5)
     assert.equal(a.desired(servicesTable).at(-1), undefined)
     assert.deepEqual([a.routes, a.agent.view().own.exclusions, problemsOf(a)], [[], [], []])
@@ -156,8 +156,8 @@ describe('the address of a service', () => {
       cluster.connectAll()
       cluster.pass(20_000)
       for (const host of [a, b]) {
-        assert.deepEqual(dnatTargetsInRulesOf(host, address), [first.address])
-        assert.deepEqual(dnatTargetsInRulesOf(host, serviceAddressSeenBy(host, younger)), [
+        assert.deepEqual(dnatTargetsForAddress(host, address), [first.address])
+        assert.deepEqual(dnatTargetsForAddress(host, serviceAddressSeenBy(host, younger)), [
           second.address,
         ])
       }
@@ -168,16 +168,16 @@ describe('the address of a service', () => {
     const [cluster, a] = startCluster(1)
     receive(cluster, a, 'db/old =172.24.0.10,99999999999 #db +172.20.0.5')
     const own = runContainer(cluster, a, 'db.new', { address: '172.24.0.10' })
-    assert.deepEqual(dnatTargetsInRulesOf(a, '172.24.0.10'), ['172.20.0.5'])
+    assert.deepEqual(dnatTargetsForAddress(a, '172.24.0.10'), ['172.20.0.5'])
     assert.match(JSON.stringify(problemsOf(a)), /"container":"new-db-1".*the service db.old has it/)
     receive(cluster, a, 'db/old =172.24.0.10,99999999999 ~1')
-    assert.deepEqual(dnatTargetsInRulesOf(a, '172.24.0.10'), [own.address])
+    assert.deepEqual(dnatTargetsForAddress(a, '172.24.0.10'), [own.address])
   })
 
   it('stays with its owner through an update, and goes to a refused rival only ten minutes after the last container', () => {
     const [cluster, a, b] = startCluster(2, slow)
     const pinned = { address: '172.24.0.10' }
-    const targets = () => [a, b].map((host) => dnatTargetsInRulesOf(host, pinned.address))
+    const targets = () => [a, b].map((host) => dnatTargetsForAddress(host, pinned.address))
     const old = runContainer(cluster, a, 'db.shop', pinned)
     const rival = runContainer(cluster, b, 'db.blog', pinned)
     old.stop()
@@ -201,10 +201,10 @@ describe('the address of a service', () => {
     const [cluster, a, b] = startCluster(2)
     runContainer(cluster, a, 'db.old', { address: '172.24.0.10' }).stop()
     const renamed = runContainer(cluster, b, 'db.new', { address: '172.24.0.10' })
-    assert.deepEqual(dnatTargetsInRulesOf(a, '172.24.0.10'), [renamed.address])
+    assert.deepEqual(dnatTargetsForAddress(a, '172.24.0.10'), [renamed.address])
     renamed.stop()
     const moved = runContainer(cluster, a, 'db.new', { address: '172.24.0.10' })
-    assert.deepEqual(dnatTargetsInRulesOf(a, '172.24.0.10'), [moved.address])
+    assert.deepEqual(dnatTargetsForAddress(a, '172.24.0.10'), [moved.address])
   })
 
   it('follows a changed label once the containers with the old one have gone', () => {
@@ -213,7 +213,7 @@ describe('the address of a service', () => {
     const old = runContainer(cluster, a, 'db.shop', { address: '172.24.0.10' })
     runContainer(cluster, b, 'db.shop', { address: '172.24.0.11' })
     cluster.pass(1_000)
-    assert.equal(dnatTargetsInRulesOf(b, '172.24.0.10')?.length, 3)
+    assert.equal(dnatTargetsForAddress(b, '172.24.0.10')?.length, 3)
     assert.match(
       JSON.stringify(problemsOf(b)),
       /an older container of that service asks for 172.24.0.10/,
@@ -222,8 +222,8 @@ describe('the address of a service', () => {
     cluster.pass(1_000)
     assert.deepEqual(
       [
-        dnatTargetsInRulesOf(a, '172.24.0.10'),
-        dnatTargetsInRulesOf(a, '172.24.0.11')?.length,
+        dnatTargetsForAddress(a, '172.24.0.10'),
+        dnatTargetsForAddress(a, '172.24.0.11')?.length,
         problemsOf(b),
       ],
       [undefined, 2, []],
@@ -236,8 +236,8 @@ describe('the address of a service', () => {
     const before = addressOf(serviceAddressSeenBy(a, 'api.shop') ?? '')
     const subnet = `172.31.${Number((before.value >> 8n) & 0xfcn)}.0/22`
     receive(cluster, a, '', { claims: [makeClaim(subnet)] })
-    assert.equal(dnatTargetsInRulesOf(a, before.text), undefined)
-    assert.deepEqual(dnatTargetsInRulesOf(a, serviceAddressSeenBy(a, 'api.shop')), [own.address])
+    assert.equal(dnatTargetsForAddress(a, before.text), undefined)
+    assert.deepEqual(dnatTargetsForAddress(a, serviceAddressSeenBy(a, 'api.shop')), [own.address])
     assert.ok(!a.routes.includes('172.31.192.0/18'))
   })
 
@@ -255,7 +255,7 @@ describe('the address of a service', () => {
     a.restart({ pools: [poolOf('10.48.0.0/12', 22)] })
     cluster.pass(5_000)
     assert.deepEqual(
-      [serviceAddressSeenBy(a, 'api.shop'), dnatTargetsInRulesOf(a, address)],
+      [serviceAddressSeenBy(a, 'api.shop'), dnatTargetsForAddress(a, address)],
       [address, [own.address]],
     )
   })
@@ -271,7 +271,7 @@ describe('the containers of a service', () => {
   it('get connections only while their runtime and their port say that they are ready', () => {
     const [cluster, a, b] = startCluster(2)
     const own = runContainer(cluster, a, 'api.shop', { check: '8080' })
-    const targets = () => dnatTargetsInRulesOf(b, serviceAddressSeenBy(b, 'api.shop'))
+    const targets = () => dnatTargetsForAddress(b, serviceAddressSeenBy(b, 'api.shop'))
     assert.deepEqual(targets(), [])
     assert.match(
       JSON.stringify(problemsOf(b)),
@@ -303,7 +303,7 @@ describe('the containers of a service', () => {
     const [cluster, a, b] = startCluster(2)
     const [first] = Array.from({ length: 12 }, () => runContainer(cluster, a, 'api.shop'))
     first?.change({ state: 'stopping' })
-    assert.equal(dnatTargetsInRulesOf(b, serviceAddressSeenBy(b, 'api.shop'))?.length, 11)
+    assert.equal(dnatTargetsForAddress(b, serviceAddressSeenBy(b, 'api.shop'))?.length, 11)
   })
 
   it('count while only their agent is down, and keep their connections for a while after their host', () => {
@@ -325,7 +325,7 @@ describe('the containers of a service', () => {
     b.end()
     cluster.pass(10_000)
     assert.deepEqual(
-      [dnatTargetsInRulesOf(a, address.text), stale()],
+      [dnatTargetsForAddress(a, address.text), stale()],
       [[own.address], [false, false, false]],
     )
     b.restart()
@@ -333,7 +333,7 @@ describe('the containers of a service', () => {
     cluster.pass(5_000)
     cluster.cut(a, b)
     cluster.pass(10_000)
-    assert.deepEqual([dnatTargetsInRulesOf(a, address.text), stale()], [[], [false, true, true]])
+    assert.deepEqual([dnatTargetsForAddress(a, address.text), stale()], [[], [false, true, true]])
     cluster.pass(15_000)
     assert.deepEqual(stale(), [true, true, true])
   })
@@ -346,7 +346,7 @@ describe('the containers of a service', () => {
       a,
       `api/shop @172.24.0.10,1 #x +172.20.0.5 +172.20.0.5 #y +${own.address} +10.0.0.1 +172.21.0.5 ?later`,
     )
-    assert.deepEqual(dnatTargetsInRulesOf(a, '172.24.0.10'), ['172.20.0.5'])
+    assert.deepEqual(dnatTargetsForAddress(a, '172.24.0.10'), ['172.20.0.5'])
   })
 
   it("cannot take a container's address, or one outside the pool, for their service", () => {
@@ -358,7 +358,7 @@ describe('the containers of a service', () => {
       `x =${own.address},1 #x +172.20.0.5\ny =8.8.8.8,1 #y +172.20.0.5\n"; drop =172.24.0.1,1 #z +172.20.0.5`,
     )
     assert.deepEqual(
-      [own.address, '8.8.8.8', '172.24.0.1'].map((each) => dnatTargetsInRulesOf(a, each)),
+      [own.address, '8.8.8.8', '172.24.0.1'].map((each) => dnatTargetsForAddress(a, each)),
       [undefined, undefined, undefined],
     )
   })
@@ -392,7 +392,7 @@ describe('an agent', () => {
     const [cluster, a, b] = startCluster(2)
     const all = Array.from({ length: 1_021 }, () => runContainer(cluster, a, 'api.shop').address)
     cluster.pass(1_000)
-    assert.deepEqual(dnatTargetsInRulesOf(b, serviceAddressSeenBy(b, 'api.shop')), all.sort())
+    assert.deepEqual(dnatTargetsForAddress(b, serviceAddressSeenBy(b, 'api.shop')), all.sort())
   })
 
   it('among 1,000 idle nodes, publishes each stop of a rolling update at once', () => {
@@ -422,7 +422,7 @@ describe('an agent', () => {
     const db = runContainer(cluster, a, 'db.shop')
     cluster.pass(5_000)
     const targets = (host: TestHost, name: string) =>
-      dnatTargetsInRulesOf(host, serviceAddressSeenBy(host, name)) ?? []
+      dnatTargetsForAddress(host, serviceAddressSeenBy(host, name)) ?? []
     assert.deepEqual(targets(b, 'db.shop'), [db.address])
     const { length } = targets(b, 'api.shop')
     assert.ok(length > 400 && length < 500, `${length}`)
@@ -445,7 +445,7 @@ describe('an agent', () => {
     assert.equal(a.featureEffects('load-services').length, 1)
     a.push({ type: 'services-loaded', createFeatureCore })
     cluster.pass(1_000)
-    assert.deepEqual(dnatTargetsInRulesOf(a, serviceAddressSeenBy(a, 'api.shop')), [own.address])
+    assert.deepEqual(dnatTargetsForAddress(a, serviceAddressSeenBy(a, 'api.shop')), [own.address])
     const written = a.desired(servicesTable).length
     const listed = recordOfEntry(a.stored.own.entry)?.lists?.[0]?.root ?? assert.fail()
     a.restart()

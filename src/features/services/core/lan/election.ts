@@ -16,7 +16,7 @@
 import { type Address, compareAddresses } from '../../../../core/ip/address.ts'
 import type { Millis } from '../../../../core/step/rng.ts'
 import { isOwnershipConfirmed, type LanAddressOwnership } from '../listing.ts'
-import { type ForeignAddressHolder, ForeignAddressHolderTracker } from './foreign-machines.ts'
+import { type ForeignMachine, ForeignMachineTracker } from './foreign-machines.ts'
 
 /** This host's candidacy for a LAN address. It exists while the host is on that LAN and has a ready container. */
 export interface LanAddressCandidacy {
@@ -26,7 +26,7 @@ export interface LanAddressCandidacy {
   readonly mac: string
   /** How many other hosts are ahead of this host in line to take the address. */
   readonly rank: number
-  readonly rivals: readonly RivalLanAddressCandidate[]
+  readonly rivals: readonly RivalForLanAddress[]
   /**
    * True if this host should hand the address over. Several services can share an address, and another node could
    * serve more of them.
@@ -41,7 +41,7 @@ export interface LanAddressCandidacy {
 }
 
 /** Another node that wants to hold the LAN address, according to the last record that it published. */
-export interface RivalLanAddressCandidate {
+export interface RivalForLanAddress {
   /** The node's MAC address on the LAN. Empty for an agent of version 0.2.0. */
   readonly mac: string
   readonly tenure: LanAddressOwnership | undefined
@@ -64,10 +64,10 @@ export interface LanAddressElectionOutcome {
   readonly tenure: LanAddressOwnership | undefined
   /** When this host last took the address, in seconds since 1970, or 0. */
   readonly takenAt: number
-  readonly stranger: ForeignAddressHolder | undefined
+  readonly stranger: ForeignMachine | undefined
 }
 
-export type LanAddressElectionAction = 'probe' | 'announce' | 'hold' | 'release'
+export type ActionOnLanAddress = 'probe' | 'announce' | 'hold' | 'release'
 
 /** The address's lifetime. The kernel removes the address unless the agent renews it in time. */
 export const lanAddressLifetimeMs = 20_000
@@ -115,7 +115,7 @@ export class LanAddressElection {
   ifindex: number
   /** When `step` must next be called. Call it earlier if its `candidacy` argument changes. */
   dueAt: Millis = never
-  readonly #foreignMachines: ForeignAddressHolderTracker
+  readonly #foreignMachines: ForeignMachineTracker
   readonly #wallOffsetMs: number
   #tenure: LanAddressOwnership | undefined
   #takenAt: number
@@ -146,7 +146,7 @@ export class LanAddressElection {
     this.#tenure = earlier.tenure
     this.#takenAt = earlier.takenAt
     this.#wallOffsetMs = earlier.wallMs - now
-    this.#foreignMachines = new ForeignAddressHolderTracker(earlier.stranger?.mac, now)
+    this.#foreignMachines = new ForeignMachineTracker(earlier.stranger?.mac, now)
     this.#cutOffAt = now
     this.#renewedAt = now - renewMs
   }
@@ -167,7 +167,7 @@ export class LanAddressElection {
     candidacy: LanAddressCandidacy | undefined,
     observation: LanAddressObservation | undefined,
     now: Millis,
-  ): LanAddressElectionAction[] {
+  ): ActionOnLanAddress[] {
     this.dueAt = now + observeMs
     if (!candidacy || !observation || now > this.#probedAt + burst.validMs) this.#burstProbes = 0
     if (!candidacy || !observation) this.#silentSince = undefined
@@ -204,7 +204,7 @@ export class LanAddressElection {
     candidacy: LanAddressCandidacy,
     { claims }: LanAddressObservation,
     now: Millis,
-  ): LanAddressElectionAction[] {
+  ): ActionOnLanAddress[] {
     const stranger = this.#foreignMachines.among(claims, candidacy, now)
     if (stranger) this.#foreignMachines.heard(stranger, now)
     const isBarred = !candidacy.mayTake || this.#foreignMachines.hasOne(now)
@@ -235,7 +235,7 @@ export class LanAddressElection {
     return wasTaken ? 'unheld' : 'new'
   }
 
-  #take(candidacy: LanAddressCandidacy, now: Millis): LanAddressElectionAction[] {
+  #take(candidacy: LanAddressCandidacy, now: Millis): ActionOnLanAddress[] {
     const { host, rivals } = candidacy
     const isGivenUp =
       this.#stateOf(candidacy, now) === 'vacated' && rivals.every(({ tenure }) => !tenure)
@@ -260,7 +260,7 @@ export class LanAddressElection {
       observation,
     }: { tenure: LanAddressOwnership; observation: LanAddressObservation | undefined },
     now: Millis,
-  ): LanAddressElectionAction[] {
+  ): ActionOnLanAddress[] {
     const { host, isCutOff, hasSuccessor } = candidacy
     const wasCutOff =
       isCutOff ||
@@ -308,7 +308,7 @@ export class LanAddressElection {
     return true
   }
 
-  #defend(candidacy: LanAddressCandidacy, now: Millis): LanAddressElectionAction[] {
+  #defend(candidacy: LanAddressCandidacy, now: Millis): ActionOnLanAddress[] {
     const isContested = this.#conflictSince !== undefined || holdersOf(candidacy).length > 0
     if (now < this.#announceAt)
       return this.#probeAfter(isContested ? probeMs.answered : probeMs.holding, now)
@@ -318,14 +318,14 @@ export class LanAddressElection {
     }, now)
   }
 
-  #afterBurst(then: () => LanAddressElectionAction[], now: Millis): LanAddressElectionAction[] {
+  #afterBurst(then: () => ActionOnLanAddress[], now: Millis): ActionOnLanAddress[] {
     if (this.#burstProbes >= burst.probes && now >= this.#probedAt + burst.pauseMs) return then()
     const moves = this.#probeAfter(burst.pauseMs, now)
     this.#burstProbes += moves.length
     return moves
   }
 
-  #probeAfter(pauseMs: Millis, now: Millis): LanAddressElectionAction[] {
+  #probeAfter(pauseMs: Millis, now: Millis): ActionOnLanAddress[] {
     const isDue = now >= this.#probedAt + pauseMs
     if (isDue) {
       this.#probedAt = now
@@ -335,7 +335,7 @@ export class LanAddressElection {
     return isDue ? ['probe'] : []
   }
 
-  #announce(now: Millis): LanAddressElectionAction {
+  #announce(now: Millis): ActionOnLanAddress {
     this.#announceAt = now + announceMs[this.#announcements === 0 ? 'second' : 'later']
     this.#announcements += 1
     this.#burstProbes = 0
@@ -343,7 +343,7 @@ export class LanAddressElection {
     return 'announce'
   }
 
-  #release(): LanAddressElectionAction[] {
+  #release(): ActionOnLanAddress[] {
     this.#tenure = undefined
     this.#silentSince = undefined
     this.#burstProbes = 0

@@ -3,7 +3,7 @@
 import type { Millis } from '../../../../core/step/rng.ts'
 import { isOwnershipConfirmed, type LanAddressOwnership } from '../listing.ts'
 
-export interface ForeignAddressHolder {
+export interface ForeignMachine {
   readonly mac: string
   /** When the LAN address will count as free. Undefined while the machine still answers. */
   readonly freeAt: Millis | undefined
@@ -35,7 +35,7 @@ const strayMs = 300
 /** How long a former node's MAC address is remembered. A node may still answer after its record is removed. */
 const formerNodeMs = 60_000
 
-export class ForeignAddressHolderTracker {
+export class ForeignMachineTracker {
   /** When each MAC address was last known to belong to a node. */
   readonly #nodes = new Map<string, Millis>()
   #last: { readonly mac: string; readonly since: Millis; readonly heardAt: Millis } | undefined
@@ -81,7 +81,7 @@ export class ForeignAddressHolderTracker {
     return this.#last !== undefined
   }
 
-  reported(now: Millis): ForeignAddressHolder | undefined {
+  reported(now: Millis): ForeignMachine | undefined {
     if (!this.hasOne(now) || !this.#last || now < this.#last.since + unreportedMs) return undefined
     const { mac, heardAt } = this.#last
     return { mac, freeAt: now < heardAt + silentMs ? undefined : heardAt + rememberedMs }

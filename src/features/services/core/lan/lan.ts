@@ -15,12 +15,12 @@ import type { ServiceDirectory } from '../directory.ts'
 import { compareByLastUse, isOwnershipConfirmed, type ServiceListing } from '../listing.ts'
 import type { LocalServiceContainer } from '../own-containers.ts'
 import type { ServiceRuleInputs } from '../rules.ts'
-import { lanAddressTable, type RevisionedTableState } from '../table.ts'
+import { lanAddressTable, type TableContentsWithRevision } from '../table.ts'
 import type { LanAddressCandidacy, LanAddressElectionOutcome } from './election.ts'
 import { findHostAddressOnLan, whyLanAddressIsReserved } from './place.ts'
-import { type LanAddressPlan, lanAddressRefusedProblem, planLanAddress } from './plan.ts'
+import { type LanAddressPlan, planLanAddress, problemForRefusedLanAddress } from './plan.ts'
 import { buildLanAddressProbeRules, type ProbedLanAddress } from './probe-rules.ts'
-import { LanAddressRequestIndex, type PublishedLanAddressRequest } from './requests.ts'
+import { type PublishedLanAddressRequest, RequestsForLanAddresses } from './requests.ts'
 
 export type LanEvent =
   /** The election outcomes, indexed by LAN address. */
@@ -61,7 +61,7 @@ export interface LanReachabilityCheck {
 const discardPort = 9
 
 export class LanAddressPlanner {
-  readonly requests: LanAddressRequestIndex
+  readonly requests: RequestsForLanAddresses
   readonly #context: Context
   readonly #base: Base
   readonly #directory: ServiceDirectory
@@ -77,14 +77,14 @@ export class LanAddressPlanner {
   #plans: readonly LanAddressPlan[] = []
   /** The desired nftables table for probing LAN addresses. Undefined until `review` first runs. */
   #table:
-    | { readonly probed: readonly ProbedLanAddress[]; readonly state: RevisionedTableState }
+    | { readonly probed: readonly ProbedLanAddress[]; readonly state: TableContentsWithRevision }
     | undefined
 
   constructor(context: Context, base: Base, directory: ServiceDirectory) {
     this.#context = context
     this.#base = base
     this.#directory = directory
-    this.requests = new LanAddressRequestIndex(context, base, directory)
+    this.requests = new RequestsForLanAddresses(context, base, directory)
     const stored = directory.listingsOf(context.config.self)
     this.#outcomes = outcomesIn(stored)
     for (const { address, tenure } of stored.flatMap(({ lan }) => lan))
@@ -214,7 +214,7 @@ export class LanAddressPlanner {
     )
     const cause = this.#whyNever(address)
     if (cause) {
-      const problems = [lanAddressRefusedProblem(address, containers, cause)]
+      const problems = [problemForRefusedLanAddress(address, containers, cause)]
       return { address, requests: new Map(), forwards: [], candidacy: undefined, problems }
     }
     const place = findHostAddressOnLan(this.#base, address)

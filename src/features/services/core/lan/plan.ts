@@ -10,21 +10,21 @@ import type { Problem } from '../../../../core/note.ts'
 import type { NodeId } from '../../../../core/records/record.ts'
 import type { Context } from '../../../../core/step/context.ts'
 import { compareStrings } from '../../../../core/text/order.ts'
-import { describeAddressReservation, serviceDisplayName } from '../labels.ts'
+import { explainWhyAddressIsReserved, serviceDisplayName } from '../labels.ts'
 import type { LanAddressRequest } from '../listing.ts'
 import { type LocalServiceContainer, readyAddresses } from '../own-containers.ts'
 import type {
   LanAddressCandidacy,
   LanAddressElectionOutcome,
-  RivalLanAddressCandidate,
+  RivalForLanAddress,
 } from './election.ts'
-import type { LanAddressRequestIndex, PublishedLanAddressRequest } from './requests.ts'
+import type { PublishedLanAddressRequest, RequestsForLanAddresses } from './requests.ts'
 import {
   allocateLanPorts,
-  compareElectionCandidates,
+  compareHostsByOldestService,
   type LanAddressRequester,
   type LanPortAllocation,
-  seniorityOfLanRequest,
+  timestampsForRankingRequest,
 } from './sharing.ts'
 
 export interface LanAddressPlan {
@@ -57,10 +57,10 @@ export interface LanAddressPlanInput {
 interface PlanDeps {
   readonly context: Context
   readonly base: Base
-  readonly requests: LanAddressRequestIndex
+  readonly requests: RequestsForLanAddresses
 }
 
-interface Contender extends RivalLanAddressCandidate {
+interface Contender extends RivalForLanAddress {
   readonly node: NodeId
   readonly isAlive: boolean
 }
@@ -90,7 +90,7 @@ export function planLanAddress(situation: LanAddressPlanInput, deps: PlanDeps): 
   // holds the address, use the best candidate's services.
   const [best = []] = (holders.length > 0 ? holders : [...present, { served }])
     .map((each) => each.served)
-    .sort((a, b) => compareElectionCandidates(sharing, { a, b }))
+    .sort((a, b) => compareHostsByOldestService(sharing, { a, b }))
   const stranger = strangerCause(situation, deps)
   const causeFor = (service: string, own: readonly LocalServiceContainer[]): string | undefined => {
     const clash = sharing.clashes.get(service)
@@ -104,7 +104,7 @@ export function planLanAddress(situation: LanAddressPlanInput, deps: PlanDeps): 
   }
   const problems = [...byService].flatMap(([service, own]) => {
     const cause = causeFor(service, own)
-    return cause ? lanAddressRefusedProblem(address, own, cause) : []
+    return cause ? problemForRefusedLanAddress(address, own, cause) : []
   })
   const candidacy =
     place && forwards.length > 0
@@ -120,7 +120,7 @@ export function planLanAddress(situation: LanAddressPlanInput, deps: PlanDeps): 
   return { address, requests, forwards, candidacy, problems }
 }
 
-export const lanAddressRefusedProblem = (
+export const problemForRefusedLanAddress = (
   address: Address,
   [container]: readonly LocalServiceContainer[],
   cause: string,
@@ -152,7 +152,7 @@ function ownRequests(
       .flatMap((each) => (each.address.text === address.text ? each.ports : []))
     const request = {
       address,
-      ...seniorityOfLanRequest(service, applicants, Math.floor(context.wallMs / 1_000)),
+      ...timestampsForRankingRequest(service, applicants, Math.floor(context.wallMs / 1_000)),
       ports: [...new Map(ports.map((port) => [formatPortWithProtocol(port), port])).values()],
       mac: mac ?? old?.mac ?? '',
       takenAt: outcome?.takenAt ?? 0,
@@ -187,7 +187,7 @@ function turnOf(
 ): Pick<LanAddressCandidacy, 'rank' | 'hasSuccessor'> {
   const waiting = contenders.filter(({ isAlive, tenure }) => isAlive && !tenure)
   const compared = (other: Contender) =>
-    compareElectionCandidates(sharing, { a: other.served, b: served })
+    compareHostsByOldestService(sharing, { a: other.served, b: served })
   return {
     rank: waiting.filter((each) => (compared(each) || compareStrings(each.node, self)) < 0).length,
     hasSuccessor: waiting.some((each) => compared(each) < 0),
@@ -197,7 +197,7 @@ function turnOf(
 const ownerCause = ({ service, isRunning }: LanAddressRequester, where: string): string =>
   isRunning
     ? `the service ${serviceDisplayName(service)} has it ${where}`
-    : describeAddressReservation(service)
+    : explainWhyAddressIsReserved(service)
 
 function strangerCause(
   { outcome, published }: LanAddressPlanInput,

@@ -26,9 +26,9 @@ export interface ProbedLanAddress {
 export type MacAddressSetKind = 'claims' | 'callers'
 
 /** How long the nftables sets remember a MAC address after its last packet. */
-export const macSetTimeoutMs = 10_000
+export const timeoutOfMacAddressSetsMs = 10_000
 
-export const macSetName = (kind: MacAddressSetKind, { family, value }: Address): string =>
+export const nameOfMacAddressSet = (kind: MacAddressSetKind, { family, value }: Address): string =>
   `${kind}${family}_${value.toString(16)}`
 
 /**
@@ -132,15 +132,15 @@ const collect = (
   kind: MacAddressSetKind,
   { address }: ProbedLanAddress,
   mac = 'ether saddr',
-): string => `update @${macSetName(kind, address)} { ${mac} }`
+): string => `update @${nameOfMacAddressSet(kind, address)} { ${mac} }`
 
 const setsOf = (
   kind: MacAddressSetKind,
   all: readonly ProbedLanAddress[],
 ): NftTableObjects['sets'] =>
   all.map(({ address }) => ({
-    name: macSetName(kind, address),
-    type: `type ether_addr; size 1024; flags dynamic, timeout; timeout ${macSetTimeoutMs / 1_000}s`,
+    name: nameOfMacAddressSet(kind, address),
+    type: `type ether_addr; size 1024; flags dynamic, timeout; timeout ${timeoutOfMacAddressSetsMs / 1_000}s`,
     elements: [],
   }))
 

@@ -11,7 +11,7 @@ import type { Context } from '../../../../core/step/context.ts'
 import type { Millis } from '../../../../core/step/rng.ts'
 import type { ServiceDirectory } from '../directory.ts'
 import {
-  emptyServiceGraceSeconds,
+  graceSecondsForEmptyService,
   type LanAddressRequest,
   type OfferToHoldLanAddress,
   type ServiceListing,
@@ -28,7 +28,7 @@ const allPorts = (['tcp', 'udp', 'sctp'] as const).map(
   (protocol): PortRange => ({ kind: 'range', protocol, first: 1, last: 65_535 }),
 )
 
-export class LanAddressRequestIndex {
+export class RequestsForLanAddresses {
   readonly #context: Context
   readonly #base: Base
   readonly #directory: ServiceDirectory
@@ -83,7 +83,7 @@ export class LanAddressRequestIndex {
    * node has been down for too long.
    */
   keepsPlace(node: NodeId): boolean {
-    return !this.#isDownFor(node, 1_000 * emptyServiceGraceSeconds)
+    return !this.#isDownFor(node, 1_000 * graceSecondsForEmptyService)
   }
 
   #isDownFor(node: NodeId, durationMs: Millis): boolean {

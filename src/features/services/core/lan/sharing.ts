@@ -47,7 +47,7 @@ export function allocateLanPorts(requests: readonly LanAddressRequester[]): LanP
  * Returns the timestamps that rank a service's request for a LAN address, where older wins. A new request is dated
  * after all others, even if clocks are skewed.
  */
-export function seniorityOfLanRequest(
+export function timestampsForRankingRequest(
   service: string,
   requests: readonly LanAddressRequester[],
   seconds: number,
@@ -63,7 +63,7 @@ export function seniorityOfLanRequest(
  * Decides which of two hosts should hold a LAN address. `a` and `b` list the services that each host runs. Ignoring
  * the services that run on both, the host with the oldest service wins. The result is negative if `a` wins.
  */
-export function compareElectionCandidates(
+export function compareHostsByOldestService(
   { admitted }: LanPortAllocation,
   { a, b }: Record<'a' | 'b', readonly string[]>,
 ): number {
