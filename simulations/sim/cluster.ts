@@ -333,7 +333,8 @@ export class SimulatedCluster {
   readdress(host: SimulatedHost, lan = 0): void {
     this.mark(`${host.name} has other addresses`)
     this.#moves += 1
-    // Hosts behind NAT use a separate range of LAN numbers, so that the new address is behind NAT too.
+    // If the host is behind NAT, offset `lan` into the range of LAN numbers used for NAT, so that the host stays
+    // behind NAT.
     this.place(
       host,
       uplinkAddressesOf(

@@ -41,8 +41,8 @@ export class ExpectedRoutes {
     let owned = 0
     for (const route of routes) {
       if (!route.owned) {
-        // If another program's route overlaps the pool, the agent leaves out some of its own routes. Only the full
-        // check handles that case.
+        // Give up on this quick check if another program's route overlaps a pool. The agent then omits some of its own
+        // routes, and only the full check accounts for that.
         const isElsewhere = config.pools.every(({ prefix }) => !overlaps(prefix, route.prefix))
         if (isElsewhere || held.some(({ prefix }) => prefix.text === route.prefix.text)) continue
         return false

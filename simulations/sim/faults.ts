@@ -22,8 +22,8 @@ const restartsMs = [0, 10_000, 20_000, 30_000]
 /** How long a malicious member takes to connect to most nodes. */
 const connectedMs = 2_000
 /**
- * The attacks that must fail even while other faults are active. The filter leaves out attacks that a fault can make
- * succeed. For example, an attacker can evict a node that is down.
+ * The attacks that must fail even while other faults are active. Some attacks are left out because they can succeed
+ * during a fault. For example, an attacker can evict a node that is down.
  */
 const forbiddenAttacks = Object.entries(attacksUsingRecords).flatMap(([name, publish]) =>
   /^(eviction|backdated|fenced|addresses)/.test(name) ? [] : [publish],

@@ -38,8 +38,8 @@ export const networkFaults = {
       }
     }
   },
-  // Gives each host a second interface on a private network, and makes it connect from there. Half of the hosts keep
-  // the interface after the repair.
+  // Gives each host a second interface on a private network, and makes the host connect through it. When the fault is
+  // repaired, only half of the hosts lose the interface again.
   'second-interface': (swarm, hosts) => {
     for (const host of hosts)
       swarm.connectPrivately(host, addressOf(`10.77.0.${1 + swarm.hosts.indexOf(host)}`))

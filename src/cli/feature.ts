@@ -56,7 +56,7 @@ export interface NameLookupRequest {
   readonly agent: ApiClient
   readonly status: StatusResponse
   readonly name: string
-  /** The "not found" result of the previous feature that tried this name, if any. */
+  /** Features take turns looking up a name. This is the previous feature's "not found" result, if any. */
   readonly miss: NameLookupResult | undefined
 }
 

@@ -46,7 +46,7 @@ export function releaseLease(what: string, shared: CommonOptions): Promise<numbe
   return callAndPrint(shared, 'ReleaseLease', request, formatMessageResponse)
 }
 
-/** Reads the cache of CNI runtimes and reports to the agent which addresses are in use. */
+/** Reads the CNI results that container runtimes have cached, and tells the agent which addresses are in use. */
 export async function adoptCniLeases(options: AdoptCniLeasesOptions): Promise<number> {
   const found = await readCniResults(options.from)
   if (typeof found === 'string') return reportFailure(options, 'unreadable', found)

@@ -41,7 +41,10 @@ function setList(document: Document, key: string, values: readonly string[]): vo
   document.set(key, list)
 }
 
-/** Removes a setting. The comment above it moves to the next setting, because it may be a file or section heading. */
+/**
+ * Removes a setting from the YAML document. Any comment above the setting moves to the next one, because the comment
+ * may be a file or section heading.
+ */
 function remove(document: Document, root: YAMLMap, key: string): void {
   const at = root.items.findIndex((pair) => isScalar(pair.key) && pair.key.value === key)
   const removed = root.items[at]?.key

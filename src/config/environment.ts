@@ -48,7 +48,8 @@ function unknownVariable(
   value: string,
   variables: readonly string[],
 ): ConfigProblem {
-  // For a Service named `starling`, Kubernetes gives every pod variables that look like settings.
+  // If a Service is named `starling`, Kubernetes adds STARLING_* variables to every pod. They look like misspelled
+  // settings, so tell the operator where they come from.
   if (value.startsWith('tcp://') || /^STARLING_(SERVICE_|PORT_[0-9])/.test(variable)) {
     return {
       where: variable,

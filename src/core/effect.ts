@@ -123,8 +123,8 @@ export type Effect =
   /** Replaces the stored container lists of one node. The next write is issued only after `lists-persisted`. */
   | ({ readonly type: 'persist-lists' } & StoredContainerLists)
   /**
-   * Stores the changes atomically. The next write is issued only after `leases-persisted`. Other effects do not wait
-   * for it.
+   * Stores the lease changes atomically. The core waits for the `leases-persisted` event before it writes leases
+   * again. Other effects do not wait for the write.
    */
   | {
       readonly type: 'persist-leases'

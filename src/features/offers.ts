@@ -36,8 +36,8 @@ declare module '../core/view.ts' {
 }
 
 /**
- * The container labels that the policy and services features read. Each feature needs the other's list, or it would
- * report those labels as typos.
+ * The container labels that the policy and services features read. Each feature must know both lists, or it would
+ * report the other feature's labels as typos.
  */
 export const labelKeysByFeature: Readonly<Record<'policy' | 'services', readonly string[]>> = {
   policy: ['starling.allow', 'starling.routes'],

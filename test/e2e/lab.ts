@@ -17,8 +17,8 @@ import type { LeaseMessage, StatusRequest, StatusResponse } from '../../src/wire
 import { queryAgent } from './query-agent.ts'
 
 /**
- * Polls until a condition holds, backing off to 500 ms. Many checks start a process, and ten a second would use much of
- * a CPU core.
+ * Polls until a condition holds, backing off to one check every 500 ms. Many checks start a process, so polling ten
+ * times a second would use much of a CPU core.
  */
 export const until: typeof pollUntil = (what, ask, timeoutMs, pauses = { pauseMsMax: 500 }) =>
   pollUntil(what, ask, timeoutMs, pauses)

@@ -70,8 +70,8 @@ function isFlooded(played: readonly InjectedFault[], fromMs: Millis, toMs: Milli
 }
 
 /**
- * Returns the faults during which these probes to a dead host should have got an ICMP error, but got no answer. Leaves
- * out a fault if the sending host may not have known that the target was dead.
+ * A probe to a dead host should get an ICMP error. Given a run of unanswered probes, returns the faults that had
+ * killed their target at the time. Leaves out a fault if the sender may not have known that the target was dead.
  */
 function ofDead({ from, to, firstMs, lastMs, count }: Probe, played: readonly InjectedFault[]) {
   if (isFlooded(played, firstMs, lastMs)) return []
@@ -81,8 +81,8 @@ function ofDead({ from, to, firstMs, lastMs, count }: Probe, played: readonly In
     const fromMs = bittenAtMs + deadMs
     const toMs = mendingAtMs - answerMs
     const isWithin = (atMs: Millis) => fromMs <= atMs && atMs <= toMs
-    // Only the times of the first and last unanswered probe are known. If they lie on either side of `fromMs`..`toMs`,
-    // it takes at least a third probe for one to fall inside that period.
+    // We know only when the first and last unanswered probes were sent. If the first was before `fromMs` and the last
+    // after `toMs`, assume that a probe fell in between, provided that there were more than two.
     const isThroughout = count > 2 && firstMs < fromMs && lastMs > toMs
     if (toMs < fromMs || !(isWithin(firstMs) || isWithin(lastMs) || isThroughout)) return false
     return !played.some((other) => other.fault !== fault && hinders(other, from, bittenAtMs, toMs))

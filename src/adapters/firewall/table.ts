@@ -140,8 +140,9 @@ export class ManagedTable {
   }
 
   /**
-   * Returns the nft listing of each set with per-element counters, so that a rewrite can preserve the counts. Returns
-   * nothing before this process's first write, so an agent restart resets the counters.
+   * Returns the nft listing of each set that has per-element counters, so that the counts survive a rewrite of the
+   * table. The result is empty until this process has written the table once. Restarting the agent therefore resets
+   * the counters.
    */
   async #countsIn({ sets }: NftTableObjects, at: number): Promise<Map<string, string>> {
     if (!this.#written) return new Map()

@@ -126,8 +126,8 @@ export class RateLimitersByPeer {
   /** Maps each peer that was reported for flooding to the time when it last exceeded a rate limit. */
   readonly #lastAt = new Map<string, Millis>()
   /**
-   * Maps each peer that was reported for flooding to a function that cancels its timer. The timer clears the report
-   * when the flood is over.
+   * For each peer that is reported as flooding, a timer clears the report once the flood is over. This map holds the
+   * functions that cancel those timers.
    */
   readonly #cancels = new Map<string, () => void>()
 

@@ -137,8 +137,8 @@ export class Dialler {
   }
 
   /**
-   * Aborts the probe of a peer that missed its heartbeat deadline but has now replied. The peer is just busy, and the
-   * probe's handshake would add to its load.
+   * Called when a peer replies after missing its heartbeat deadline. Aborts our probe of the peer: it is merely busy,
+   * and the probe's handshake would add to its load.
    */
   recovered(peer: NodeId): void {
     this.#probed.get(peer)?.abort()

@@ -7,7 +7,10 @@ import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { createHandshakeTimeoutSetter } from './internals/handshake-timeout.ts'
 
-/** A handshake normally takes tens of ms, but seconds if a whole cluster starts on two cores. */
+/**
+ * The usual handshake timeout, and the most that it can grow to under CPU starvation. A handshake normally takes tens
+ * of ms, but can take seconds if a whole cluster starts on two cores.
+ */
 export const handshakeTimeoutMs = { usual: 5_000, max: 25_000 } as const
 /** CPU starvation is considered over once it has not been observed for this long. */
 const calmMs = 30_000

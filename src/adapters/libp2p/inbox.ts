@@ -24,7 +24,10 @@ export const entriesPerEventLoopTurn = 4
  * every `pauseMsPerEntry` ms since the previous turn.
  */
 const pauseMsPerEntry = 2
-/** When more bytes than this are queued, messages are processed without yielding, which makes the senders wait. */
+/**
+ * If the queue grows beyond this many bytes, messages are processed without yielding to the event loop. This applies
+ * backpressure to the senders.
+ */
 const waitingBytesMax = 8 * 2 ** 20
 /** The memory overhead of a queued message, in addition to its payload. */
 const overheadBytes = 512

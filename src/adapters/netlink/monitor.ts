@@ -150,8 +150,8 @@ export class KernelMonitor {
   async #begin(missed: string | undefined): Promise<void> {
     const { seq } = this.#handlers.setup()
     const order = this.#reader?.order()
-    // If an earlier call is waiting for the same configuration update, let that call invoke `ready`. Several buffer
-    // overruns in a row then make the agent reread the kernel's state only once.
+    // If an earlier call is waiting for the same configuration update, leave it to that call to invoke `ready`. This
+    // way, the agent rereads the kernel's state only once after a burst of buffer overruns.
     if (order === this.#beginning) return void (await order)
     this.#beginning = order
     const receiveBytes = await order

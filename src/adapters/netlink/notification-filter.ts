@@ -36,8 +36,8 @@ export class NotificationFilter {
   }
 
   /**
-   * Returns the messages to send to the agent for this notification. If notifications of our own writes were held back,
-   * their summary comes first.
+   * Filters one kernel notification, and returns the messages to pass on to the agent. Notifications of our own route
+   * writes are held back and combined into a summary. Any pending summary is sent ahead of the next message.
    */
   offer(message: NetlinkMessage): readonly Buffer[] {
     const { data, type, start, end } = message

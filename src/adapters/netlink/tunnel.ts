@@ -84,9 +84,9 @@ async function readdress(
   }
   const wanted = [...gateways, ...trialAddresses]
   for (const address of wanted) if (!includesAddress(held, address)) await write('add', address)
-  // Remove the broadcast route of each address that is used to probe alternative paths to peers. Before 5.14, Linux
-  // treats the first address of the bridge's subnet as a broadcast address, so probes could not be sent from it. Later
-  // kernels create no such route.
+  // Probes of alternative paths are sent from `trialAddresses`, the first address of each subnet. Linux before 5.14
+  // treats that address as a broadcast address, and cannot send from it. Remove the broadcast route to make the
+  // address usable. Later kernels create no such route.
   for (const address of trialAddresses.filter(({ family }) => family === 4)) {
     await editor.write('', { type: 'forget-broadcast', address })
   }

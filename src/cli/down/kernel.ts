@@ -20,8 +20,8 @@ const unfiltered = ['nf_call_iptables', '0', 'nf_call_ip6tables', '0']
 export const usesStarlingBridge = ({ bridge }: Config): boolean => isOwnBridge(bridge)
 
 /**
- * Lists the interfaces attached to the bridge, if it is starling's own. Returns none for a bridge that the operator
- * provided, because its interfaces need not belong to containers.
+ * Lists the interfaces attached to starling's bridge. Returns none if the operator provided the bridge, because it may
+ * have interfaces that are not containers'.
  */
 export async function bridgePorts(config: Config): Promise<string[]> {
   if (!usesStarlingBridge(config)) return []

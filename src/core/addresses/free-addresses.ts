@@ -140,7 +140,7 @@ export class FreeAddresses {
     return this.rest(rest)
   }
 
-  /** Queues an address for reuse like `release`, but for an address that is not currently counted as in use. */
+  /** Queues an unused address for reuse. For an address that still counts as in use, call `release` instead. */
   rest(rest: ReleasedAddress): Address | undefined {
     const { address: rested } = rest.lease
     if (this.isReserved(rested) || this.isWithheld(rested)) return rested

@@ -87,8 +87,8 @@ export class AddressesInLostSubnets {
   #awarded: readonly AddressOwnershipDecision[]
   #leftTo: ReadonlySet<NodeId> = new Set()
   /**
-   * True if other nodes may have published changes to the addresses that they use in lost subnets (`kept`), or to the
-   * owners that they chose for such addresses (`awarded`).
+   * True if `kept` or `awarded` may have changed in another node's record. `kept` lists the addresses that a node
+   * still uses in a subnet that it has lost. `awarded` says which node gets each of those addresses.
    */
   #haveRecordsChanged = true
   /** The value of `ipam.revision` at the last flush, used to detect changes to the leases. */

@@ -195,8 +195,9 @@ export interface ContainerLivenessResult {
    */
   readonly life: 'alive' | 'elsewhere' | 'gone' | 'unknown'
   /**
-   * Identifies where the agent looked for the container's network namespace, such as a directory or a process tree. A
-   * container counts as gone only if it was seen alive there earlier. Empty if the agent can see no namespaces.
+   * Where the agent looked for the container's network namespace, for example in a directory or a process tree. A
+   * missing container counts as gone only if an earlier check found it in the same place. Empty if the agent can see
+   * no namespaces.
    */
   readonly by: string
 }

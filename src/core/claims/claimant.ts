@@ -222,8 +222,12 @@ export class SubnetClaimant {
   }
 
   /**
-   * Advances this node's claim in each pool: makes one if there is none, replaces it if it has lost, or confirms it if
-   * its waiting time is over. `cluster.ownership` must already include this node's published claims.
+   * Advances this node's subnet claim in each pool:
+   * - If there is no claim, makes one.
+   * - If the claim has lost, replaces it.
+   * - If the claim's waiting time is over, confirms it.
+   *
+   * `cluster.ownership` must already include this node's published claims.
    */
   review(): void {
     const context = this.#context
@@ -378,7 +382,7 @@ export class SubnetClaimant {
 
   /**
    * True if the prefix was freed after this node claimed it, but no other node has claimed it since. This happens when
-   * this node is wrongly evicted, and proves that it is alive before anybody takes its subnet.
+   * a wrongly evicted node comes back before anybody takes its subnet.
    */
   #isFencedAlone({ fence, prefix }: SubnetClaim): boolean {
     const { records, ownership } = this.#deps.cluster

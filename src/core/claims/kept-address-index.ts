@@ -130,8 +130,9 @@ export class AddressOwnersInLostSubnets {
   }
 
   /**
-   * Returns the valid address lists of a record or tombstone. Drops `kept` addresses outside our pools, and `awarded`
-   * addresses outside the subnets that the node claims.
+   * Returns the valid parts of two address lists in a record or tombstone:
+   * - `kept`, the addresses that the node still uses in subnets that it has lost, must be inside our pools.
+   * - `awarded`, the addresses whose owner the node has chosen, must be inside subnets that it claims.
    */
   #validAssignmentsOf(body: EntryBody): Assignments {
     const record = body.kind === 'record' ? body : body.ended.body

@@ -212,7 +212,10 @@ export interface ClaimRankingRules {
    * the conflict.
    */
   isHeld(owned: ClaimWithOwner): boolean
-  /** Counts the votes for the claim. A node votes for the claimant that it saw holding the prefix first. */
+  /**
+   * Counts the nodes that vote for this claim. When several nodes claim a prefix, each voter backs whichever one it
+   * first saw holding the prefix.
+   */
   support(owned: ClaimWithOwner): number
 }
 

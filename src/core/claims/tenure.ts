@@ -26,7 +26,7 @@ interface Holding {
 }
 
 interface OwnReport extends PrefixWitnessReport {
-  /** When this node published its vote for the holder, or undefined if it has not done so yet. */
+  /** When this node published its vote on who holds the prefix. Undefined until the vote is published. */
   readonly publishedAt: Millis | undefined
 }
 

@@ -100,8 +100,8 @@ export class ClusterJoiner {
   }
 
   /**
-   * True if the report is about a seed (a host to join through) that is no longer in the cluster, so the failure can
-   * be ignored. The seed may have left, or a key rotation may have locked it out.
+   * True if the problem concerns a seed (a host to join through) that is no longer in the cluster. Problems with
+   * former seeds can be ignored. The seed may have left, or a key rotation may have locked it out.
    */
   isFormerSeed({ code, subject, heard }: ProblemReport): boolean {
     const { records, inventory, rotation } = this.#deps

@@ -205,8 +205,8 @@ export class PeerOverlay {
     const { alike = [], others = [] } = Object.groupBy(possible, (node) =>
       sites.isHidden(node) === sites.isHidden(self) ? 'alike' : 'others',
     )
-    // Nodes on separate LANs behind the same public address cannot connect to each other. In that case, stay connected
-    // to a relay, through which the nodes can coordinate probing the paths between them.
+    // Nodes on separate LANs behind the same public address cannot connect to each other. If this node has a peer like
+    // that, stay connected to a relay. The two nodes coordinate their path tests through the relay.
     const isSplit = alike.some((node) => sites.isHidden(node) && !sites.canConnect(node))
     const relays = (isSplit && this.#deps.records.record(self)?.wireguard?.relays) || []
     const isWanted = (node: NodeId) => watched.has(node) || relays.includes(node)

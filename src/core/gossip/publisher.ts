@@ -144,8 +144,8 @@ export class RecordPublisher {
   /** Overrides an entry about this node that came from elsewhere, such as an eviction, by publishing a newer record. */
   refute(foreign: EntryBody, what: 'eviction' | 'older-self' | 'twin'): void {
     const { now, isInSync } = this.#context
-    // Trigger anti-entropy too. Gossip does not reach another host that uses our node id, so that host would otherwise
-    // miss our newer record.
+    // Schedule anti-entropy in addition to gossip. If another host uses our node id, gossip will not deliver our newer
+    // record to it.
     this.#deps.spreadSoon()
     if (!this.own.refute(foreign, what === 'twin', now)) return
     this.#context.note({ code: 'refuted', incarnation: this.own.incarnation, what })

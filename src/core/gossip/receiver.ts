@@ -73,8 +73,8 @@ export class EntryReceiver {
   readonly #deps: EntryReceiverDeps
   readonly #credits = { news: new TokenBucket(rates.news), lists: new TokenBucket(rates.lists) }
   /**
-   * When somebody tries to evict a connected peer, we send the peer that eviction so that it can refute it. This holds
-   * the hash of the last eviction sent to each peer.
+   * The hash of the last eviction that we sent to each peer. When another node tries to evict a connected peer, we
+   * pass the eviction on to that peer so that it can object.
    */
   readonly #evictionsSent = new Map<NodeId, string>()
   /** For each untrusted node, the timer that clears its report. */
@@ -108,8 +108,8 @@ export class EntryReceiver {
     const { body } = entry
     const node = body.origin
     if (node === this.#context.config.self) return this.#receiveOwn(entry)
-    // Use `ignore`, because `reject` would penalize a sender that may simply not have switched to the new cluster key
-    // yet.
+    // The sender may simply not have switched to the new cluster key yet. Return `ignore`, because `reject` would
+    // penalize the sender.
     if (rotation.refuses(body, remainMs)) return { verdict: 'ignore', isNews: false }
     const admitted = decideEntryAdmission(entry, {
       cluster: this.#context.config.cluster,

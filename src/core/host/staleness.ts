@@ -14,9 +14,7 @@ export type KernelCacheName =
   | 'next-hops'
   /** Whether the kernel actually uses our routes. Checked by a route lookup for an address in each routed prefix. */
   | 'usage'
-  /**
-   * Whether the kernel actually uses our routes, checked only for those that a newly added route may have affected.
-   */
+  /** The same check as `usage`, limited to the prefixes that a newly added route may have affected. */
   | 'marked-usage'
   | 'uplink'
   | 'forwarding'
@@ -133,7 +131,10 @@ export class KernelCacheInvalidator {
     return due
   }
 
-  /** Marks the cached state as fresh. Also called when it is refreshed for an unrelated reason. */
+  /**
+   * Records that the cache is up to date, and cancels its pending refresh. Also called after refreshes that this class
+   * did not schedule.
+   */
   markFresh(cache: KernelCacheName): void {
     this.#stale.delete(cache)
     this.#checkedAt.set(cache, this.#context.now)
@@ -210,8 +211,8 @@ export function canAddressAffectRouting(
 function causesOfLink(link: Link, situation: KernelChangeContext): CacheInvalidationCause[] {
   const before = situation.link(link.ifindex)
   if (isEqual(before, link)) return []
-  // Treat any change to a known interface like its removal, so that the routes are read again. It may have gone down
-  // and up, which deletes its IPv4 routes.
+  // Report any change to a known interface as `link-went`, so that the routes are read again. The interface may have
+  // gone down and back up, which deletes its IPv4 routes.
   if (situation.matters(link)) return [before ? 'link-went' : 'link-came']
   return link.up && situation.seeksLinks() ? ['link-came'] : []
 }

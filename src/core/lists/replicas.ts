@@ -36,8 +36,8 @@ const smallSize = 36_864
 /** Rate limit on the characters fetched for a single node's lists. */
 const fetchedRate = { burst: 8 * 2 ** 20, perMinute: 8 * 2 ** 20 }
 /**
- * Rate limit on the characters processed for a single node's list changes. A change costs the size of its page, because
- * features reread the whole page.
+ * Rate limit on processing the changes to one node's lists, in characters. Lists are split into pages. Each change is
+ * charged for its whole page, because features reread the page.
  */
 const appliedRate = { burst: 16 * 2 ** 20, perMinute: 60 * 2 ** 20 }
 /**

@@ -113,7 +113,8 @@ export class EvictionTracker {
   }
 
   /**
-   * Holds back an eviction so that the node can refute it. Returns true if the eviction is new and must be forwarded.
+   * Delays an eviction, so that the evicted node has time to object. Returns true if the eviction is new and must be
+   * forwarded.
    */
   wait(carried: EntryWithTtl, from: NodeId | undefined): boolean {
     const { records, peers } = this.#deps

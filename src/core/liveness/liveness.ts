@@ -211,8 +211,8 @@ export class LivenessTracker {
     if (peers.size === 0) this.#staleReports.returned(records.members)
     peers.connected(peer, address, now)
     this.#watch.received()
-    // This is the first connection after being cut off. The other nodes have probably reported this node as down, so
-    // refute those reports without waiting to receive them.
+    // If this is our only connection, we were cut off until now, and other nodes have probably reported us as down.
+    // Refute those reports without waiting to receive them.
     if (peers.size === 1 && this.#watch.observed.length > 0) this.#answer()
     this.#connectionsChanged()
   }

@@ -106,8 +106,8 @@ const refutationMs = 10_000
  */
 const endedMs = 120_000
 /**
- * Backoff before we report a node as down again after it has refuted our last report. The refutation shows that other
- * nodes can still reach it.
+ * How long to wait before reporting a node as down again, if it refuted our last report. We back off because the
+ * refutation shows that other nodes can still reach the node.
  */
 const reportBackoff: Backoff = { minMs: 5_000, maxMs: 600_000 }
 /**

@@ -1,6 +1,6 @@
 /**
- * Lists the possible paths (candidates) between two hosts, best first. Both hosts independently compute the same order
- * and the same path ids.
+ * Lists the candidate paths between two hosts, best first. Both hosts independently compute the same order and the
+ * same path ids.
  */
 
 import {

@@ -33,7 +33,10 @@ export function diagnoseOffLinkNextHop(
     : { lack: 'silent', port, silence: path.silence }
 }
 
-/** Returns the path's problem, if any. The lack of a working tunnel is covered by `diagnoseOffLinkNextHop` instead. */
+/**
+ * Returns the path's problem, if any. Does not report a missing or broken tunnel, which `diagnoseOffLinkNextHop`
+ * handles.
+ */
 export function findPathProblem(
   path: Path,
   here: UnderlayInfo | undefined,

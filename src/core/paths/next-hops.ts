@@ -41,7 +41,10 @@ export class NextHopCache {
   readonly #due = new Set<string>()
   /** Link-local next hops, indexed by the IPv4 next hop of the same node. */
   readonly #followers = new Map<string, Set<string>>()
-  /** The number of next hops per interface, and of those that are off-link or unknown. Zero counts are deleted. */
+  /**
+   * Counts the next hops by interface index, with separate keys for off-link and unknown next hops. A key is deleted
+   * when its count reaches zero.
+   */
   readonly #counts = new Map<number | 'off-link' | 'unknown', number>()
   #uplink = 0
 

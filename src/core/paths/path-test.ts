@@ -17,7 +17,10 @@ export interface PathTestPlan {
   readonly candidate: PathCandidate
   /** `check` tests the candidate path in use, `try` tests an alternative, and `widen` looks for a larger MTU. */
   readonly purpose: 'check' | 'try' | 'widen'
-  /** If true, the other agent takes part from the first round. This is implied when the purpose is `try`. */
+  /**
+   * If true, the agent at the other end of the path joins the test from the first round of probes. Tests with the
+   * purpose `try` always work this way.
+   */
   readonly isJoint?: true
   /** The candidate paths to try next if this one fails. */
   readonly rest?: readonly PathCandidate[]

@@ -129,7 +129,10 @@ export class Path {
     return Math.min(ceiling, Math.max(minimumMtuByFamily[this.family], wanted))
   }
 
-  /** Sets the current candidate. If it has changed, discards the probe results. */
+  /**
+   * Selects the candidate path that carries the traffic. If it differs from the previous one, discards the probe
+   * results.
+   */
   choose(candidate: PathCandidate | undefined): void {
     const before = this.current
     this.current = candidate

@@ -129,9 +129,9 @@ export class PathTable {
   }
 
   /**
-   * Chooses the addresses that the next test probes between. These are normally the two gateway addresses. If both
-   * hosts have the same gateway address, the subnets' network addresses are used, which requires a tunnel or WireGuard
-   * device.
+   * Chooses the source and destination addresses for the path's next test. Probes normally run between the two hosts'
+   * gateway addresses. If both hosts have the same gateway address, probes use the subnets' network addresses instead.
+   * That fallback needs a tunnel or WireGuard device.
    */
   chooseProbeAddresses(path: Path): void {
     const { host, placeOf } = this.#around

@@ -94,9 +94,9 @@ export class PathTestResponder {
   }
 
   /**
-   * Returns the reply to a test request when this host has not chosen a path to the sender yet. This is normally
-   * `unready`. If the kernel has not answered within `startMs` of startup, it is `unable`: the route may well work,
-   * and repeated `unready` replies would make it look missing.
+   * Returns the reply to a peer's path test request while this host has no path to that peer yet. The reply is
+   * normally `unready`. It becomes `unable` if we are still waiting for the kernel `startMs` after startup. The route
+   * may well work in that case, but repeated `unready` replies would make the peer think that it is missing.
    */
   #unprepared(path: Path | undefined): ProbeReadiness {
     const { now, startedAt } = this.#context

@@ -44,7 +44,7 @@ export interface RecordChange {
 }
 
 export interface MergeResult {
-  /** True if the merged record or tombstone is its node's first, or replaced an older one. */
+  /** True if the incoming record or tombstone is new: we had no entry for that node, or only an older one. */
   readonly isNews: boolean
   readonly isFencing: boolean
   /** A different entry with the same version exists, so two agents use one identity. */
@@ -373,8 +373,8 @@ export function supersedes(a: Entry, b: Entry): boolean {
 }
 
 /**
- * True if the record lists excluded ranges, or addresses still in use in a subnet that its node has lost. Other nodes
- * take both into account when choosing a subnet.
+ * True if the record lists addresses that other nodes take into account when choosing a subnet. These are excluded
+ * ranges (`exclusions`), and addresses that the node still uses in a subnet that it has lost (`kept`).
  */
 export const canAffectSubnetChoice = (record: NodeRecord | undefined): boolean =>
   record !== undefined && record.exclusions.length + record.kept.length > 0

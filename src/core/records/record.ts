@@ -102,8 +102,8 @@ export interface LocationBehindNat {
    */
   readonly site: number
   /**
-   * Set if a peer has confirmed the NAT by failing to dial the host. Absent if the NAT is only inferred, and in records
-   * of older agents.
+   * Set if a peer has failed to dial the host, which confirms that the host is behind NAT. Absent if the NAT is only
+   * inferred. Older agents never set this field.
    */
   readonly isSeen?: true
   /**
@@ -205,7 +205,10 @@ export interface NodeRecord {
   readonly tunnel?: AdvertisedTunnelSettings
   /** What other nodes need to probe their paths to this host. Absent in records of agents that do not test paths. */
   readonly paths?: AdvertisedPathInfo
-  /** The host's external address and its group of directly reachable hosts. Present only if the host is behind NAT. */
+  /**
+   * The host's external address, and which group of hosts it can reach directly. Present only if the host is behind
+   * NAT.
+   */
   readonly nat?: LocationBehindNat
   /** The host's WireGuard key and settings. Absent if the host does not encrypt. */
   readonly wireguard?: AdvertisedWireguardSettings
@@ -431,7 +434,7 @@ export function createTombstoneFor(
     kind: 'tombstone',
     origin,
     cluster,
-    // The record's version can be reused, because a tombstone wins over a record of the same version.
+    // The version need not be incremented, because a tombstone wins over a record of the same version.
     version,
     fences: claims
       .filter(({ state }) => state === 'confirmed')

@@ -194,7 +194,7 @@ export class Context {
     return next
   }
 
-  // Problems are only reported. No decision of the agent may depend on them.
+  // The problems recorded here are for the operator's information only. The agent must never base a decision on them.
 
   /** Replaces the problems of a topic, and logs those that are new. Passing no problems clears the topic. */
   report(topic: string, ...found: readonly (Problem | false | undefined)[]): void {

@@ -218,8 +218,8 @@ export async function inspectCniInstallation({
 }
 
 /**
- * Returns the name of the CNI network in the file at `path`, or undefined if someone has edited the file. A file
- * counts as unedited if it equals what the installation writes with `dns` off.
+ * Returns the name of the CNI network in the file at `path`, or undefined if someone has edited the file. Edits are
+ * detected by regenerating the file, with the `dns` option off, and comparing the two.
  */
 export async function readNetworkNameIfFileUnmodified(
   path: string,

@@ -195,8 +195,8 @@ class Driver {
   }
 
   /**
-   * Frees a leased address if no container answers at it. Docker's release request may have been lost, and a restarted
-   * container then asks for the same address.
+   * Frees a leased address if no container answers at it. The lease can be stale if Docker's release request was lost.
+   * It would then block a restarted container that asks for the same address.
    */
   async #reclaim(address: Address): Promise<boolean> {
     const { ipam } = this.#operator.view()

@@ -200,7 +200,10 @@ async function exchange(target: Target, body?: object): Promise<unknown> {
   throw new (status === 404 ? NotFound : DockerEngineError)('docker-refused', message)
 }
 
-/** Reports any failure of the request or of `read` as an unreachable Docker. */
+/**
+ * Sends a request to Docker and passes the response to `read`. If either step fails, rejects with an error saying that
+ * Docker is unreachable.
+ */
 const send = <T>(
   target: Target,
   read: (answer: IncomingMessage) => Promise<T>,

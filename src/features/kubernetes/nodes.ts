@@ -84,8 +84,8 @@ export class KubernetesNodes {
   }
 
   /**
-   * Marks a Node's network as ready (NetworkUnavailable=False) once `serves` returns true. Our copy of the Node may be
-   * slow to show the patch. To avoid sending it again meanwhile, each resource version is patched only once.
+   * Marks a Node's network as ready (NetworkUnavailable=False) if `serves` returns true. Patches each resource version
+   * only once. Our cached Node lags behind the API server, so we would otherwise send the same patch repeatedly.
    */
   async mark(name: string, serves: () => boolean): Promise<void> {
     const own = this.#present.find(({ facts }) => facts.name === name)

@@ -231,7 +231,9 @@ async function list<T extends ApiObject, Facts>(
   return { objects, version: page.resourceVersion }
 }
 
-/** Returns `known` if it equals `fresh`, so that unchanged facts keep their identity. */
+/**
+ * Returns `known` if it deeply equals `fresh`, and otherwise `fresh`. An unchanged value thus stays the same object.
+ */
 const unlessEqual = <Facts>(known: Facts | undefined, fresh: Facts): Facts =>
   known !== undefined && isEqual(known, fresh) ? known : fresh
 

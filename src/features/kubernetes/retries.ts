@@ -18,7 +18,7 @@ export class ApiRetryBackoff {
   readonly #rng: Rng
   #failures = 0
 
-  /** `subject` is the action, for the message "cannot SUBJECT in Kubernetes". */
+  /** `subject` names the action to retry. Failures are reported as "cannot SUBJECT in Kubernetes". */
   constructor(subject: string, reportProblem: (report: ProblemReport) => void, rng: Rng) {
     this.#report = createProblemReporter(reportProblem, { code: 'kubernetes-failed', subject })
     this.#rng = rng

@@ -1,4 +1,4 @@
-/** Lists what this host's containers admit, with the kernel's counts of dropped packets. */
+/** Lists the traffic that each container on this host accepts, with the kernel's counts of dropped packets. */
 
 import { runProgram } from '../../adapters/firewall/program.ts'
 import { families } from '../../core/kernel/tables/table.ts'

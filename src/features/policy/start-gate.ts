@@ -13,8 +13,8 @@ import { decideContainerStart } from './core/start.ts'
  */
 const timeoutMs = 1_500
 /**
- * The longest wait for other hosts' rules to admit the new container. Waiting pays off, because a dropped first SYN is
- * retried only after a second.
+ * How long a new container's start may be delayed until other hosts' firewall rules accept its traffic. Waiting pays
+ * off: if its first SYN were dropped, TCP would take a second to retry.
  */
 const admissionTimeoutMs = 500
 

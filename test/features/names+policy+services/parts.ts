@@ -14,8 +14,8 @@ import { servicesFeatureFactory } from '../../../src/features/services/core/serv
 import { makeLinksReadEvent } from '../policy/links.ts'
 
 /**
- * Creates the isolation module and sends it a fake `links-read` event. On a real host, an adapter sends this event
- * after reading the bridge's ports, but simulated hosts have no such adapter.
+ * Creates the component that isolates projects, and sends it a fake `links-read` event. On a real host, an adapter
+ * sends this event after reading the bridge's ports. Simulated hosts lack that adapter.
  */
 const withLinks: FeaturePartFactory = (context, base) => {
   const part = createProjects(context, base)

@@ -140,8 +140,8 @@ export class ForwardPolicyInstaller {
   }
 
   /**
-   * True if the agent cannot write sysctls, as in a container. Call this only after `keep` has tried to write our
-   * forwarding marker to its sysctl: a missing marker is taken to mean that the write failed.
+   * True if the agent cannot write sysctls, as in a container. `keep` records our forwarding change in a sysctl, so a
+   * missing value means that the write failed. Call this only after `keep` has attempted that write.
    */
   #isReadOnly(family: Family): boolean {
     return !this.#options.write && readRecordedForwardingChange(family) === 'none'
@@ -149,8 +149,8 @@ export class ForwardPolicyInstaller {
 }
 
 /**
- * Records that starling enabled forwarding, after an upgrade from 0.2.0. That version enabled forwarding without
- * recording it.
+ * Version 0.2.0 enabled forwarding without recording that it had done so. This adds the missing record after an
+ * upgrade.
  */
 export function recordThatOldAgentEnabledForwarding(): void {
   for (const family of hasAgentEnabledIpv6Forwarding() ? families : ([4] as const)) {

@@ -113,8 +113,8 @@ export class DialBackProber {
   }
 
   /**
-   * Returns when the next dial is due. The first failures are retried quickly, bypassing the rate limit, until the
-   * peer's record shows that it is behind NAT.
+   * Returns when to dial the peer back next. The first few failed dials are retried quickly, bypassing the rate limit
+   * (`isHasty`). Quick retries stop once the peer's record says that it is behind NAT.
    */
   #next(peer: NodeId, { answeredAt, misses, passes }: Dials): { at: Millis; isHasty: boolean } {
     const isHidden = !!this.#deps.records.record(peer)?.nat

@@ -121,8 +121,8 @@ async function ownNetworks(
     const networks = await engine.networks()
     return networks.flatMap(({ name, ipamDriver }) => (ipamDriver === driver ? name : []))
   } catch (thrown) {
-    // Ignore a Docker error, unless the agent has recorded that starling's Docker network exists. In that case fail:
-    // the network would be left behind, and Docker would recreate the bridge at its next start.
+    // Ignore Docker errors only if we have no record of a starling network in Docker. Otherwise that network would be
+    // left behind, and Docker would recreate the bridge at its next start.
     if (!(thrown instanceof DockerEngineError) || existsSync(networkNameFile(stateDir)))
       throw thrown
     return []

@@ -44,7 +44,10 @@ const fromContainer = 'meta iifkind "bridge"'
  * the agent is down.
  */
 export interface DnsRedirectConfig {
-  /** The gateway addresses. The first of each family also receives the queries to the cluster-wide resolver address. */
+  /**
+   * The containers' gateway addresses. Queries to the cluster-wide resolver address are redirected to the first
+   * gateway of the same address family.
+   */
   readonly gateways: readonly Address[]
   readonly bridge: string
   /** The resolvers to use while the agent is down. Only the first of each family is used. */

@@ -115,8 +115,8 @@ interface GatewayEvaluation {
   readonly gateways: readonly GatewayAndNodeAddress[]
   readonly admitted: HashedNftSet
   /**
-   * True if the IP blocks give the wrong verdict for some host's address on its container bridge. That address must
-   * get the same verdict as the host's main address. If true, bridge addresses are matched by a separate rule.
+   * A policy must treat a host's gateway address (on its container bridge) like the host's main address. True if the
+   * policy's IP blocks treat the two differently for any host. Gateway addresses are then matched by a separate rule.
    */
   readonly isAnyWrong: boolean
 }

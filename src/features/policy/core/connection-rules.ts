@@ -295,9 +295,11 @@ function unleasedDrops({ bridge, subnets, containers }: PolicyRuleInputs): strin
 }
 
 /**
- * Cuts a local container off from other hosts if its address was just reused, because they may mistake it for the
- * previous holder. In `projects` mode, this blocks only remote addresses in the container pool. In Kubernetes mode it
- * blocks all remote addresses, because Pods can also be reached through host ports.
+ * Cuts a local container off from other hosts if its address was just reused. Those hosts may still mistake it for the
+ * container that had the address before.
+ *
+ * In `projects` mode, only remote addresses in the container pool are blocked. In Kubernetes mode, all remote
+ * addresses are blocked, because Pods can also be reached through host ports.
  */
 function reusedAddressDrops({ mode, bridge, pools, containers }: PolicyRuleInputs): string[] {
   const held = containers.flatMap(({ isHeld, addresses }) => (isHeld ? addresses : []))

@@ -80,8 +80,8 @@ export function buildLocalContainer(
 ): LocalContainer {
   const { port, siblings, isHeld } = found
   const [{ mac, workload }] = leases
-  // `isHeld` means that the container's starling address was just reused and is temporarily blocked. Meanwhile, leave
-  // out its addresses on other networks, or SNAT would rewrite them to the blocked address.
+  // Leave out the container's addresses on other networks while `isHeld` is set. SNAT would rewrite them to its
+  // starling address, which is temporarily blocked because it was just reused.
   const otherAddressStrings = (port && !isHeld ? workload?.sideAddresses : undefined) ?? []
   const isExpected = mac !== '' && !isolation.egress.rules && leases.every((each) => !each.port)
   return {

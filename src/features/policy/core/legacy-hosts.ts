@@ -17,7 +17,10 @@ export class HostsRunningLegacyAgent {
   /** The cached rules. Undefined if no container has needed them since the last change. */
   #rules: readonly AllowRule[] | undefined
 
-  /** Notes whether a node runs the legacy build. Returns true if this invalidates rules that a container uses. */
+  /**
+   * Records whether a node runs an older build that does not publish exact project names. Returns true if this
+   * invalidates cached rules that a container uses.
+   */
   update(node: NodeId, record: NodeRecord | undefined): boolean {
     const members = readLegacyListField(record, legacyProjectMembersField)
     if (record && members !== undefined && !hasExactProjectNames(members))

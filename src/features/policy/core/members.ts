@@ -78,8 +78,8 @@ export class ProjectAddressGroups {
   }
 
   /**
-   * Acquires the address group for a container or project name in a `starling.allow` label. Similar spellings, such as
-   * `Web` for `web`, match only if nothing matches exactly.
+   * Returns a reference to the group of addresses that a name in a `starling.allow` label stands for. The name may be
+   * a container's or a project's. Similar spellings, such as `Web` for `web`, match only if nothing matches exactly.
    */
   useName(name: string): AddressGroupReference {
     const group = this.groups.hold(name)

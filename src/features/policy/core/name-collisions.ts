@@ -22,8 +22,8 @@ export class NameCollisionDetector {
   /** For each DNS name, the local projects that use it and their container counts. */
   readonly #own = new Map<string, Map<string, number>>()
   /**
-   * Projects on other hosts whose DNS names collide with local names. Hosts publish their container lists in chunks
-   * (pages), and the key is the page that mentions the project.
+   * Projects on other hosts whose DNS names collide with local names. Keyed by the page (one chunk of a host's
+   * container list) that mentions the project.
    */
   readonly #rivals = new Map<PageId, readonly Holding[]>()
 

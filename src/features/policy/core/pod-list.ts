@@ -34,7 +34,7 @@ const propagationMs = 100
 
 interface Line {
   readonly text: string
-  /** When the Kubernetes API server caught up, and began to show the same Pod for this address as we publish. */
+  /** When the Kubernetes API server caught up with this line, by showing the same Pod at this address. */
   readonly agreedAt?: Millis
   /** When the line was first published. */
   sentAt?: Millis | undefined
@@ -157,8 +157,8 @@ export class PodAddressPublisher {
         endsAt = Math.max(endsAt ?? 0, agreedAt + lingerMs)
       }
     }
-    // Entries expire `lingerMs` after the API server shows the same Pod as we publish. Set the timer for the latest
-    // expiry rather than the earliest, so that one update removes them all.
+    // An entry expires `lingerMs` after the API server has caught up with it. Set the timer for the last entry to
+    // expire, so that a single update removes them all.
     this.#expiry.dueAt(endsAt ?? Number.POSITIVE_INFINITY)
     this.#list.set([...needed, ...lingering])
     this.#list.publish(urgency)

@@ -72,8 +72,8 @@ const namesOf = memoized(
 )
 
 /**
- * Whether two leases may share a bridge port, as the leases of one container do. Two manual or gRPC leases always may,
- * because they do not say which container they belong to.
+ * True if two leases may use the same bridge port. Normally they must belong to the same container. The exception is
+ * when both were granted manually or through gRPC, because those leases do not identify their container.
  */
 const mayShare = (a: Lease, b: Lease): boolean =>
   containerKey(a) === containerKey(b) ||

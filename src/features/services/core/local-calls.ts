@@ -24,7 +24,7 @@ export interface LocalBackendRule {
 }
 
 export class LocalBackendRules {
-  /** The rules of all services. This stays the same array until its contents change. */
+  /** The rules of all services. The array is replaced only when the rules change. */
   all: readonly LocalBackendRule[] = []
   readonly #base: Base
   readonly #directory: ServiceDirectory

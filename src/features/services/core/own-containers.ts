@@ -59,7 +59,7 @@ interface Evaluated {
 }
 
 export interface ServiceContainersAndProblems {
-  /** Oldest first. A container stays the same object for as long as nothing about it changes. */
+  /** The containers, oldest first. Unchanged containers reuse the objects from the previous result. */
   readonly containers: readonly LocalServiceContainer[]
   readonly problems: readonly Problem[]
   readonly otherAddresses: readonly SecondaryAndPrimaryAddress[]

@@ -157,7 +157,8 @@ function familyOf(layout: ServiceRuleInputs, v: Family): NftTableObjects & { rul
     arriving: ifLan('ct status dnat accept', `${to} @lan${v} meta l4proto != ${icmp} drop`),
     leaving: [
       ...(backends.length > 0 ? [`oifname "${layout.bridge}" ${icmp} type ${redirect} drop`] : []),
-      // Drop the final ACK of a port check's handshake, so that the application never sees the connection.
+      // Readiness checks test a container's port with a TCP handshake. Drop the handshake's final ACK, so that the
+      // application never sees the connection.
       `${nftFamilyKeyword[v]} dscp ${dscpOfReadinessChecks} oifname "${layout.bridge}" tcp flags == ack drop`,
     ],
   }

@@ -172,8 +172,8 @@ export class LanAddressElection {
     if (!candidacy || !observation || now > this.#probedAt + burst.validMs) this.#burstProbes = 0
     if (!candidacy || !observation) this.#silentSince = undefined
     if (this.#tenure && !candidacy) this.#heldAt = now
-    // Give up the address if we are no longer a candidate on this interface, or did not renew it in time. If the agent
-    // was paused for that long, another host may have taken it.
+    // Give up the address if this host may no longer hold it on this interface, or did not renew it in time. If a
+    // paused agent misses the renewal, another host may already have taken the address.
     const isLost =
       candidacy?.ifindex !== this.ifindex || now >= this.#renewedAt + lanAddressLifetimeMs
     if (this.#tenure && isLost) return this.#release()
