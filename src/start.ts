@@ -68,8 +68,8 @@ function keepCompiledCode(): void {
 }
 
 /**
- * Returns a signal that aborts on SIGTERM or SIGINT. Call it first, because the kernel drops signals to a container's
- * PID 1 until it has a handler.
+ * Returns an AbortSignal that fires on SIGTERM or SIGINT. Call this function first at start-up: in a container the
+ * process may be PID 1, and the kernel drops signals to PID 1 until it has a handler.
  */
 function signalled(): AbortSignal {
   const stop = new AbortController()

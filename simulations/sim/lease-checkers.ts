@@ -29,7 +29,8 @@ export function checkContainersReachable({
   return [...holders.values()].flatMap((all) => {
     const keeping = all.filter(({ host, lease }) => !reportsLost(host, lease))
     const [only, ...others] = keeping
-    // No reachable host has kept the address. That is acceptable if its rightful owner may be on an unreachable host.
+    // Every reachable host with a lease on this address reports that it has lost the address. That is no violation if
+    // an unreachable host may be the rightful owner.
     if (!only && records.some((record) => isGone(record.origin) && mayHave(record, all))) return []
     if (!only)
       return all.map(({ host, lease }) => violation(host, `all lost ${lease.address.text}`))

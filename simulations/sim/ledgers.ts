@@ -23,8 +23,8 @@ export class EntryLogsByNetworkPartition {
   }
 
   /**
-   * Gives each side of a new partition its own copy of the ledger. From then on, a copy receives only what that side
-   * publishes.
+   * Called when the network splits into `groups` partitions. Each gets its own copy of the log of published entries.
+   * From then on, a copy records only what its own partition publishes.
    */
   part(groups: number): void {
     const before = this.#joined()

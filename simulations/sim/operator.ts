@@ -15,7 +15,9 @@ export class SimulatedOperator {
   readonly #cluster: string
   readonly #signed = new Map<NodeId, string[]>()
   readonly #revoked = new Set<string>()
-  /** Holds both subnets and node ids. When a certificate reserves (pins) a subnet for a node, both are added. */
+  /**
+   * The subnets that certificates have reserved for specific nodes, and the ids of those nodes, together in one set.
+   */
   readonly #moved = new Set<string>()
   #serial = 0
 

@@ -229,8 +229,8 @@ export class InvariantMonitor implements HostObserver {
     const before = this.#durablyBefore(host, entry) ?? ledger.get(entry.body.origin)
     this.#published += 1
     this.violations.push(...this.versions.published(host, entry))
-    // Skip the check for lost subnets if the identity was cloned, because the original and the clone confirm claims
-    // independently.
+    // Check that the node lost no subnet without a valid reason. Skip nodes whose identity was cloned, because the
+    // original and the clone confirm subnet claims independently.
     if (entry.body.origin === host.config.self && !this.versions.isExempt(host.config.self)) {
       this.violations.push(
         ...checkClaimLossIsJustified(host, { before, after: entry }, ledger.past, {

@@ -70,9 +70,11 @@ interface Spec extends SettingHelpText {
   /** The value that `starling up` writes for a new host, unless it conflicts with the other settings. */
   readonly suggested?: string
   /**
-   * The value that `starling up` assumes if the flag is given without one, such as `required` for `--encrypt`. Only
-   * security settings define this. A joining host must take these settings from its invitation, and may not override
-   * them.
+   * The value that `starling up` uses when the flag is given with no value. For example, a bare `--encrypt` means
+   * `required`.
+   *
+   * Only security settings have a `bare` value. A joining host must take those settings from its invitation, and may
+   * not override them.
    */
   readonly bare?: string
   /**

@@ -307,8 +307,8 @@ export class Agent {
   // The order in which components run
 
   /**
-   * Runs each component that was scheduled with `context.wake`. It runs once, however many changes woke it, and may
-   * wake components that come later in the run order.
+   * Runs the components that were scheduled with `context.wake`. A component runs once even if it was woken several
+   * times. While running, it may wake components that come later in the run order.
    */
   #flush(): void {
     let part = this.#context.takeWoken()

@@ -52,7 +52,10 @@ export interface Base {
 
 export interface FeaturePart {
   readonly view: Partial<AgentView>
-  /** True while some of the feature's state is not in the kernel yet, so that the agent has not converged. */
+  /**
+   * True while some of the feature's state has yet to be written to the kernel. Until then, the agent does not count
+   * as converged.
+   */
   readonly isPending?: boolean
   /** Called with the events of all features. */
   handle(event: FeatureEvent): void

@@ -78,8 +78,8 @@ export type SyncMessage =
   | { readonly type: 'trust'; readonly digest: string; readonly asks: boolean }
   | { readonly type: 'papers'; readonly credentials: readonly Uint8Array[] }
   /**
-   * The result of dialling the receiver back. `dialled` is the first multiaddr that was tried. `outside` is set only if
-   * the dial failed, and holds the receiver's external address.
+   * The result of a NAT test, in which the sender tried to open a connection to the receiver. `dialled` is the first
+   * multiaddr that it tried. `outside` is the receiver's external address, and is set only if the dial failed.
    */
   | { readonly type: 'nat'; readonly dialled: string; readonly outside: Address | undefined }
   | PathTestMessage

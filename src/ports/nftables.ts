@@ -17,7 +17,8 @@ export interface NftHandlers {
 
 export interface NftListener {
   /**
-   * Resolves with true once every finished transaction has been reported, or with false if the kernel does not answer.
+   * Waits until all nftables transactions completed so far have been passed to the handlers, then resolves with true.
+   * Resolves with false if the kernel does not answer.
    */
   catchUp(): Promise<boolean>
   stop(): Promise<void>

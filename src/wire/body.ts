@@ -395,8 +395,9 @@ function allKeptFrom(value: unknown, parsed: AddressParseCache): PackedAddressLi
 }
 
 /**
- * Decodes the record's `awarded` field. Other nodes may still use addresses in a subnet that this node now owns. While
- * they do, this field lists the owner's decisions on which node gets which address.
+ * Decodes the record's `awarded` field. When a node takes over a subnet, other nodes' containers may still use
+ * addresses in it. The new owner decides which node gets each of those addresses, and lists its decisions in this
+ * field.
  */
 function allAwardedFrom(value: unknown, parsed: AddressParseCache): AddressOwnershipDecision[] {
   const all = expectList(value ?? [], recordLimits.awarded, 'awarded', (each) => {

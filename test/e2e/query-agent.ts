@@ -16,7 +16,10 @@ interface Spare {
   readonly closing: NodeJS.Timeout
 }
 
-/** How long an idle connection stays open. It is longer than the pause between two polls. */
+/**
+ * How long an idle connection stays open. It exceeds the polling interval, so that the next poll can reuse the
+ * connection.
+ */
 const keptMs = 1_000
 /** The idle connections, keyed by the agent's pid so that none is reused after a restart. */
 const spares = new Map<number, Spare>()

@@ -20,7 +20,7 @@ const shell = ['sh', 'chmod', 'sleep']
 const folders = [
   ...['/usr/include', '/usr/aarch64-linux-gnu/include', '/usr/lib/cni'],
   ...['grpc', 'google/protobuf'].map((name) => `/usr/lib/python3/dist-packages/${name}`),
-  // Hide these last, because they contain the `mount` program that hides the others.
+  // Hide these directories last, because they contain `mount`, which is needed to hide the other paths.
   ...['/usr/sbin', '/usr/bin'],
 ]
 

@@ -64,7 +64,10 @@ export type ChaosLogLine =
       readonly to: number
       readonly kind: PacketLossKind
       readonly isFull: boolean
-      /** True if the packets were probes, which test for ICMP errors. A probe fails by getting no answer at all. */
+      /**
+       * True if the packets were probes, which are meant to trigger an ICMP error. A probe counts as lost only if
+       * nothing at all comes back.
+       */
       readonly isProbe: boolean
       readonly firstMs: Millis
       readonly lastMs: Millis

@@ -45,8 +45,9 @@ export async function readLinkMtus(): Promise<ReadonlyMap<string, number>> {
 /** True if a Unix socket in this network namespace is listening, and was bound to exactly this `path`. */
 export async function isSocketInThisNamespace(path: string): Promise<boolean> {
   const sockets = await tryReadText('/proc/net/unix')
-  // The columns are Num, RefCount, Protocol, Flags, Type, St, Inode and Path. Match only listening sockets, because an
-  // accepted connection is listed in its client's namespace.
+  // The columns are Num, RefCount, Protocol, Flags, Type, St, Inode and Path. The flags 00010000 mark a listening
+  // socket. Ignore accepted connections: they are listed in the client's namespace, so they do not show where the
+  // server is.
   const listens = (line: string): boolean =>
     line.split(' ')[3] === '00010000' && line.endsWith(` ${path}`)
   return (sockets ?? '').split('\n').some(listens)

@@ -10,7 +10,7 @@ const callMsMax = 5_000
 const frameBytesMax = 65_536
 /** Limit on calls in progress from all peers. Beyond it callers get an error at once. */
 const answeringMax = 64
-/** Limit on calls in progress per node, so that a few nodes cannot block all others. */
+/** Limit on calls in progress from a single peer, so that a few peers cannot use up all of `answeringMax`. */
 const answeringEachMax = 4
 
 export const rpcStreamsMax = 8

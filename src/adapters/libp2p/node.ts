@@ -93,8 +93,8 @@ export function createNode(options: NodeOptions) {
       addressDialTimeout: handshakeTimeoutMs.usual,
       dialTimeout: 30_000,
       inboundUpgradeTimeout: handshakeTimeoutMs.usual,
-      // Use the longest timeout for protocol negotiation, because giving up during it would waste a completed
-      // handshake.
+      // Allow protocol negotiation the maximum timeout. The handshake is already complete by then, and timing out
+      // would waste that work.
       inboundStreamProtocolNegotiationTimeout: handshakeTimeoutMs.max,
       outboundStreamProtocolNegotiationTimeout: handshakeTimeoutMs.max,
     },

@@ -151,8 +151,8 @@ export async function openTransportSession(
         return true
       }
       dialler.identified(connection.remoteAddr, peer)
-      // Refuse a second connection to a peer, unless it is a probe. Dialling a seed can reach a peer that is already
-      // connected.
+      // Refuse a duplicate connection, which can arise when a seed address leads to a peer that is already connected.
+      // Also refuse connections while this node is offline. Liveness probes are exempt from both rules.
       const id = peer.toString() as NodeId
       return (links.has(id) || !isOnline) && !dialler.isProbing(id)
     },

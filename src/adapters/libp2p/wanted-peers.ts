@@ -39,7 +39,8 @@ export function createDiallerForWantedPeers(
     const before = tasks
     tasks = new Map()
     for (const { id, addresses, mustDial } of peers) {
-      // The peer with the lower id dials. Otherwise there would be two connections.
+      // Of any two nodes, only the one with the lower id dials, so that they do not open two connections. `mustDial`
+      // overrides this rule.
       if (id <= self && !mustDial) continue
       const text = addresses.join(' ')
       tasks.set(id, text)

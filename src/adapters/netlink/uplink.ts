@@ -246,8 +246,8 @@ const isLanLink = ({ ifindex, kind }: LinkDetails): boolean =>
   ifindex !== loopbackIndex && kind !== 'veth' && !virtualKinds.has(kind)
 
 /**
- * Returns the interfaces that may lead to routers rather than containers. Always includes `located`, the index of the
- * uplink.
+ * Returns the names of the interfaces that may lead to routers rather than containers. The known uplink, whose
+ * interface index is `located`, is always included.
  */
 export const possibleUplinkNames = (
   links: readonly LinkDetails[],

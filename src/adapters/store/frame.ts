@@ -101,8 +101,8 @@ const damaged = (fact: string): StateFileDecodeResult => ({ ok: false, code: 'da
 export const maxCachedNodeEntries = 81_920
 
 /**
- * The limit on stored gateway addresses, which are the host's own addresses on the container bridge. It includes
- * addresses that could not be removed from earlier bridges.
+ * The maximum number of gateway addresses (the host's own addresses on the container bridge) to store. Addresses that
+ * the agent failed to remove from previous bridges count towards the limit.
  */
 const gatewaysMax = 64
 /** The maximum length of an interface name. */

@@ -107,8 +107,8 @@ export class LeaseDatabase {
   }
 
   /**
-   * Writes all changes. If this throws, the changes may still have been written. The batch number stored in the file
-   * then shows whether they were.
+   * Writes the changes and the number `batch` in one transaction. The write may have succeeded even if this throws. To
+   * find out, compare the batch number in the file with `batch`.
    */
   commit(changes: readonly LeaseChange[], batch: number): void {
     this.#database.exec('BEGIN IMMEDIATE')

@@ -113,7 +113,7 @@ async function placeSystemFiles(files: readonly string[]): Promise<string[]> {
   const warnings: string[] = []
   for (const file of files.filter((each) => each.startsWith('system/etc/'))) {
     const path = file.slice('system'.length)
-    // Skip the files for software that is not installed, such as NetworkManager.
+    // Skip a config file if the software that it configures (such as NetworkManager) is not installed.
     if (!existsSync(dirname(dirname(path)))) continue
     const wanted = await readFile(join(ownHome, file), 'utf8')
     const present = await textAt(path)

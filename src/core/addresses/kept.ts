@@ -149,7 +149,8 @@ export class AddressesInLostSubnets {
   #updateKeptAddresses(isDue: boolean): void {
     const { ipam } = this.#deps
     const before = this.#kept
-    // The leases are unreadable, so keep publishing the addresses from before the restart.
+    // The addresses still in use cannot be computed while the lease store is unreadable. Keep publishing the list from
+    // before the agent restarted.
     if (ipam.isUnreadable) {
       this.#kept = { leases: [], lists: this.#keptBeforeRestart }
       return

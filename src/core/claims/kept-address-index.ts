@@ -36,8 +36,8 @@ export class AddressOwnersInLostSubnets {
   /** The assigned owner of each address. The inner map is keyed by the node that made the assignment. */
   readonly #awarded = new Map<string, Map<NodeId, NodeId>>()
   /**
-   * Former subnet holders that have left or been evicted. A holder decides who owns each contested address in its
-   * subnet, and its decisions stay valid until another node takes the subnet over.
+   * Nodes that held a subnet, but have since left or been evicted. They are remembered because their assignments of
+   * contested addresses in that subnet stay valid until another node takes the subnet over.
    */
   readonly #ended = new Set<NodeId>()
 

@@ -78,7 +78,10 @@ export class AntiEntropy {
    */
   readonly #agreedAt = new Map<NodeId, Millis>()
   #listsChangedAt: Millis = Number.NEGATIVE_INFINITY
-  /** True if something other than container lists has changed since the digest was last sent. */
+  /**
+   * True if any node's record has changed since we last sent our digest. Changes to container lists alone do not
+   * count.
+   */
   #hasNews = false
   readonly #overload = new OverloadTracker()
   readonly #skewed = new Set<string>()

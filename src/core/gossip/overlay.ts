@@ -256,7 +256,8 @@ export class PeerOverlay {
   #isUnneeded(node: NodeId): boolean {
     const record = this.#deps.records.record(node)
     const { watched, sites } = this.#deps.liveness
-    // If only the peer can dial, let the peer decide whether the connection is needed.
+    // Keep the connection if we cannot dial the peer. Only the peer could reopen it, so the peer decides when to close
+    // it.
     if (!sites.canDial(node)) return false
     if (!record || watched.has(node) || this.#deps.liveness.of(node) !== 'alive') return false
     // Keep the connection if the peer may be monitoring this node. Each node monitors its nearest live neighbours on

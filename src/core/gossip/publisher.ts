@@ -124,9 +124,10 @@ export class RecordPublisher {
   }
 
   /**
-   * Publishes this node's votes on who held each contested prefix first. A large cluster spreads votes by anti-entropy
-   * instead of gossip. All nodes vote at once and gossip delivers each vote several times, so with gossip an attacker
-   * could flood the cluster just by contesting a prefix.
+   * Publishes this node's votes on which node held each contested prefix first.
+   *
+   * In a large cluster, votes spread by anti-entropy rather than gossip. Gossip would let an attacker flood the
+   * cluster just by contesting a prefix: all nodes would vote at once, and each vote would be delivered several times.
    */
   #publishWitnessReports(): void {
     this.#witnessedAt = this.#context.now

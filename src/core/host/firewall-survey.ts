@@ -34,7 +34,10 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
   readonly backoff = { minMs: 10_000, maxMs: 60_000 }
   readonly spacingMs = 250
   readonly recheckMs = 10_000
-  /** Set by a feature that runs a server on this host for containers to use. */
+  /**
+   * Traffic from containers to this host that the firewall should allow. Set by a feature that runs a server for
+   * containers.
+   */
   inbound: InboundFirewallCheck | undefined
   /** True if the firewall also applies to traffic between this host's own containers. */
   isBridgeFiltered = false

@@ -85,8 +85,8 @@ export class RouteStateTracker {
       if (state === 'refused') return true
       if (!this.#isChecked(selected)) return false
       const bypass = this.#bypass(selected.prefix)
-      // A more specific route may legitimately capture part of a prefix. That is reported, but our route still counts
-      // as in use.
+      // Our route counts as in use even if a more specific route diverts part of its prefix. The overlap is reported,
+      // but may be intentional.
       return state === 'installed' || (bypass?.type === 'shadowed' && bypass.part === 'some')
     })
     return areUsed && this.leftovers.length === 0

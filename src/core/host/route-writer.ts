@@ -64,7 +64,7 @@ export class RouteChangePlanner {
     return changes
   }
 
-  /** True for a route with an outdated metric that must remain until its replacement is installed. */
+  /** True if the route has an outdated metric, but must stay in the kernel until its replacement is installed. */
   #isServing(key: RouteKey): boolean {
     const { fib } = this.#kernel
     const current = this.#wanted.keyOf(key.prefix)

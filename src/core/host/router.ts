@@ -36,7 +36,7 @@ export class Router {
   readonly wanted: WantedFib
   readonly writer: RouteChangePlanner
   readonly states: RouteStateTracker
-  /** A counter that increases whenever the route for a prefix is selected anew. */
+  /** Incremented each time route selection runs for a prefix. */
   selections = 0
   /** The uplink's interface index. Undefined until the kernel has reported it. */
   uplink: number | undefined

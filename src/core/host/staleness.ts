@@ -89,8 +89,8 @@ export const cachesInvalidatedBy: Readonly<
 /** Changes within this interval are batched into a single check. */
 const coalesceMs = 50
 /**
- * Minimum interval between two refreshes of the same cached state. `churn` applies if more than `calmChangesMax` kernel
- * changes have accumulated since the last refresh.
+ * Minimum interval between two refreshes of the same cached kernel state. It is normally `calm`, and rises to `churn`
+ * if the kernel has changed more than `calmChangesMax` times since the last refresh.
  */
 const spacingMs = { calm: 400, churn: 1_000 }
 const calmChangesMax = 16

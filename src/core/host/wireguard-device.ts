@@ -21,7 +21,10 @@ import { createThrottledCache, type FirewallDeps } from './firewall.ts'
 import { type KernelResource, matchesObservedState } from './reconciler.ts'
 import type { Router } from './router.ts'
 
-/** Shorter than the 30 s after which NAT routers commonly forget a UDP flow. */
+/**
+ * The WireGuard keepalive interval. It is below 30 s, because NAT routers commonly forget an idle UDP flow after that
+ * long.
+ */
 const keepaliveSeconds = 25
 const followMs = 50
 const recheckMs = 30_000

@@ -3,7 +3,10 @@
 import { Validator } from 'ip-num/dist/src/Validator.js'
 import { type Address, address, addressBits, type Family, parseAddress } from './address.ts'
 
-/** A prefix without its string form, which takes more memory than all other fields. */
+/**
+ * A `Prefix` without the `text` field. Omitting it saves memory, because the string is larger than all the other
+ * fields.
+ */
 export interface PrefixRange {
   readonly family: Family
   readonly first: bigint

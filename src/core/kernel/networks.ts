@@ -197,8 +197,8 @@ export class LocalNetworks {
   }
 
   /**
-   * True if `inner` lies inside a broader route that another program has installed within a pool. Our route to `inner`
-   * would then steal part of that route's traffic.
+   * True if another program has a route inside one of our address pools, and `inner` is a smaller part of that route's
+   * prefix. Installing our own route to `inner` would steal some of that program's traffic.
    */
   surrounds(inner: Prefix): boolean {
     for (const alien of this.#fib().aliensOverlapping(inner)) {

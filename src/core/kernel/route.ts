@@ -242,7 +242,10 @@ export interface NeighbourProxyConfig {
   readonly arp: boolean
   /** The IPv6 addresses to proxy, in ascending order. */
   readonly neighbours: readonly Address[]
-  /** True if the bridge may have stale proxy entries, from an earlier run or from before it went down. */
+  /**
+   * True if the bridge may have stale proxy entries, left by an earlier run of the agent or from before the bridge
+   * went down.
+   */
   readonly afresh?: boolean
 }
 

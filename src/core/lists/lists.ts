@@ -112,8 +112,8 @@ export class ListReplicator {
     }
     const replicas = new ListReplicas(context, { records, kinds: this.#kinds, changed })
     const others = stored.filter(({ node }) => node !== self)
-    // Ignore the lists on disk if the previous run was an older agent without paged lists. That agent did not update
-    // the files, so they are stale.
+    // If our stored record has no `lists` field, the last run used an older version of the agent. That version does
+    // not update the list files on disk, so ignore them as stale.
     const former = recordOfEntry(restored.own.entry)
     for (const { node, lists } of former && !former.lists ? [] : others)
       for (const [name, list] of lists) replicas.restore(node, name, list)

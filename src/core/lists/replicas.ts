@@ -176,8 +176,8 @@ export class ListReplicas {
   }
 
   /**
-   * Replaces the replica with the copy of the list that is embedded in the record. That copy is newer, but may be
-   * truncated.
+   * Replaces our copy of a node's list with the plain-text version embedded in the node's record. The embedded version
+   * is newer, but may be truncated.
    */
   useLegacyText({ node, name }: Pick<ListAwaitingFetch, 'node' | 'name'>): void {
     const text = this.#textOf(node, name)

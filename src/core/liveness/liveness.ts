@@ -372,8 +372,9 @@ export class LivenessTracker {
   }
 
   /**
-   * True if the node has sent us a message so recently that the failure reports about it must be outdated. Such reports
-   * arrive from the other side when a partition heals. They are ignored to give the node time to refute them.
+   * True if the node has sent us a message so recently that any reports of its failure must be outdated. When a
+   * network partition heals, outdated reports arrive from nodes that were cut off from it. We ignore them for a while,
+   * so that the node has time to refute them.
    */
   #isFresh(node: NodeId): boolean {
     const { peers } = this.#deps

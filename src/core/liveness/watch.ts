@@ -196,8 +196,8 @@ export class RingFailureDetector {
   }
 
   /**
-   * Called on CPU starvation. Restarts the grace period of nodes that have never connected, because their dials are
-   * probably still in progress.
+   * Called when this process has been starved of CPU. Gives nodes that have never connected a new grace period,
+   * because their connection attempts are probably still in progress.
    */
   starved(now: Millis): void {
     this.paused(now)
@@ -309,8 +309,8 @@ export class RingFailureDetector {
       if (target.probing || target.dueAt > now) continue
       target.probing = true
       if (target.canDial) due.push(node)
-      // For a node that we cannot dial, record the result `hung`. That blames only its agent, since the state of its
-      // host is unknown.
+      // We cannot dial this node, so act as if a probe had returned `hung`. That result marks only the agent as down,
+      // and makes no claim about the host, whose state is unknown.
       else this.answered(node, { type: 'hung' }, now)
     }
     return due

@@ -108,8 +108,10 @@ export interface WireguardPathContext {
 }
 
 /**
- * Returns the encrypted paths between two hosts, best first. Hosts behind different NATs get a single relay, determined
- * by their records. Two public hosts that share an address family get no relay, because a relay sees the plaintext.
+ * Returns the encrypted paths between two hosts, best first.
+ *
+ * Hosts behind different NATs communicate through one relay node, which is chosen from their records. A relay sees the
+ * plaintext, so none is offered if both hosts are public and share an address family.
  */
 export function encryptedPathCandidates(
   family: Family,

@@ -20,7 +20,10 @@ export type PathTestReason = 'sample' | 'retry' | 'news' | 'traffic' | 'unanswer
  */
 export type TrafficDirectionality = 'one-way' | 'both-ways'
 
-/** The test interval for a path with traffic. Even a path with replies is tested, because it may lose large packets. */
+/**
+ * How often to test a path that carries traffic. A path is tested even if traffic flows both ways, because it may
+ * still drop large packets.
+ */
 const trafficMs = { 'one-way': 7_000, 'both-ways': 19_000 }
 /** For this long after an unanswered path test, traffic that gets no replies triggers another test immediately. */
 const missedMs = 12_000
@@ -89,8 +92,9 @@ export class PathTestSchedule {
   }
 
   /**
-   * True if the path's MTU has not been measured and may be too high. We suspect that if any path is degraded now
-   * (failing, on a fallback, or with a reduced MTU), or if an earlier path to this node was.
+   * True if the path's MTU is unmeasured and may be too high. There are two grounds for suspicion:
+   * - Some path, to any node, is currently degraded (failing, on a fallback, or with a reduced MTU).
+   * - An earlier path to the same node was degraded.
    */
   isSuspect({ node, measuredMtu }: Path): boolean {
     return (this.#degraded.size > 0 || this.#wasDegraded.has(node)) && measuredMtu === undefined
@@ -107,8 +111,10 @@ export class PathTestSchedule {
   }
 
   /**
-   * Schedules a test for a path that carries traffic. The test may dial the other agent only after an earlier test has
-   * failed, so that a restarting agent is not dialled by all hosts at once.
+   * Called when a path has carried traffic. Schedules a test of the path if one is due.
+   *
+   * The test may open a connection to the remote agent only if an earlier test failed. Otherwise all hosts would dial
+   * a restarting agent at once.
    */
   carries(path: Path, flow: TrafficDirectionality): void {
     const testedAt = this.#testedAt.get(path)

@@ -109,8 +109,8 @@ function reviewPlain(path: Path, facts: PathCandidateContext): void {
   path.lacksHandshake = false
   path.wrapReason = wrapReasonOf(path, facts)
   const prefersDirect = path.wrapReason === 'direct-silent'
-  // Postpone the choice until the uplink is known, because tunnels and link-local next hops depend on it. A plain route
-  // does not have to wait.
+  // Do not choose a path until this host's uplink is known, because tunnels and link-local next hops depend on the
+  // uplink. An ordinary direct route can be chosen without it.
   const isPlain = prefersDirect && installed?.type !== 'tunnel' && !there.nat
   path.isUndecided = reach === 'unknown' || link === undefined || !(here || isPlain)
   if (path.isUndecided) return

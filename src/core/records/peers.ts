@@ -112,7 +112,10 @@ export class ConnectedPeers {
     return this.#peers.get(id)?.ip
   }
 
-  /** True if the node is connected, and nothing translates its address on the way. */
+  /**
+   * True if the node is connected from one of the addresses in its own record, which shows that no NAT rewrites its
+   * address.
+   */
   isAtNextHop({ origin, nextHops }: NodeRecord): boolean {
     const ip = this.ipOf(origin)
     return ip !== undefined && includesAddress(nextHops, ip)

@@ -1,6 +1,8 @@
 /**
- * The replicated state: each node's latest entry (its record or tombstone), merged as a join-semilattice. Also holds
- * each prefix's fence, a counter that a tombstone raises when it frees the prefix.
+ * The replicated state: each node's latest entry (its record or tombstone). Merging entries gives the same result in
+ * any order (a join-semilattice).
+ *
+ * Also holds a counter for each prefix, called its fence, which increases whenever a tombstone frees the prefix.
  */
 
 import type { Address } from '../ip/address.ts'

@@ -244,8 +244,8 @@ export interface Tombstone {
   /** The subnets that this tombstone frees, each with its new fence: the number of times that it has been freed. */
   readonly fences: readonly PrefixFencingToken[]
   /**
-   * The record that the tombstone replaces, as its origin signed it. `origin`, `version` and `fences` are derived from
-   * it.
+   * The record that this tombstone replaces, exactly as its node signed it. The tombstone's `origin`, `version` and
+   * `fences` are derived from this record.
    */
   readonly ended: Entry<NodeRecord>
   readonly certificate?: Uint8Array

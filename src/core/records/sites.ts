@@ -15,8 +15,8 @@ type Place = Pick<NodeRecord, 'nextHops' | 'paths' | 'nat'>
 /** True if NAT separates the two hosts, so that they cannot use each other's private addresses. */
 export function areSeparatedByNat(a: Place, b: Place): boolean {
   if (!a.nat) return b.nat !== undefined && areSeparatedByNat(b, a)
-  // Hosts with the same private address are on different networks even if they share a public address, like VMs on two
-  // laptops.
+  // Two hosts with the same private address must be on different networks, even if they share a public address. An
+  // example is two VMs that run on different laptops in one office.
   if (a.nextHops.some((hop) => !isLinkLocal(hop) && includesAddress(b.nextHops, hop))) return true
   return !isSameNatSite(a, b) && !includesAddress(ownAddressesOf(b), a.nat.outside)
 }

@@ -45,7 +45,10 @@ export class StagedSettings {
   readonly #context: Context
   readonly #deps: StagedSettingsDeps
   readonly #timer: Timer
-  /** The settings that are in full effect, or will be as soon as that decision is stored. */
+  /**
+   * The settings that no longer wait for other nodes to be ready. A setting added here takes full effect once the
+   * addition has been saved to disk.
+   */
   readonly #reached: Set<string>
   #waiting: StagedSettingRules[] = []
 

@@ -7,7 +7,7 @@ export function fnv1a(text: string, basis = 0x811c9dc5): number {
   return hash >>> 0
 }
 
-/** FNV-1a with a final mixing step, because its low bits are poorly distributed for short strings. */
+/** FNV-1a followed by a mixing step. Plain FNV-1a distributes its low bits poorly for short strings. */
 export function fnv1aWithFinalizer(text: string, basis?: number): number {
   const hash = fnv1a(text, basis)
   const mixed = Math.imul(hash ^ (hash >>> 15), 0x2c1b3c6d)

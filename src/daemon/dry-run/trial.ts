@@ -156,7 +156,7 @@ export async function simulateAgentStart(
 const commandText = (words: readonly string[], input: string): string =>
   input === '' ? words.join(' ') : `${words.join(' ')} <<'EOF'\n${input.trimEnd()}\nEOF`
 
-/** The most peer addresses from the last run to dial. This many are enough to find a live peer. */
+/** The maximum number of stored peer addresses that the dry run dials. It only needs to find one live peer. */
 const rememberedMax = 16
 
 /**

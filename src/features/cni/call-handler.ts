@@ -378,7 +378,9 @@ const answerOf = (failure: CniFailure | undefined, call: CniCall): PluginRespons
 export class KeyedMutex {
   readonly #last = new Map<string, Promise<unknown>>()
 
-  /** Starts `work` when all earlier tasks of the key have ended, even if they failed. */
+  /**
+   * Queues `work` behind all earlier tasks with the same `key`. It runs once they have finished, even if they failed.
+   */
   take<T>(key: string, work: () => Promise<T>): Promise<T> {
     const mine = (this.#last.get(key) ?? Promise.resolve()).then(work)
     const ended = mine

@@ -41,7 +41,8 @@ export function openSocket(
   // `reuseAddr` shares UDP port 5353 with other mDNS programs on this host. Each of them receives every multicast
   // packet.
   const socket = createSocket({ type: family === 4 ? 'udp4' : 'udp6', reuseAddr: true })
-  // A second socket for sending from `source`. Otherwise the kernel would choose the link-local address.
+  // If a `source` address is given, send through a second socket that uses it. On the main socket, the kernel would
+  // pick the link-local address as the source.
   const speaker = source === undefined ? undefined : createSocket({ type: 'udp6', reuseAddr: true })
   const ready = Promise.withResolvers<void>()
   const close = (): Promise<void> => {

@@ -46,8 +46,8 @@ export class DockerHealthMonitor {
   }
 
   /**
-   * Runs the checks after connecting to dockerd. Once is enough, because dockerd reads its settings and restarts
-   * containers before it serves its API.
+   * Runs the Docker health checks, once per connection to dockerd. They need no repeating: by the time dockerd serves
+   * its API, it has already read its settings and restarted its containers.
    */
   async connected(): Promise<void> {
     const { engine, operator, stateDir, driver } = this.#deps

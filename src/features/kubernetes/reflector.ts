@@ -41,7 +41,10 @@ export interface ReflectorOptions<Facts> {
   readonly changed: () => void
   /** Called before `changed`, for each object that was added, changed or removed. */
   readonly each?: (key: string, after: Facts | undefined) => void
-  /** Called before `changed`, with the objects that disappeared in an etcd restore rather than being deleted. */
+  /**
+   * Receives the objects that vanished because etcd was restored from a backup. Objects that were deleted normally are
+   * not included. Called before `changed`.
+   */
   readonly lost?: (objects: readonly Facts[]) => void
 }
 
@@ -105,8 +108,8 @@ export class Reflector<T extends ApiObject, Facts> {
   /** Runs until a watch ends or a request fails. Returns the pause before the next round, in ms. */
   round(): Promise<number> {
     return this.#retries.attempt(async () => {
-      // After a server restart, our resource version may be rejected, so list again immediately. If the version from
-      // that new list is rejected too, report an error.
+      // If the API server rejects our resource version, as it may after a restart, list the objects again to get a new
+      // version. Throw if the server rejects the new version too.
       for (let hasListed = false; ; ) {
         const step = this.#next
         try {

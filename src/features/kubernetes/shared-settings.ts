@@ -50,7 +50,10 @@ const sharedKeys = (schema: SettingsSchema): string[] => [
 /** Setting values by key. Lists are comma-separated. */
 type Shared = Readonly<Partial<Record<string, string>>>
 
-/** How long a node that has run before waits for the API server, before it starts with its cached settings. */
+/**
+ * How long to wait for the API server before starting with the cached settings. Applies only to a node that has run
+ * before.
+ */
 const fetchTimeoutMs = 3_000
 
 /**

@@ -15,7 +15,10 @@ const kinds = allValuesOfUnion<PathView['kind']>({
   wireguard: true,
   relay: true,
 })
-/** The most paths that get their own series. Without a limit, a thousand hosts would produce millions of series. */
+/**
+ * The maximum number of paths that get their own time series. Without a limit, a thousand hosts would produce millions
+ * of series.
+ */
 const listedMax = 64
 
 export const pathMetrics: readonly Metric[] = [

@@ -90,8 +90,8 @@ async function readLinks(
   }: { leases: readonly Lease[]; subnets: readonly Prefix[]; dueMs: number },
 ): Promise<{ links: BridgeLinkSnapshot; unbound: Lease[] }> {
   const taken = new Set(leases.map(({ port }) => port?.name))
-  // Whether a lease without a known bridge port should have one by now. With CNI, the port exists before the lease is
-  // requested. Docker creates the port afterwards, so its leases get a grace period.
+  // True if the lease's bridge port is still unknown, although the port should exist by now. CNI creates the port
+  // before it requests the lease. Docker creates the port afterwards, so its leases get a grace period.
   const isExpected = ({ port, mac, attachment, sinceMs }: Lease) =>
     !port && mac !== '' && (attachment.door === 'cni' || sinceMs < dueMs)
   const found = await reader.read({

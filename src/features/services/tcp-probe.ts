@@ -60,7 +60,7 @@ export function probeTcpPort(
     }
     const abort = (): void => end(undefined)
     closing.addEventListener('abort', abort)
-    // The call is optional because Node versions before 24.15 lack `setTypeOfService`.
+    // Use `?.` because Node versions before 24.15 lack `setTypeOfService`.
     socket.on('connectionAttempt', () => socket.setTypeOfService?.(dscpOfReadinessChecks << 2))
     socket.on('connect', () => end('accepted'))
     // Allow one more round of I/O before giving up. If the process was paused, the timeout fires before a reply that

@@ -10,7 +10,10 @@ interface GossipSubInternals {
   createOutboundStream?(peer: PeerId, connection: Connection): Promise<void>
 }
 
-/** Replaces a private method of the router. Streams to the same peer are still opened in order. */
+/**
+ * Patches gossipsub's private `createOutboundStream` method, so that streams to different peers open concurrently.
+ * Streams to the same peer open one after another.
+ */
 export function patchToOpenStreamsConcurrently(gossipsub: GossipSub): void {
   const router = gossipsub as GossipSubInternals
   if (router.createOutboundStream?.length !== 2)

@@ -9,7 +9,10 @@ export interface NftTableDefinition<State = unknown> {
   readonly suffix: string
   /** The table's name in log events about the firewall. */
   readonly part: string
-  /** Set if the table has a companion table for layer 2. Gives that table's nftables family. */
+  /**
+   * The nftables family of this table's companion table, which handles layer 2 frames. Absent if there is no
+   * companion.
+   */
   readonly frames?: 'bridge' | 'arp'
   /** Set if the table needs packets between the bridge's ports to traverse the firewall. */
   readonly filtersBridge?: true

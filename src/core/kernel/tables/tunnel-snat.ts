@@ -81,8 +81,8 @@ function natChain({ device, bridge, gateways, probePort }: TunnelSnatConfig): Nf
   })
   return {
     name: 'postrouting',
-    // Run after other programs' NAT rules, because only the first matching NAT rule applies. kube-proxy's rule must not
-    // be skipped, since it also clears kube-proxy's packet mark.
+    // Run after other programs' NAT rules. Only the first matching NAT rule applies, so running earlier would bypass
+    // kube-proxy's rule, which is needed to clear kube-proxy's packet mark.
     base: 'type nat hook postrouting priority 110',
     rules: [...toHosts, ...foreign],
   }

@@ -69,7 +69,8 @@ export function tracePacketOnHost(facts: PacketTraceContext): TraceStep[] {
   const steps: TraceStep[] = [ends.to ? subnetStep(facts) : sourceStep(facts), routeStep(facts)]
   if (tables && !ends.from) steps.unshift(...tracePacketThroughTunnelGuard(facts, tables))
   if (!isRouteUsable(ahead) || steps.some(({ verdict }) => verdict === 'wrong')) return steps
-  // Packets between ports of one bridge are not forwarded, nor are packets that the host sends or receives itself.
+  // IP forwarding applies only if the packet enters on one interface and leaves on another. That excludes traffic
+  // within one bridge, and traffic to or from the host itself.
   const isForwarded = back.type !== 'own' && ahead.type !== 'own' && back.ifindex !== ahead.ifindex
   if (isForwarded && back.ifindex === 0) {
     const message = `cannot tell on which link it arrives: no route leads back to ${from.text}`

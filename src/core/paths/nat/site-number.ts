@@ -36,8 +36,8 @@ export type ExternalAddress = Omit<LocationBehindNat, 'site' | 'former'>
 const followMs = 10_000
 const abandonedNumbersMax = 16
 /**
- * The range of site numbers, which identify groups of hosts behind NAT that reach each other directly. Hosts that split
- * off from a group take a lower number, so new numbers start high to leave room.
+ * The range of site numbers. A site is a group of hosts behind NAT that can reach each other directly. A host that
+ * splits off from its site takes a lower number, so a new site starts with a high number to leave room below.
  */
 const numbers = { min: 2 ** 30, max: 2 ** 52, count: 2 ** 31, step: 2 ** 16 }
 
@@ -79,9 +79,11 @@ export class NatSiteIdAllocator {
   }
 
   /**
-   * Hosts may share a site number only if they reach each other directly. If `there` has our number but is behind a
-   * different NAT, this host takes a new number. This is detected from the node's record and not from a failed dial,
-   * because hosts with the same private address never dial each other.
+   * Takes a new site number if the node `there` has the same number as this host but is behind a different NAT. Hosts
+   * may share a site number only if they can reach each other directly.
+   *
+   * The check uses the node's record. Waiting for a dial to fail would not work, because hosts with the same private
+   * address never dial each other.
    */
   met(there: NodeRecord): void {
     const { own } = this.#deps

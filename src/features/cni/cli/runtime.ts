@@ -53,7 +53,8 @@ async function find({
 async function refresh(
   config: InstalledAgent<CniSettings>['config'],
 ): Promise<RuntimeSetupPlan | false> {
-  // With `cniConfDir`, the agent updates the plugin and the network itself.
+  // There is nothing to do if `cniConfDir` is set, because the agent then keeps the CNI plugin and its network file up
+  // to date.
   if (config.cniConfDir) return false
   const found = await inspectCniInstallation({ confDir: '/etc/cni/net.d' }).catch(errorMessageOf)
   if (typeof found === 'string' || !found.directory) return false

@@ -86,7 +86,8 @@ export function timestampOfCall({ entries }: CniCall): UptimeTimestamp {
   const uptimeMs = Number(entries.get('STARLING_UPTIME_MS'))
   return {
     bootId: entries.get('STARLING_BOOT_ID') ?? '',
-    // A call without a valid time is treated as very old, so that it cannot release a newer lease.
+    // If the timestamp is missing or invalid, use 0. The call then looks very old, so it cannot release a lease that
+    // was granted after it.
     uptimeMs: Number.isSafeInteger(uptimeMs) ? uptimeMs : 0,
   }
 }

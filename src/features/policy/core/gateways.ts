@@ -1,6 +1,8 @@
 /**
- * Maps each other host's gateway (its address on its container bridge) to its main address. A host uses its gateway as
- * the source when it sends through a tunnel, because tunnels accept only sources within the node's own prefixes.
+ * Maps each remote host's gateway address (its address on its container bridge) to that host's main address.
+ *
+ * A host's own packets have the gateway address as their source when they go through a tunnel, because tunnels accept
+ * only sources within the sending node's prefixes.
  */
 
 import type { Base } from '../../../core/feature-part.ts'

@@ -17,8 +17,8 @@ import type { AddressGroup } from './groups.ts'
 export interface ContainerIsolation {
   readonly name: string
   /**
-   * A key that is equal for two containers if all policies treat them as the same peer. Undefined until the runtime has
-   * supplied the container's metadata.
+   * Two containers have the same `identity` if no policy distinguishes between them as peers. Undefined until the
+   * container runtime has supplied the container's metadata.
    */
   readonly identity: string | undefined
   readonly ingress: IngressOrEgressPolicy

@@ -104,8 +104,8 @@ function projectWords(lease: Lease): string[] {
 }
 
 /**
- * Returns a container's names as words for the member list. A lease without runtime metadata (`workload`) was allocated
- * manually, and has only DNS names.
+ * Returns a container's names, encoded for the member list that this node publishes. A manually allocated lease has no
+ * runtime metadata (`workload`), so only its DNS names are used.
  */
 function namesOf({ workload, naming }: Lease): readonly string[] {
   const plain = naming?.names ?? []

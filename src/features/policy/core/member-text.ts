@@ -58,7 +58,10 @@ export const projectMemberListDefinition = (
 /** False if the list identifies projects only by their DNS names, which may be ambiguous. */
 export const hasExactProjectNames = (text: string): boolean => !text.startsWith('projects')
 
-/** Parses the lines whose word passes `isWanted`. Skips malformed addresses. */
+/**
+ * Parses a member list in the legacy text format. After the header, each line holds a key followed by addresses.
+ * Returns the lines whose key passes `isWanted`, and skips malformed addresses.
+ */
 export function parseLegacyProjectMembers(
   text: string,
   isWanted: (word: string) => boolean,

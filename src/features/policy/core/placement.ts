@@ -22,7 +22,7 @@ import type { AddressReuseGuard } from './reuse.ts'
 type Holds = Pick<AddressReuseGuard, 'update' | 'waitsUntil'>
 
 export class ContainerToBridgePortMatcher {
-  /** All local containers. The array keeps its identity until a container changes. */
+  /** All local containers. The same array object is reused until a container changes. */
   containers: readonly LocalContainer[] = []
   /**
    * The containers that lack a bridge port, are blocked after address reuse, or have a problem to report. In the same

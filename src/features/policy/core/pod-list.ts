@@ -142,8 +142,8 @@ export class PodAddressPublisher {
   }
 
   /**
-   * Publishes this node's Pod list. It may be truncated, so addresses on which the API server is still out of date come
-   * first.
+   * Publishes this node's Pod list. Addresses that the API server does not yet report correctly come first, so that
+   * they survive if the list is truncated.
    */
   #publish(urgency: ListChangeUrgency): void {
     const needed: string[] = []

@@ -41,8 +41,8 @@ export function matchLeasesToNewBridgePorts(
     .filter((lease) => !isBound(lease))
     .sort((a, b) => b.mac.length - a.mac.length)
   if (unbound.length === 0) return []
-  // Index only the bridge ports whose MAC address belongs to an unmatched lease, because a host may have a thousand
-  // ports.
+  // A host may have a thousand bridge ports, so index only the relevant ones: those with the MAC address of a lease
+  // that has no port yet.
   const wanted = new Set(unbound.map(macOf))
   const candidates = new Map(
     ports.filter(({ mac }) => wanted.has(mac)).map((port) => [port.name, port]),

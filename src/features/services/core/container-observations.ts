@@ -17,7 +17,9 @@ export class ContainerObservations {
   findings = this.#createFindings()
   bridge: ObservedBridgeState
   readonly #context: Context
-  /** Addresses that were ready in the previous run count as ready until their first check. */
+  /**
+   * The backend addresses that were ready before the agent restarted. Each counts as ready until it is checked again.
+   */
   readonly #previouslyReady: readonly Address[]
   #openPorts: ReadonlyMap<string, boolean> = new Map()
 
