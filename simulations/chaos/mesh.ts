@@ -10,8 +10,8 @@ import { type ChaosLogLine, hostNumberForUnclaimedSubnet } from './evaluation/re
 import { LeaseChecker } from './lease-book.ts'
 
 /**
- * Candidate subnets for probing unused addresses, near the end of the default pool. Probes go to the first one in this
- * list that no host has claimed.
+ * Subnets near the end of the default pool, for testing what happens to packets sent to an unused address. The test
+ * uses the first of them that no host has claimed.
  */
 const freePrefixes = ['172.31.248.0/22', '172.31.244.0/22', '172.31.240.0/22']
 

@@ -117,8 +117,8 @@ export const checkEncryptedDelivery = ({ hosts }: ConnectedHostGroup): Violation
   )
 
 /**
- * True for an `unreachable` route to the subnet of a stopped node behind NAT. The check allows it, because the nodes
- * that relay its traffic may have changed since it stopped.
+ * True for an `unreachable` route to the subnet of a stopped node behind NAT. Such a route is not a violation, because
+ * the nodes that relay traffic to the stopped node may have changed in the meantime.
  */
 const isStranded = (
   { records, hosts }: ConnectedHostGroup,

@@ -18,7 +18,7 @@ interface Expected {
 export class ExpectedRoutes {
   readonly #routes = new Map<string, Expected>()
   readonly #own = new Map<NodeId, number>()
-  /** False if the expected routes differ from host to host, in which case this fast path cannot be used. */
+  /** True if one set of expected routes applies to all hosts. This class's fast check works only in that case. */
   readonly #isPlain: boolean
 
   constructor({ standings, keepers, recordOf, isGone }: ConnectedHostGroup) {

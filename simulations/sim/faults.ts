@@ -52,8 +52,8 @@ export const faults = {
     swarm.partition([swarm.hosts.filter((host) => !hosts.includes(host)), hosts])
     return () => swarm.heal()
   },
-  // Reinstalls a host, which erases its disk. Skips the host unless another host has stored its latest record, because
-  // that record would be lost.
+  // Reinstalls a host, which erases its disk. This is done only if another host has a copy of its latest record, so
+  // that the record is not lost.
   'set-up-anew': (swarm, [host]) => {
     const { network } = swarm
     const isMet = host && !network.isDark(host.config.self) && swarm.isRecordReplicated(host)

@@ -111,7 +111,10 @@ export class DuplicateLeaseChecker {
     })
   }
 
-  /** Stops tracking an attachment whose release has been requested, because the release may or may not take effect. */
+  /**
+   * Call this when a container's addresses are about to be released. The release may or may not take effect, so the
+   * checker stops tracking those addresses.
+   */
   mayBeReleased({ name }: Pick<HostSnapshot, 'name'>, id: string): void {
     for (const [key, holder] of this.#reported) {
       if (holder === id && key.startsWith(`${name} `)) this.#reported.delete(key)

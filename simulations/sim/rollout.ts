@@ -50,7 +50,8 @@ class Rollout implements FaultStormHooks {
   }
 
   /**
-   * Starts a key rotation on one host, or on two at once, and then applies every resulting key change to every host.
+   * Rotates the cluster key during the phase of harmless faults. One host starts a rotation, or two hosts do so at
+   * once. Every resulting key change is then applied to every host.
    */
   duringHarmlessFaults(): void {
     const count = 1 + this.#random.below(2)

@@ -1,4 +1,4 @@
-/** Performs and reports the steps of the commands that set a host up or change it. */
+/** Runs the steps of a setup command, such as `starling up`, and reports each step to the user. */
 
 import { formatLabelledRows } from './layout.ts'
 

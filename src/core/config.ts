@@ -111,7 +111,10 @@ export interface FirewallConfig {
   readonly masquerades: boolean
   /** Prefixes that count as internal to the cluster, in addition to the nodes' own prefixes. */
   readonly inside: readonly Prefix[]
-  /** Prefixes that nodes may announce. They count as internal unless they overlap a network of this host. */
+  /**
+   * Prefixes that nodes may announce. The firewall treats them as internal to the cluster, unless they overlap one of
+   * this host's networks.
+   */
   readonly accepted: readonly Prefix[]
   /** Lets packets to and from the bridge pass although other programs' rules would drop them. */
   readonly opens: boolean

@@ -20,7 +20,9 @@ const name = 'agent.js'
 const startedMs = 5_000
 const headerBytes = 8
 
-/** The exports of the bundled script, which includes its own list of features. */
+/**
+ * The exports of the bundled agent script. `agentCommand` takes no list of features, because the bundle contains one.
+ */
 interface Agent {
   agentCommand(args: readonly string[], stop: AbortSignal): Promise<AgentExit>
 }

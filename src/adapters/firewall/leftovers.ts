@@ -14,7 +14,7 @@ export interface FirewallLeftovers {
   /** True if our rules that accept forwarded packets (the `openForward` setting) may still be installed. */
   readonly hasOpening: boolean
   readonly hasAny: boolean
-  /** True if any leftover table needs traffic between the container bridge's ports to pass through the firewall. */
+  /** True if any table left over from an earlier run filters traffic between the ports of the container bridge. */
   readonly filtersBridge: boolean
   hasTable(table: NftTableDefinition): boolean
 }

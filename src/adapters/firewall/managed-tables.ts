@@ -28,8 +28,8 @@ interface Entry {
   /** True while we are writing this table and the kernel's notification of that write has not arrived yet. */
   isExpecting: boolean
   /**
-   * The nftables sets changed by the first transaction that arrived during our write. We presume that this transaction
-   * was our own.
+   * The nftables sets that we assume our own write has changed. They are taken from the first transaction that the
+   * kernel reported during the write.
    */
   presumedOwn: readonly string[]
   /** The current streak of repairs. The count resets after a quiet period. */

@@ -92,7 +92,8 @@ export class UdpProbeSender implements ProbeSender {
       if (data[0] === kind.echo) this.#echoed(data)
       if (data[0] !== kind.probe) return
       data.writeUInt8(kind.echo)
-      // Ignore send errors: anyone can trigger an echo, so a failure says nothing about our paths.
+      // Ignore errors when sending the echo. The probe may have come from anyone, so a failed reply does not mean that
+      // a path to a cluster node is broken.
       socket.send(data.subarray(0, at.end), port, address, () => undefined)
     })
     return socket.bind(this.#port, text)

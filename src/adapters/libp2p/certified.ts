@@ -30,7 +30,7 @@ export interface CertificateCheckListener {
   admitted?(peer: NodeId, certificate: Uint8Array): void
 }
 
-/** In an error message, this prefix precedes the peer's reason for refusing us. */
+/** Marks an error message as a refusal by the peer. The peer's reason follows this prefix. */
 const notAdmitted = 'not admitted: '
 
 /**

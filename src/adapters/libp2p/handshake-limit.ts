@@ -27,7 +27,10 @@ export class AdaptiveHandshakeTimeout {
     this.#setTimeout = createHandshakeTimeoutSetter(node)
   }
 
-  /** Called on CPU starvation. Extends the timeout by the time that the starvation has lasted so far. */
+  /**
+   * Called when this process is starved of CPU. Extends the handshake timeout by the duration of the starvation so
+   * far.
+   */
   starved(): void {
     const now = this.#clock.now()
     this.#since ??= now

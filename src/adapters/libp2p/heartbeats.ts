@@ -59,7 +59,7 @@ const disconnectMs = 25_000
 const starvedMs = 500
 /** How long gossipsub may take to attach to a connection, even on an overloaded host. */
 const gossipMsMax = 30_000
-/** Interval between checks that gossip reaches all peers. Each costs as much as a heartbeat. */
+/** How often to check that gossip reaches all peers. Each check costs as much as a heartbeat. */
 const gossipCheckMs = 10_000
 
 const emptyRoot = '0'.repeat(16)

@@ -20,7 +20,10 @@ export interface PeerLink {
    * first, resolves with the reason.
    */
   readonly proof: PromiseWithResolvers<string | undefined>
-  /** True once the peer has used a protocol of this cluster, and has been reported to the core. */
+  /**
+   * True once the peer has used one of this cluster's libp2p protocols, and the agent's core has been told about the
+   * peer.
+   */
   met: boolean
   /** True once gossip has flowed in both directions. */
   gossips: boolean

@@ -38,7 +38,7 @@ interface NodeOptions extends Libp2pNodeSettings, CertificateCheckListener {
   readonly topic: string
   readonly gater: ConnectionGater
   readonly handshakes: HandshakeListener
-  /** Called when another process at that address has this node's own identity. */
+  /** Called when the peer at `address` turns out to have the same identity as this node. */
   readonly selfMet: (address: Address) => void
 }
 

@@ -339,7 +339,9 @@ export class KernelAccessQueue {
     }
   }
 
-  /** Runs synchronous `work` in its turn, which is immediately if nothing else is running. */
+  /**
+   * Runs the synchronous function `work` after the tasks that are already queued, or immediately if none is running.
+   */
   deliver(work: () => void): void {
     if (!this.#taken) return work()
     this.#waiting.push(() => {

@@ -40,8 +40,8 @@ export class KernelNotificationQueue {
   #seqTaken = 0
 
   /**
-   * Marks the agent's own route writes up to sequence number `seq` as seen by the monitor. Called when the
-   * notifications for those writes will never arrive.
+   * Treats the agent's own route writes up to sequence number `seq` as if their kernel notifications had arrived. Call
+   * it when those notifications will never come.
    */
   skipOwn(seq: number): void {
     // Advance only if `seq` is newer. `| 0` keeps the comparison correct when the 32-bit numbers wrap around.

@@ -109,8 +109,8 @@ export class KernelMonitor {
 
   resume(reason: string): void {
     this.#readsRoutes = true
-    // Send the new configuration only if the monitor is running (`#capacity` is 0 otherwise). A restarted monitor has
-    // route notifications enabled anyway.
+    // Tell the monitor process to report route changes again. Skip this if the process is not running (`#capacity` is
+    // 0), because a new process reports them by default.
     if (this.#capacity > 0) void this.#begin(reason)
   }
 

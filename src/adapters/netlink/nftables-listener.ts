@@ -131,7 +131,8 @@ export class NftablesListener implements NftListener {
     this.#monitor = undefined
     this.#loss = {}
     if (this.#isStopped) return
-    // Fall back to Node if the native monitor has never worked, for example on a `noexec` mount.
+    // If the native monitor program has never worked, for example on a `noexec` mount, use the Node.js implementation
+    // instead.
     if (!this.#hasWorked) this.#program = ''
     this.#deaths += 1
     this.#timer = setTimeout(() => this.#spawn(), backoffMs(restartBackoff, this.#deaths))

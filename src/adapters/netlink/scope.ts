@@ -41,8 +41,8 @@ export class RouteScopeFilter {
    */
   #tables: ReadonlySet<number> | undefined
   /**
-   * Extra prefixes to report although they are outside `#scope`. For each, another program's route has blocked one of
-   * our writes.
+   * Prefixes outside `#scope` whose routes are reported anyway. A prefix is added when another program's route
+   * prevents us from writing ours.
    */
   readonly #watched = new Set<string>()
 

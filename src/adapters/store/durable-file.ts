@@ -18,8 +18,8 @@ export class DurableFile {
   readonly #writeNewest = coalesceRuns(() => this.#write(this.#encodeNewest()))
 
   /**
-   * `reserve` is disk space set aside for a full disk. If a write fails, the space is freed and the write is retried
-   * once.
+   * `reserve` is space set aside in case the disk fills up. If a write fails, the space is freed and the write is
+   * retried once.
    */
   constructor(place: FileLocation, reserve?: ReservedDiskSpace) {
     this.#place = place

@@ -17,8 +17,8 @@ export class AddressAllocator {
   readonly #writes: LeaseWriteQueue
   readonly #subnets = new Map<Family, FreeAddresses>()
   /**
-   * Released addresses whose subnet is not yet available for allocation, as happens during startup. They join the
-   * subnet's reuse queue once it is.
+   * Released addresses wait here until their subnet becomes available for allocation, for example during startup. They
+   * then move to that subnet's reuse queue.
    */
   #restored: readonly ReleasedAddress[]
   #withheld: readonly Address[] = []

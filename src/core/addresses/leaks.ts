@@ -40,8 +40,8 @@ export class LeaseLeakDetector {
   /** Since when each container has been missing, by address. */
   #missingSince = new Map<string, Millis>()
   /**
-   * Suspected leaks that were not freed because too many appeared at once, which points to some other fault. Keyed by
-   * the reason for suspicion: `missed` (container not found) or `silent` (no ARP or NDP reply).
+   * Leases that look leaked but were not freed. Too many appeared at once, which suggests a fault other than a leak.
+   * The key is the reason for suspicion: `missed` (container not found) or `silent` (no ARP or NDP reply).
    */
   readonly #heldBack = new Map<string, readonly Lease[]>()
 

@@ -151,7 +151,7 @@ export const isPlaceholderLease = ({
 }: Pick<Lease, 'attachment'>): boolean => door === 'manual' && id.startsWith(foundPrefix)
 
 /**
- * Makes up an attachment (the identifier of a container's interface) for a container of which only the address is
+ * Creates a placeholder attachment (the identifier of a container's interface) when only the container's address is
  * known.
  */
 export const placeholderAttachment = ({ text }: Address): ContainerAttachment => ({

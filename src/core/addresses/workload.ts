@@ -108,8 +108,8 @@ export function userDefinedAliases(
 }
 
 /**
- * Returns the hostname if the runtime added it and the operator set no aliases. podman and older Docker versions append
- * the short id and then the hostname to the aliases.
+ * Extracts the container's hostname from `aliases` if they are exactly `[short id, hostname]`. Podman and older Docker
+ * versions add those two automatically, so this pattern means that the operator set no aliases.
  */
 export const hostnameAddedByRuntime = (
   aliases: readonly string[],

@@ -29,8 +29,8 @@ import {
 } from './keyring.ts'
 
 /**
- * How long admission stays restricted after the last host has switched to a new cluster key. Until then, only existing
- * members and nodes with the new key are admitted. The delay allows for node records that are still in transit.
+ * During a key rotation, only existing members and nodes with the new key are admitted. This restriction stays in
+ * place for this long after the last host has switched keys, to allow for node records that are still in transit.
  */
 const lingerMs = 60_000
 
@@ -167,8 +167,8 @@ export class KeyRotation {
   }
 
   /**
-   * True if `node` uses a different cluster key than this node. If so, expect their sets of node records to differ: a
-   * node drops the records of locked-out nodes only when it switches to the new key.
+   * True if `node` uses a different cluster key than this node. The two may then hold different node records. A key
+   * rotation can lock nodes out, and each node drops their records only when it switches to the new key.
    */
   hasOtherKey(node: NodeId): boolean {
     return this.#unswitched.has(node) || this.#ahead.has(node)

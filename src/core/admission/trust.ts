@@ -23,8 +23,8 @@ import {
 export interface CredentialUpdateResult {
   readonly news: boolean
   /**
-   * Set if the new certificate displaces another node that used the same join token. Holds the displaced node's
-   * certificate.
+   * The certificate of the node that was displaced, if any. A new certificate can displace another node when both were
+   * issued with the same join token.
    */
   readonly rival?: Credential<Certificate> | undefined
   readonly revoked?: NodeId

@@ -1,6 +1,6 @@
 /**
- * Works out from all nodes' records who owns each subnet, each additionally announced (extra) prefix, and each
- * individual address.
+ * Works out from all nodes' records who owns each subnet, each individual address, and each extra prefix (one that a
+ * node announces besides its subnets).
  */
 
 import type { TrustStore } from '../admission/trust.ts'

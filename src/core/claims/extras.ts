@@ -28,8 +28,8 @@ export type ReasonToRejectAnnouncedPrefix =
   | { readonly why: 'inside-extra'; readonly of: Prefix; readonly node: NodeId }
 
 /**
- * Returns why an announcement is invalid, or undefined if it is valid. A prefix inside another node's announced prefix
- * is invalid if that node has the lower id.
+ * Returns why `announcer` may not announce the prefix `extra`, or undefined if it may. For example, the prefix must
+ * not lie inside one announced by a node with a lower id.
  */
 export function validateAnnouncedPrefix(
   extra: Prefix,

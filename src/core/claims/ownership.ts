@@ -124,8 +124,8 @@ export class PrefixOwnership {
     const was = this.#standings.has(prefix.text)
     const slot = this.#ours.get(prefix)
     this.#evaluateSlots(slot ? [slot] : [], evaluated)
-    // Overlapping claims to prefixes that are not pool subnets (`#others`) always lose to a claim to this subnet,
-    // whoever makes it. So re-evaluate them only if this subnet has just become claimed or unclaimed.
+    // Re-evaluate the overlapping claims in `#others` only if this subnet has just become claimed or unclaimed. Those
+    // claims are not for pool subnets, so they lose to any claim to this subnet, no matter which node makes it.
     if (was === (slot !== undefined)) return
     for (const other of [...this.#others.overlapping(prefix)]) {
       if (!evaluated.has(other.prefix.text)) this.#evaluateForeign(other.prefix, evaluated)
@@ -280,7 +280,10 @@ interface Difference {
   readonly order: number
 }
 
-/** Returns the first rule that distinguishes two claims, or undefined if they are the same. */
+/**
+ * Compares two claims by each ranking rule in turn, and returns the first rule on which they differ. Returns undefined
+ * for a tie.
+ */
 function firstDifference(a: Ranked, b: Ranked): Difference | undefined {
   if (a.isOurs !== b.isOurs) return { step: 'pool', order: a.isOurs ? -1 : 1 }
   if (a.isPinned !== b.isPinned) return { step: 'pinned', order: a.isPinned ? -1 : 1 }

@@ -41,8 +41,8 @@ export class SubnetChooser {
   }
 
   /**
-   * Remembers the first offer of subnets from a peer. Joining nodes get different offers, so they do not race each
-   * other.
+   * Remembers the free subnets that a peer has suggested to this node. Only the first offer is kept. A peer offers
+   * different subnets to each joining node, so that they do not claim the same one.
    */
   offered(subnets: readonly Prefix[]): void {
     if (this.#offered.length === 0) this.#offered = subnets

@@ -70,8 +70,8 @@ export function effectivePoolExclusions(
 }
 
 /**
- * Returns the exclusions (prefixes that a node asks others not to claim) that apply to any of the pools. See
- * `effectivePoolExclusions`.
+ * Filters `exclusions` down to those that apply to at least one pool. An exclusion is a prefix that a node asks others
+ * not to claim. See `effectivePoolExclusions`.
  */
 export const effectiveExclusionsInPools = (
   pools: readonly Pool[],

@@ -30,7 +30,10 @@ interface OwnReport extends PrefixWitnessReport {
   readonly publishedAt: Millis | undefined
 }
 
-/** A prefix whose holder is challenged by a rival claim that would win only by its timestamp. */
+/**
+ * A prefix that one node holds and another node (`rival`) also claims. The rival's claim ranks higher only because of
+ * its timestamp.
+ */
 export interface ContestedClaim extends PrefixWitnessReport {
   readonly rival: NodeId
 }

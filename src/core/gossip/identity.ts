@@ -163,8 +163,8 @@ export class DuplicateIdentityGuard {
   }
 
   /**
-   * Completes a move to new addresses, once the cluster has seen this host there for long enough. If the host is alone
-   * or not ready, the wait restarts.
+   * Forgets this host's previous IP addresses, once the cluster has seen it at its new ones for long enough. If the
+   * host has no peers or is not ready, the wait restarts instead.
    */
   #completeMove(): void {
     const { own, peers } = this.#deps

@@ -141,8 +141,9 @@ export const isRoutePermitted = (selected: SelectedRoute | undefined): boolean =
   !('refusal' in selected.outcome && selected.outcome.refusal !== 'no-next-hop')
 
 /**
- * True if the route depends on more than node records and interfaces. A refused route also depends on other routes. A
- * route across NAT also depends on which peers are connected.
+ * True if the route may need re-evaluating even when no node record or interface has changed. There are two cases: a
+ * route that we refused to install depends on other routes, and a route across NAT depends on which peers are
+ * connected.
  */
 export const dependsOnOtherRoutesOrPeers = (
   { outcome }: SelectedRoute,
@@ -156,7 +157,7 @@ interface Reached {
   readonly record: NodeRecord
 }
 
-/** A prefix of another node, with its next hop or the reason for having none. */
+/** The route chosen for another node's prefix: either a next hop, or the reason why there is none. */
 export interface SelectedRoute {
   readonly prefix: Prefix
   /** `kept`: an address that a container still uses although its node lost the subnet. */
@@ -324,8 +325,8 @@ export class WantedFib {
    */
   reserved: readonly Prefix[] = []
   /**
-   * True while a feature has yet to set `reserved` after startup. Until it does, the routes that the previous run
-   * installed for reserved prefixes are kept.
+   * True from startup until a feature sets `reserved`. Meanwhile, the agent keeps the routes that its previous run
+   * installed for reserved prefixes.
    */
   awaitsReserved = false
   readonly #config: CoreConfig

@@ -78,7 +78,9 @@ export class RouteStateTracker {
     return [...texts].flatMap((text) => this.#router.rib.get({ text }) ?? [])
   }
 
-  /** True if the kernel uses all routes that our policy accepts, and contains no stale routes of ours. */
+  /**
+   * True if the kernel uses all of our routes and holds no stale ones. Routes that our own policy refuses are ignored.
+   */
   get areInUse(): boolean {
     const areUsed = this.#possiblyFaulty.every((selected) => {
       const state = this.of(selected)

@@ -1,6 +1,6 @@
 /**
- * Maintains the firewall's forwarding policy on Docker hosts. starling enables IP forwarding, so without this policy
- * the host would forward unrelated traffic too.
+ * Maintains the firewall's policy for forwarded packets on Docker hosts. Because starling enables IP forwarding, the
+ * host would otherwise also forward traffic that has nothing to do with containers.
  */
 
 import { hostPrefix, outermostPrefixes, type Prefix } from '../ip/prefix.ts'

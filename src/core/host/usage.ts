@@ -1,4 +1,4 @@
-/** Caches lookup results that show which route the kernel uses for each routed prefix. */
+/** Caches kernel route lookups, which show whether traffic to each prefix actually takes the agent's route. */
 
 import { type Address, address } from '../ip/address.ts'
 import { contains, containsAddress, type Prefix } from '../ip/prefix.ts'
@@ -36,8 +36,8 @@ interface RouteUsageDeps {
   /** Called when the lookup results for a route have changed. */
   changed(prefix: Prefix): void
   /**
-   * Returns the address pool that contains the prefix, if any. Inside the pools, the agent knows every route of other
-   * programs. Outside them, it does not.
+   * Returns the address pool that contains the prefix, if any. The agent has a complete view of other programs' routes
+   * only inside the pools.
    */
   poolOf(prefix: Prefix): string | undefined
 }

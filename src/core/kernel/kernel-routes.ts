@@ -293,7 +293,8 @@ export function reconcileRoute(
 }
 
 /**
- * Adds a temporary route with the next higher metric while a route is removed and re-added, so that no packet is lost.
+ * Extends `changes` with a temporary route that carries the traffic while the real route is removed and re-added. The
+ * temporary route has the next higher metric.
  */
 export function makeBeforeBreak(
   changes: RouteChange[],

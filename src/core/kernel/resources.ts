@@ -65,8 +65,8 @@ export interface WireguardPeerRxBytes {
 }
 
 /**
- * The desired state of the bridge. Any other address that starling has added is removed. If `name` is empty, no bridge
- * is wanted, and the request only removes old addresses.
+ * The desired state of the bridge. Addresses that starling added earlier are removed unless they are in `addresses`.
+ * If `name` is empty, no bridge is wanted, and the request only removes old addresses.
  */
 export interface DesiredBridgeState {
   readonly name: string
@@ -113,8 +113,8 @@ export interface ForwardedClusterTraffic {
   readonly subnets: readonly Prefix[]
   readonly announced: readonly Prefix[]
   /**
-   * The prefixes of the other nodes, which may reach this host's `announced` prefixes. Needed only if this host
-   * announces any.
+   * The other nodes' prefixes. Traffic from them is allowed to reach the `announced` prefixes. Needed only if
+   * `announced` is not empty.
    */
   readonly cluster: readonly Prefix[]
 }

@@ -128,14 +128,17 @@ export class ListReplicator {
   // Methods that features call
 
   /**
-   * True once the features have received all lists that existed when this node joined. Until then, features must not
-   * treat a missing line as deleted.
+   * True once the features have received all the lists that other nodes had published when this node joined. Until
+   * then, a missing list entry may simply not have arrived, so features must not treat it as deleted.
    */
   get isInSync(): boolean {
     return this.#isInSync
   }
 
-  /** The longest that rate limiting can delay the announcement of a stopped container, however busy the cluster is. */
+  /**
+   * The maximum delay that rate limiting can add before this node tells the others that a container has stopped. The
+   * limit holds however busy the cluster is.
+   */
   get stopDelayMsMax(): Millis {
     return longestPublishIntervalMs(this.#deps.records.size)
   }

@@ -126,7 +126,10 @@ export class PublishedList {
     if (this.isPending) this.#changed(urgency)
   }
 
-  /** Returns the root hash and recent changes for the next record, and marks the current lines as published. */
+  /**
+   * Returns the list's root hash and recent changes, to be included in this node's next record. Marks the list's
+   * current lines as published.
+   */
   takeHead(now: Millis): ListVersionHeader {
     const { added, removed } = diffListLines(this.#published, this.#current)
     const newest = new Map<string, string | undefined>([

@@ -298,8 +298,8 @@ export class EvictionTracker {
     const states = records.members.map((node) => liveness.of(node))
     const { sites } = liveness
     const standing = records.members.filter((node) => !isNodeDown(liveness.of(node)))
-    // We learn about failures behind another site's NAT only from public nodes (those not behind NAT). If no public
-    // node is alive, the state of the nodes at other sites is unknown, so they do not count as alive.
+    // Count the nodes behind other NATs as alive only while at least one public node (one not behind NAT) is alive.
+    // Only public nodes can tell us when those nodes fail.
     const hasNews = standing.some((node) => !sites.isHidden(node))
     const living = standing.filter((node) => hasNews || sites.canConnect(node)).length
     const replaced = states.filter((state) => state === 'displaced').length

@@ -283,7 +283,10 @@ export class LivenessTracker {
     if (this.#observations.about(this.#context.config.self).length > 0) this.#answer()
   }
 
-  /** Re-evaluates the nodes that counted as alive only because they had just sent this node a message. */
+  /**
+   * Re-evaluates the nodes that are suspected to be down. They have counted as alive so far only because we had
+   * recently received a message from them.
+   */
   #reevaluateSuspects(): void {
     const nodes = [...this.#suspects]
     this.#suspects.clear()

@@ -315,8 +315,8 @@ export class PathTable {
       far,
       ifindex: device.ifindex,
       source,
-      // Lock the MTU. Otherwise the kernel would fragment large probes, and the path would appear to carry larger
-      // packets than it does.
+      // Set a fixed MTU on the route. Otherwise the kernel would fragment large probes, and the path would appear to
+      // carry larger packets than it does.
       ...((this.isTestable(path) || mtu < device.mtu) && { mtu }),
     }
   }

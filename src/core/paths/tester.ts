@@ -42,8 +42,8 @@ export interface PathTesterDeps extends PathTestSenderDeps {
 const refusalsMax = 3
 const repeatBackoff: Backoff = { minMs: 4_000, maxMs: 30_000 }
 /**
- * Limit on how often an inconclusive check is repeated. Without it, all nodes would keep dialling a host that is never
- * able to take part in tests.
+ * The maximum number of times that an inconclusive path test is repeated. Some hosts can never take part in tests, and
+ * without a limit all nodes would keep dialling them.
  */
 const repeatsMax = 8
 

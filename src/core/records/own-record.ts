@@ -71,8 +71,9 @@ export class OwnRecord {
   staged: readonly StagedSetting[] = []
   #uplink: Uplink = { ifindex: 0, name: '', nextHops: [] }
   /**
-   * The incarnation with which this node last overrode an entry that someone else wrote under its id, such as an
-   * eviction. If a record with our id has a higher incarnation still, another agent is using our identity.
+   * When someone else publishes an entry under this node's id, such as an eviction, this node overrides it by raising
+   * its incarnation number. This field holds the number last used for that. A record with our id and an even higher
+   * number means that another agent is using our identity.
    */
   #refutedWith = Number.POSITIVE_INFINITY
   #refuteAgainAt: Millis = 0

@@ -1,4 +1,4 @@
-/** Stores the records of other nodes, so that a restart begins with what this run knew. */
+/** Saves other nodes' records to disk, so that the agent still knows them after a restart. */
 
 import type { StoredState } from '../effect.ts'
 import type { ProblemReport } from '../event.ts'

@@ -18,7 +18,7 @@ export type UnresponsiveAddressFinder = (
   questions: readonly NeighbourQuery[],
 ) => Promise<readonly Address[]>
 
-/** Handles one request from Docker. Rejects with a `IpamDriverError` on failure. */
+/** Handles one request from Docker. Rejects with an `IpamDriverError` on failure. */
 export type IpamDriverHandler = (body: JsonObject) => Promise<object>
 
 export interface IpamDriverDeps {

@@ -58,8 +58,8 @@ export class DockerEventWatcher implements ClosableListener, DockerContainers {
   readonly #unsubscribe: () => void
   readonly #checking: ReturnType<typeof runRepeatedly>
   /**
-   * Maps a leased address to a deadline while Docker has yet to report which container uses it. DNS queries from the
-   * address wait for that report, or for the deadline.
+   * The leased addresses for which Docker has not yet reported a container, each with a deadline. A DNS query from one
+   * of these addresses waits until Docker reports the container or the deadline passes.
    */
   readonly #unnamed = new Map<string, Millis>()
   /**

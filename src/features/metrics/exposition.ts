@@ -29,7 +29,7 @@ export async function formatMetrics(
   return { contentType: registry.contentType, text: await registry.metrics() }
 }
 
-/** True if the client accepts OpenMetrics at least as much as plain text. */
+/** True if the Accept header ranks OpenMetrics at least as high as plain text. */
 function prefersOpenMetrics(accept: string): boolean {
   const qualityOf = (type: string): number => {
     const ranges = accept.split(',').filter((range) => range.trim().startsWith(type))

@@ -210,7 +210,7 @@ function exclusionsOf(
   return found
 }
 
-/** How long the `HostSide` data is cached: the interface names, and what the agent is unable to do on this host. */
+/** How long `HostSide` is cached. It holds the interface names, and lists what the agent cannot do on this host. */
 const hostMs = 15_000
 const problemsMax = 100
 const namesMax = 3

@@ -22,7 +22,9 @@ const routineMs = 5_000
 export async function startServiceAdapters(context: DaemonContext): Promise<RunningFeature> {
   const { config, operator, clock, deliver, reportProblem } = context
   const view = operator.view()
-  /** Wraps a task so that its failures are reported as problems. The next periodic run retries it. */
+  /**
+   * Wraps a periodic task so that it reports a problem instead of rejecting. A failed task is retried on its next run.
+   */
   const guarded = (subject: string, task: () => Promise<void>): (() => Promise<void>) => {
     const report = createProblemReporter(reportProblem, { code: 'services-failed', subject })
     return coalesceRuns(() => task().then(() => report(undefined), report))

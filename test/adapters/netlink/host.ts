@@ -143,8 +143,8 @@ async function removeHost(): Promise<void> {
   for (const name of [uplinkName, 'starling0', 'other0']) {
     if (links.some(({ ifname }) => ifname === name)) await ip(`link del ${name}`)
   }
-  // Use `ipBatch` because it ignores failures. An empty routing table does not exist in the kernel, so flushing it
-  // fails.
+  // Flushing fails if the routing table is empty, because the kernel then has no such table. Use `ipBatch`, which
+  // ignores failures.
   for (const family of [4, 6] as const) {
     await ipBatch([`route flush table main proto ${routeScopeForTests.protocol}`], family)
   }

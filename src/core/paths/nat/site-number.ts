@@ -118,9 +118,9 @@ export class NatSiteIdAllocator {
   }
 
   /**
-   * Remembers the numbers that previously identified this host's site (its group of hosts behind one NAT). A dead
-   * neighbour's record still has an old number, and must still be recognized as part of this site. Numbers that a live
-   * node uses are skipped.
+   * Remembers the old numbers of this host's site (its group of hosts behind one NAT). A dead neighbour cannot update
+   * its record, so we need its old number to recognize it as part of this site. Numbers that a live node uses are left
+   * out.
    */
   #keepFormer(): void {
     const { own, records, liveness } = this.#deps
@@ -148,8 +148,8 @@ export class NatSiteIdAllocator {
   }
 
   /**
-   * Picks a random site number above all known numbers. Hosts behind one NAT adopt the lowest number among them, so a
-   * high number does not force existing neighbours to renumber.
+   * Picks a random number to identify this host's site (its group of hosts behind one NAT). The hosts of a site all
+   * adopt the lowest number among them. Picking one above all known numbers lets the existing hosts keep theirs.
    */
   #chooseNewNumber(): number {
     const known = this.#deps.records.records().map(({ nat }) => nat?.site ?? 0)

@@ -71,7 +71,7 @@ export function checkPrefixLengths(
   for (const { address, length } of requested) {
     const subnet = subnets.find((each) => containsAddress(each, address))
     if (length === undefined || length === addressBits(address.family)) continue
-    // An address outside all subnets is rejected later, with a more fitting error.
+    // Skip an address that is outside all subnets. A later check rejects it with a more fitting error.
     if (!subnet || subnet.length === length) continue
     return new CniFailure(
       'config',

@@ -122,8 +122,8 @@ interface GatewayEvaluation {
 }
 
 /**
- * Caches the parsed blocks, because the rules are regenerated for each Pod change while a policy's blocks seldom
- * change.
+ * Caches each policy's parsed IP blocks. They seldom change, but are needed whenever a Pod change regenerates the
+ * rules.
  */
 const knownNetworks = { 4: new WeakMap<object, Networks>(), 6: new WeakMap<object, Networks>() }
 

@@ -59,8 +59,8 @@ export function parseProjectMemberLine(line: string): ProjectMember {
 export const isEncodedProjectName = (word: string): boolean => word.startsWith('@')
 
 /**
- * Returns the index key of a project. Projects that are known only by their DNS spelling get separate keys, because
- * several projects may share that spelling.
+ * Returns the search index key for a project name. Older agents publish only the DNS form of the name (`isExact` is
+ * false). Several projects may share that form, so its key gets a prefix to keep it apart from exact names.
  */
 export const indexKeyForProject = (
   word: string,

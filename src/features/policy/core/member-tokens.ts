@@ -8,7 +8,7 @@ import type { Workload } from '../../../core/addresses/workload.ts'
 import { fnv1a } from '../../../core/text/fnv1a.ts'
 import { toPrintable } from '../../../core/text/printable.ts'
 
-/** Matches a character that names in a `starling.allow` label cannot contain. */
+/** Matches any character that is not allowed in a name in a `starling.allow` label. */
 const disallowedCharacter = /[^\p{L}\p{N}\p{M}_.-]/gu
 const foreignRun = new RegExp(`(?:-*${disallowedCharacter.source})+-*`, 'u')
 
@@ -40,8 +40,8 @@ export function encodeContainerNames(workload: Workload): string[] {
 }
 
 /**
- * Decodes a word from the member list into the name that a `starling.allow` label would use. Different words may give
- * the same name.
+ * Decodes a container or project name from a node's published member list. Returns the name as it would be written in
+ * a `starling.allow` label. Different inputs may give the same result.
  */
 export const decodeNameForAllowLabel = (word: string): string =>
   isPlain(word) ? word.replace(/^@/, '') : replaceDisallowed(partsOf(word).join('.'))

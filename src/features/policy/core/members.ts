@@ -41,7 +41,7 @@ interface Spelling {
 /** A reference from one container's rules to an address group. */
 export interface AddressGroupReference {
   readonly group: AddressGroup
-  /** The index keys under which the group's members are found in the member lists. */
+  /** The keys for looking up the group's containers in the search index over the nodes' published container lists. */
   readonly keys: readonly string[]
 }
 
@@ -54,7 +54,10 @@ export class ProjectAddressGroups {
   /** The subnets that each node held when its member list was last read. */
   readonly #held = new Map<NodeId, readonly Prefix[]>()
   readonly #stale = new Set<PageId>()
-  /** For each index key, the groups that use it and their reference counts. */
+  /**
+   * Maps each search index key (a project or container name) to the address groups that use it, with a reference count
+   * per group.
+   */
   readonly #wanted = new Map<string, Map<AddressGroup, number>>()
   readonly #spellings = new WeakMap<AddressGroup, Spelling>()
   #isTouched = false

@@ -60,7 +60,7 @@ export class ContainerToBridgePortMatcher {
     return this.#byAddress.get(address)
   }
 
-  /** True if the container's MAC address has changed since its port was identified. */
+  /** True if the container's MAC address has changed since the container was matched with its bridge port. */
   hasOtherMac({ port }: LocalContainer): boolean {
     return port !== undefined && (this.#portsByName.get(port.name)?.mac ?? port.mac) !== port.mac
   }

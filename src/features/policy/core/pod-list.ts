@@ -69,7 +69,10 @@ export class PodAddressPublisher {
     this.#expiry = context.timer('pods-expiry', () => this.#publish('cleanup'))
   }
 
-  /** Returns when other nodes can be expected to admit the Pod at this address. */
+  /**
+   * Estimates the time by which other nodes' policy rules will accept traffic from the Pod at this address. Returns 0
+   * if there is no need to wait.
+   */
   admittedAt(address: string): Millis {
     const line = this.#own.get(address)
     if (!line || line.agreedAt !== undefined || this.#base.cluster.records.size < 2) return 0

@@ -278,8 +278,8 @@ export class PodPolicySource implements PolicySource {
 type Selecting = readonly (readonly [key: string, policy: NetworkPolicy])[]
 
 /**
- * Returns `NAMESPACE/POD` if the lease belongs to a Pod. A CNI lease that has DNS names (`naming`) does not: it comes
- * from a runtime other than Kubernetes.
+ * Returns `NAMESPACE/POD` if the lease belongs to a Pod. CNI leases with DNS names (`naming`) are excluded, because
+ * they come from runtimes other than Kubernetes.
  */
 const podKeyOf = ({ attachment, naming, name }: Lease): string | undefined =>
   attachment.door === 'cni' && !naming ? /^[^/]+\/[^/]+/.exec(name)?.[0] : undefined

@@ -358,8 +358,8 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
       this.#failure = isProgramMissing ? { why: 'no-nft', error: '' } : { why: 'nft-failed', error }
     this.written = state && error === undefined ? this.#containersOf.get(state) : undefined
     if (this.written && this.written !== before) this.#rulesWritten(this.written)
-    // Containers are reported as cut off only while the kernel has policy rules, so re-evaluate them when the rules
-    // appear or disappear.
+    // Re-evaluate the containers if the policy rules have just appeared in the kernel or disappeared from it. A
+    // container is reported as cut off only while the rules are installed.
     if (!this.written !== !before) this.#reclassify()
     this.#reportObstacle()
     this.#recheckStarts()

@@ -14,7 +14,10 @@ export interface BridgeLinkSnapshot {
 
 export interface ObservedBridgePort {
   readonly name: string
-  /** False for other link types, such as a virtual machine's tap, which only the operator attaches. */
+  /**
+   * True if the port is a veth. Any other kind of port, such as a virtual machine's tap device, was attached by the
+   * operator.
+   */
   readonly isVeth: boolean
   /** The MAC address of the veth's container end. It may be up to a minute old if the port has a lease. */
   readonly mac?: string

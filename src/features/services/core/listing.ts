@@ -75,7 +75,7 @@ export interface LanAddressRequest {
 }
 
 export interface LanAddressOwnership {
-  /** When a LAN client first used the address on this node, or 0 if none has yet. */
+  /** The time at which a LAN client first reached this node at the service's address, or 0 if none has yet. */
   readonly since: number
   /** The holder's own address on that LAN. */
   readonly host: Address

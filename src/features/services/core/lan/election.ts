@@ -94,8 +94,8 @@ const burst = { probes: 3, pauseMs: 20, validMs: 1_000 }
 const silenceMs = { held: 1_400, vacated: 40, unheld: 600, new: 4_000, perRank: 1_000 }
 const vacatedMs = 5_000
 /**
- * How long a conflict with a machine outside the cluster must last before the holder yields, so that a single packet is
- * not enough.
+ * If a machine outside the cluster uses the same address for this long, the node that holds the address gives it up.
+ * The delay keeps a single packet from having that effect.
  */
 const conflictMs = 2_000
 /**
@@ -208,8 +208,8 @@ export class LanAddressElection {
     const stranger = this.#foreignMachines.among(claims, candidacy, now)
     if (stranger) this.#foreignMachines.heard(stranger, now)
     const isBarred = !candidacy.mayTake || this.#foreignMachines.hasOne(now)
-    // An address is taken only after probes have gone unanswered for a while. Keep restarting that wait while this host
-    // is barred from taking it.
+    // While this host is not allowed to take the address, keep resetting the silence timer. A host takes an address
+    // only after its probes have gone unanswered for long enough.
     if (isBarred) this.#silentSince = now
     if (claims.length > 0) this.#silentSince = undefined
     if (claims.length > 0 || isBarred) this.#burstProbes = 0
@@ -280,8 +280,8 @@ export class LanAddressElection {
   }
 
   /**
-   * True if this host must release the address to another holder. It does so only if that holder answers on the LAN. If
-   * the LAN is split, each part keeps its own holder.
+   * True if this host must give up the address because another node also holds it. This host yields only to a node
+   * that answers on the LAN, so each part of a split LAN keeps its own holder.
    */
   #mustYield(
     candidacy: LanAddressCandidacy,

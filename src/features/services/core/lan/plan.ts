@@ -45,7 +45,7 @@ export interface LanPortForward {
 
 export interface LanAddressPlanInput {
   readonly address: Address
-  /** This host's containers whose labels name the address, the oldest first. */
+  /** This host's containers that request `address` in their labels, oldest first. */
   readonly containers: readonly LocalServiceContainer[]
   readonly published: readonly PublishedLanAddressRequest[]
   readonly place: HostAddress | undefined
