@@ -22,5 +22,8 @@ export interface Victim {
 /** The line that the attacker prints when the attack is done. It then keeps its connections open until stdin closes. */
 export const linePrintedWhenAttackIsDone = 'done'
 
-/** The line that the attacker prints whenever an agent connects to its decoy address, which poses as a third party. */
+/**
+ * The line that the attacker prints whenever an agent connects to the decoy. The decoy is an address of the attacker's
+ * that stands in for an uninvolved third party.
+ */
 export const linePrintedWhenDecoyIsHit = 'hit'

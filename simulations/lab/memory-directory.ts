@@ -1,4 +1,7 @@
-/** Moves temporary files into memory. On a shared disk one fsync can take seconds, which agents report as a problem. */
+/**
+ * Keeps temporary files in memory. On a shared disk one fsync can take seconds, and the agents under test would report
+ * that as a problem.
+ */
 
 import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, readdirSync, rmSync, statfsSync } from 'node:fs'

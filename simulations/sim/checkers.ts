@@ -240,8 +240,8 @@ export function checkSubnetsUnchanged(
   hosts: readonly HostSnapshot[],
   held: ReadonlyMap<NodeId, Prefix>,
 ): Violation[] {
-  // A host can cede single addresses in its subnet to containers on other nodes. Collect those addresses, because
-  // their routes need not lead to the subnet's owner.
+  // Collect the addresses that each host has given up to containers on other nodes. They lie in the host's subnet, but
+  // their routes are allowed to lead elsewhere.
   const left = new Map(hosts.map((host) => [host.id, awardedBy(host)]))
   return hosts.flatMap((host) => {
     const own = held.get(host.id)
@@ -293,8 +293,8 @@ export class RecordAuthenticityChecker {
   }
 
   /**
-   * True if the origin published this record. Only simulated hosts are tracked, so records of an attacker's fake nodes
-   * always pass.
+   * True if the record was really published by the node that it names as its origin. Only simulated hosts are tracked,
+   * so records of an attacker's fake nodes always pass.
    */
   #isAuthentic(record: NodeRecord): boolean {
     if (this.#authentic.has(record)) return true

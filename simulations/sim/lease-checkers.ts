@@ -142,8 +142,8 @@ export class DuplicateLeaseChecker {
 }
 
 /**
- * True if the node could own a leased address: it claims the surrounding subnet, or still uses addresses from that
- * subnet after losing it.
+ * True if the node could own one of the leased addresses. Either it claims the address's subnet, or it has lost that
+ * subnet but still uses addresses in it.
  */
 const mayHave = ({ claims, kept }: NodeRecord, leases: readonly { lease: Lease }[]): boolean =>
   leases.some(({ lease: { address } }) =>

@@ -111,7 +111,7 @@ export class SimulatedNetwork {
   /** Detaches a process that has exited. Its kernel closes all connections, so reachable peers notice at once. */
   detach(station: SimulatedTransport): void {
     station.stop()
-    // If a clone with the same identity is still running, the node's address is now the clone's address.
+    // A clone may still be running under the same node id. If so, point the id at the clone's address.
     const left = this.#running().find(({ id }) => id === station.id)
     const [home] = left ? placesOf(left) : []
     if (home !== undefined) this.#homes.set(station.id, home)

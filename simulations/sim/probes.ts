@@ -13,7 +13,10 @@ export interface FakeProbeSenderDeps {
   readonly kernel: FakeKernel
   readonly random: Random
   now(): Millis
-  /** Runs the callback after a datagram's delay, once the receiving agent is running. */
+  /**
+   * Runs the callback after the simulated network latency of one datagram, but not before the receiving agent is
+   * running.
+   */
   later(callback: () => void): void
   /** Returns the sockets of the agent that runs at this address, if its host is reachable. */
   at(address: Address): FakeProbeSender | undefined

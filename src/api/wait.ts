@@ -7,8 +7,8 @@ import type { AgentControl } from '../ports/agent-control.ts'
 import type { Clock } from '../ports/clock.ts'
 
 /**
- * Returns a function that waits until the agent converges, the timeout expires or `signal` aborts. Waiting triggers
- * comparisons of state digests with peers, which concurrent callers share.
+ * Returns a function that waits until the agent converges, the timeout expires or `signal` aborts. While it waits, it
+ * makes the agent compare state digests with its peers. Concurrent callers share these comparisons.
  */
 export function createConvergenceWaiter(operator: AgentControl, clock: Clock) {
   const probe = limitedProbe(operator, clock)

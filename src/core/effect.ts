@@ -45,8 +45,7 @@ export interface OwnNodeState {
   readonly credentials?: readonly Uint8Array[]
   readonly rotation?: KeyRotationProgress
   /**
-   * Some changed settings take full effect only once all nodes are ready for them. This lists the settings whose wait
-   * is over.
+   * Some settings take full effect only once all nodes are ready for them. This lists the ones that have taken effect.
    */
   readonly inEffect?: readonly string[]
 }

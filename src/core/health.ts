@@ -11,7 +11,10 @@ export interface HealthReport {
   /** The id of the query that this report answers. */
   readonly query: string
   readonly convergence: ConvergenceStatus
-  /** The most severe problems. They travel as text, because the node that asks may not know their codes. */
+  /**
+   * The node's most severe problems. Each includes its message text, because the requesting node may not know the
+   * problem's code.
+   */
   readonly problems: readonly ProblemWithMessage[]
   /** The total number of problems, including those left out of `problems`. */
   readonly problemCount: number

@@ -133,7 +133,10 @@ export interface ClaimView {
    * - `fenced`: it lost, and is also outdated, because it was made before the subnet was last freed.
    */
   readonly standing: 'winner' | 'yielding' | 'fenced'
-  /** The winner's name and the rule that decided. Undefined if this claim won. */
+  /**
+   * If this claim lost a conflict: the name of the winning node (`to`) and the rule that decided the conflict (`by`).
+   * Undefined if this claim won.
+   */
   readonly lost: { readonly to: string; readonly by: ClaimPrecedenceRule } | undefined
   readonly own: boolean
 }

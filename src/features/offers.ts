@@ -71,7 +71,7 @@ export interface DnsServer {
 /** Extracts the agent's DNS addresses from its status, preferred address first. Undefined if DNS is off. */
 export function dnsServersFromStatus(status: object): readonly string[] | undefined {
   const { dns } = status as { dns?: Record<'nameservers' | 'addresses', readonly string[]> | null }
-  // Older agents send no `nameservers`. They report only their bridge addresses, in `addresses`.
+  // Append the bridge addresses (`addresses`) as a fallback for older agents, which leave `nameservers` empty.
   return dns ? [...dns.nameservers, ...dns.addresses] : undefined
 }
 

@@ -21,7 +21,7 @@ export interface HostileMemberSettings {
   readonly subnetLength: number
 }
 
-/** One command on stdin. The program prints a line when it has carried it out. */
+/** A command that the hostile member reads from stdin. It prints one line after executing each command. */
 export interface HostileMemberCommand {
   /** What to publish. `farewell` makes all the fake nodes that this program has created leave the cluster. */
   readonly publish: keyof typeof publications | 'forgeries' | 'farewell'

@@ -52,7 +52,10 @@ export interface PeriodOfExcusedPacketLoss extends TimeSpan {
   readonly name: FaultName
 }
 
-/** Returns the periods in which the injected faults are allowed to cause losses in this stream of echoes. */
+/**
+ * Returns the periods during which packet loss in this echo stream is acceptable, because an injected fault explains
+ * it.
+ */
 export function periodsOfExcusedPacketLoss(
   played: readonly InjectedFault[],
   way: EchoStreamKey,

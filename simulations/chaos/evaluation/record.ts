@@ -166,7 +166,10 @@ export type ChaosLogLine =
 
 export const formatChaosLogLine = (line: ChaosLogLine): string => `${JSON.stringify(line)}\n`
 
-/** Parses a log. Throws on invalid JSON, but does not check that the lines form a run. */
+/**
+ * Parses a chaos log with one JSON object per line. Throws on invalid JSON, but does not validate the objects or their
+ * order.
+ */
 export function parseChaosLog(text: string): ChaosLogLine[] {
   return text
     .split('\n')

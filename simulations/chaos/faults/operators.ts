@@ -62,7 +62,8 @@ export const purgeRoutes: FaultInjector = async ({ host }) => {
   await host.ask('Purge', {}, callMs).catch(throwAgentUnresponsive)
   const left = (await host.routes()).length
   return async () => {
-    // Make the agent reinstall its routes. If it has restarted since the purge, it has already reinstalled them.
+    // Undo the purge by making the agent reinstall its routes. This is redundant if the agent has restarted since,
+    // because a restart reinstalls them too.
     await host.ask('Resync', {}, callMs)
     return { what: 'routes that were purged', count: count - left }
   }

@@ -89,8 +89,8 @@ function parentsIn(filter: Filter, ours: AgentIptablesChain): string[] {
   const isAsked = forward.includes('-j DOCKER-USER') && filter.chains.has('DOCKER-USER')
   if (!isAsked || forward.some((rule) => /-j KUBE-/.test(rule))) return ['FORWARD']
   const user = rulesIn(filter, 'DOCKER-USER').filter((rule) => !leadsTo(ours, rule))
-  // Jump to our chain from FORWARD as well if a rule in DOCKER-USER can return early, because packets could then miss
-  // our jump in DOCKER-USER. Common ufw setups have such rules.
+  // A RETURN or goto rule in DOCKER-USER lets packets leave that chain before they reach our jump. If there is one, as
+  // in common ufw setups, also jump to our chain from FORWARD.
   const isLeftEarly = user
     .slice(0, lastPlaceAmong(user))
     .some((rule) => /-j RETURN$|-g \S+$/.test(rule))

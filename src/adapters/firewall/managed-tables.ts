@@ -139,8 +139,8 @@ export class ManagedTables {
     // missed transactions was therefore ours, so take it off the count.
     if (outcome.status === 'fulfilled' && entry.isExpecting && this.#unexplained > 0)
       this.#unexplained -= 1
-    // Our write failed, yet a transaction arrived. It may have been another program's, so the table's contents are
-    // unknown.
+    // During our write, the kernel reported a transaction that we assumed was ours. But the write failed, so another
+    // program may have changed the table. Mark its contents as unknown.
     if (outcome.status === 'rejected' && !entry.isExpecting) entry.table.markInDoubt()
     entry.isExpecting = false
     entry.presumedOwn = []

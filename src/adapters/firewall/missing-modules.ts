@@ -66,8 +66,8 @@ async function missingModules(error: string, rules: string): Promise<string[]> {
 }
 
 /**
- * True if nf_conntrack is missing. No test rule needs that module alone, so this submits two rules that would load it,
- * and then looks for its sysctl.
+ * True if the nf_conntrack module is missing. No rule depends on this module alone, so a rejected rule would not prove
+ * that. Instead, this submits two rules that make the kernel load the module, then checks whether its sysctl exists.
  */
 async function lacksConntrack(): Promise<boolean> {
   await Promise.all([probes.nft_ct, probes.nft_chain_nat].map(isRefused))

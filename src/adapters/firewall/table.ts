@@ -100,8 +100,8 @@ export class ManagedTable {
   }
 
   /**
-   * Rewrites the tables completely. `intact` lists, for each table, the sets that are unchanged since our last write
-   * and so may not need refilling.
+   * Rewrites the tables in full. For each table, `intact` lists the nftables sets that nobody has changed since our
+   * last write. The rewrite may skip refilling those sets.
    */
   async #writeWhole(
     wanted: readonly NftTableObjects[],

@@ -33,7 +33,8 @@ export async function readMissingPrivileges(
   const paths = [...leases].map(({ witness }) => witness.path).filter((path) => path !== '')
   if (paths.length === 0) return []
   const isAmongAll = (await link('/proc/self/ns/pid')) === firstPidNamespace
-  // systemd sets this variable for its services. A service can always see its host's processes.
+  // Detect whether the agent runs as a systemd service, for which systemd sets INVOCATION_ID. Unlike a container, a
+  // service can always see the host's processes.
   const isService = process.env.INVOCATION_ID !== undefined
   const found: MissingPrivilege[] = []
   if (

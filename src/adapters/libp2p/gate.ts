@@ -197,7 +197,8 @@ export function rateLimitKeyOf(address: Multiaddr): string {
   const v4 = part('ip4')
   if (v4 !== undefined) return v4
   const { value } = parseAddress(part('ip6') ?? '') ?? { value: 0n }
-  // A dual-stack socket reports IPv4 addresses as IPv4-mapped IPv6 addresses.
+  // Convert an IPv4-mapped address (::ffff:a.b.c.d), as reported by a dual-stack socket, back to IPv4. Reduce any
+  // other IPv6 address to its /64.
   return value >> 32n === 0xffffn
     ? toText(4, value & 0xffff_ffffn).text
     : toText(6, (value >> 64n) << 64n).text

@@ -151,8 +151,8 @@ class EncryptedConnection extends AbstractMultiaddrConnection {
     let received = 0
     below.addEventListener('message', ({ data }) => {
       const opened = inbound.update(data instanceof Uint8Array ? data : data.subarray())
-      // If the first byte decrypts to the start of the expected header, the peer uses this key. A wrong key passes this
-      // test only once in 256 times.
+      // Confirm that the peer uses the same key, by checking that its first byte decrypts to the first byte of the
+      // expected header. A wrong key passes only once in 256 times.
       if (received === 0 && opened[0] === header[0]) keys.taken()
       received += opened.length
       this.onData(opened)

@@ -77,8 +77,8 @@ export async function disableIpv6Autoconfig(
       const changed = await ensureSysctl(settings, `net/${family}/conf/${bridge}/${name}`, '0')
       believed ||= changed && name === 'accept_ra'
     } catch {
-      // Ignore the error: the kernel has no IPv6, or /proc/sys is read-only in a container. `starling doctor` reports
-      // the sysctl if it stays enabled.
+      // Ignore the error. Either the kernel has no IPv6, or the agent runs in a container with a read-only /proc/sys.
+      // If the sysctl stays enabled, `starling doctor` reports it.
     }
   }
   return believed

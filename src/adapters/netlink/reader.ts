@@ -273,7 +273,8 @@ function scopeOf(scope: number): KernelAddress['scope'] {
 }
 
 /**
- * The flags that mark an address as unstable. For IPv4, the "temporary" bit means "secondary", so it is not included.
+ * The flags that mark an address as unstable. The IPv4 mask omits `temporary`, because the same bit means "secondary"
+ * in IPv4.
  */
 const unstableFlags = {
   4: rt.addressFlag.deprecated,

@@ -86,7 +86,10 @@ export class RequestSocket {
     this.port = this.#socket.address().port
   }
 
-  /** Sends one request. If the kernel rejects it, rejects with a NetlinkError whose message starts with `failing`. */
+  /**
+   * Sends one request. If the kernel returns an error, rejects with a NetlinkError. The `failing` argument becomes the
+   * start of the error message.
+   */
   async perform(failing: string, write: NetlinkRequestEncoder): Promise<void> {
     let failure: string | undefined
     await this.request(write, (message) => {

@@ -151,7 +151,10 @@ export class ReservedDiskSpace {
     this.#path = join(directory, 'reserve')
   }
 
-  /** Creates the placeholder file. If there is no space, does nothing, and can be called again later. */
+  /**
+   * Reserves disk space by writing a filler file. If the disk is full, nothing is reserved and the caller can retry
+   * later.
+   */
   async make(): Promise<void> {
     if (this.#isThere) return
     const before = await stat(this.#path).catch(() => undefined)

@@ -244,8 +244,8 @@ function matchesGlob(pattern: string, name: string): boolean {
 
 function checkUplink({ agent, setup, uplink, links, routes }: DoctorFacts): CheckFindings {
   const named = setup.interface
-  // The configured name may be an interface's alternative name (altname), which `links` does not list. So if the agent
-  // has found its uplink, do not report the interface as missing.
+  // Report the interface as missing only if the agent has not found an uplink either. The configured name may be a
+  // valid altname (alternative interface name), which `links` does not list.
   if (named !== '' && !links.has(named) && !agent?.status.uplink) {
     return failureFinding(
       `there is no interface ${named}`,

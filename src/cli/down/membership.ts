@@ -67,8 +67,8 @@ export async function leaveCluster({ config }: Installation, steps: StepReporter
         { force: usesStarlingBridge(config) },
         mutatingCallTimeoutMs + queryTimeoutMs,
       )
-      // `unconfirmed` means that no peer confirmed that this node has left. Older agents never set the field, so use
-      // `||=` to keep the result of the earlier `hasPeer` check.
+      // The agent sets `unconfirmed` if no peer acknowledged its departure. Older agents never set it, so `||=`
+      // preserves the result of the earlier `hasPeer` check.
       isUnconfirmed ||= left.unconfirmed
     })
     if (outcome instanceof ApiError && outcome.code !== 'left')

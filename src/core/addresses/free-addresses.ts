@@ -192,8 +192,8 @@ export class FreeAddresses {
   }
 
   /**
-   * Counts the addresses in reserved ranges, leaving out those that no container can have. An address in several ranges
-   * counts once.
+   * Counts the reserved addresses in the part of the subnet that containers can use. Where reserved ranges overlap,
+   * each address counts once.
    */
   #reserved(): bigint {
     const low = this.subnet.first + 2n

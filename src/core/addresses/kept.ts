@@ -81,8 +81,8 @@ export class AddressesInLostSubnets {
   readonly #keptBeforeRestart: readonly PackedAddressList[]
   #kept: Kept = { leases: [], lists: [] }
   /**
-   * Containers on other nodes may still use addresses in this node's subnets. This field lists the owner that this
-   * node chose for each of those addresses, and is published in its record.
+   * This node may take over a subnet in which other nodes' containers still use addresses. It then decides which node
+   * owns each of those addresses. This field holds the decisions, which are published in this node's record.
    */
   #awarded: readonly AddressOwnershipDecision[]
   #leftTo: ReadonlySet<NodeId> = new Set()
@@ -124,8 +124,9 @@ export class AddressesInLostSubnets {
   }
 
   /**
-   * Recomputes which addresses this node keeps in subnets that it has lost, and which it awards to other nodes in its
-   * own subnets. Does nothing if neither leases nor records have changed.
+   * Recomputes two lists, if any lease or node record has changed:
+   * - `#kept`: the addresses that this node's containers still use in subnets that it has lost.
+   * - `#awarded`: the owners that this node chose for addresses that other nodes still use in its subnets.
    */
   flush(): void {
     const { ipam, kernel } = this.#deps
@@ -296,8 +297,8 @@ export class AddressesInLostSubnets {
     for (const [index, node] of [self, ...inOrder].entries()) {
       const most = known.has(node) ? room : room / (inOrder.length + 1 - index)
       const addresses = sorted.filter(({ owner }) => owner === node).map(({ address }) => address)
-      // For IPv6, publish all addresses that this node uses. A node that lost this subnet may still have containers in
-      // it, and must proxy NDP so that they can reach ours. Proxy NDP needs an entry for each address.
+      // For IPv6, list every address that this node uses in the subnet. The subnet's previous owner may still have
+      // containers in it. To let them reach our containers, it must add a proxy NDP entry for each of our addresses.
       const isAll = node === self && prefix.family === 6
       const list = isAll
         ? this.#deps.ipam.taken(prefix, room / 2)

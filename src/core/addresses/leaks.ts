@@ -147,8 +147,9 @@ export class LeaseLeakDetector {
     const isMissed = ({ address, life, by }: ContainerLivenessResult): boolean => {
       const lease = this.#ipam.lease(address)
       if (!lease) return false
-      // A network namespace with this container's inode exists at another path, but the kernel may have reused the
-      // inode. Treat this container as gone if another live container has the same inode and interface name.
+      // `elsewhere` means that the inode of the container's network namespace was found, but at a different path. The
+      // kernel reuses inodes, so the namespace may belong to another container. Treat this container as gone if a live
+      // one has the same inode and interface name.
       if (life === 'elsewhere') return lives.has(interfaceOf(lease))
       return life === 'gone' && by !== '' && lease.seenBy === by
     }

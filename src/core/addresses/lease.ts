@@ -63,7 +63,10 @@ export interface Lease {
 /** The leases of one container, in ascending order of address. */
 export type ContainerLeases = readonly [Lease, ...Lease[]]
 
-/** The container that last had an address. Other hosts may still mistake the address's new container for this one. */
+/**
+ * Describes the container that previously held an address. Until other hosts learn that the address was reused, they
+ * may treat the new container as the old one.
+ */
 export interface PreviousAddressHolder {
   /** The previous container's identity for network policy. Containers with the same identity get the same access. */
   readonly identity: string
@@ -142,9 +145,9 @@ export type LeaseRefusalReason =
   | 'leases-unreadable'
 
 /**
- * True for a placeholder lease, which keeps an address from being allocated after an unknown container was found using
- * it on the bridge. An explicit request for that address replaces the placeholder. Otherwise it is freed when the
- * address stops answering ARP or NDP.
+ * True for a placeholder lease. The agent creates one when it finds an unknown container using an address on the
+ * bridge, so that the address is not allocated twice. The placeholder ends when the address is requested explicitly,
+ * or stops answering ARP or NDP.
  */
 export const isPlaceholderLease = ({
   attachment: { door, id },

@@ -33,7 +33,10 @@ export interface Workload {
   readonly sideAddresses?: readonly string[]
   /** Why the runtime considers the container not ready. Tracked only while a feature needs it. */
   readonly state?: ContainerNotReadyReason
-  /** When the container was last started. `state` is valid only until the next start. */
+  /**
+   * When the container was last started. The `state` field describes only that run, and is outdated once the container
+   * restarts.
+   */
   readonly startedAt?: string
 }
 

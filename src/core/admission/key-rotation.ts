@@ -129,8 +129,8 @@ export class KeyRotation {
   }
 
   /**
-   * True if a key rotation forbids merging this record or tombstone of another node. `remainMs` is its remaining
-   * lifetime, which is 0 for an expired tombstone.
+   * True if another node's record or tombstone must be rejected because a key rotation has locked out its author.
+   * `remainMs` is the entry's remaining lifetime, which is 0 for an expired tombstone.
    */
   refuses(body: EntryBody, remainMs: Millis): boolean {
     if (!this.hasRotated) return false
@@ -183,8 +183,8 @@ export class KeyRotation {
   }
 
   /**
-   * Like `stopAwaiting`, for a node that has no record and is given by id or name. Returns false if there is no such
-   * node.
+   * Stops waiting for a node to switch to the new key, when that node's record is not known here. `text` is the node's
+   * id or name. Returns false if it matches none of the absent nodes.
    */
   stopAwaitingAbsent(text: string): boolean {
     const found = this.#absent.filter(({ id, name }) => text === id || text === name)

@@ -74,7 +74,10 @@ export class TrustStore {
     return this.#revocations.size
   }
 
-  /** All stored revocations and certificates that used a join token, in the same order on every node. */
+  /**
+   * The stored credentials: all revocations, and all certificates created from join tokens. They are sorted by hash,
+   * so that every node lists them in the same order.
+   */
   get credentials(): Uint8Array[] {
     return [...this.#revocations.values(), ...this.#tokenUses.values()]
       .sort((a, b) => (a.hash < b.hash ? -1 : 1))

@@ -197,9 +197,11 @@ export class PrefixHolderTracker {
   }
 
   /**
-   * True if all of the holder's rivals for the prefix are about to be evicted. If so, the holder must keep its
-   * priority until this node applies the evictions. Other nodes may apply them sooner and withdraw their votes for the
-   * holder, which could otherwise let a rival win on this node.
+   * True if other nodes also claim the holder's prefix, and all of them are about to be evicted.
+   *
+   * The holder must then keep its priority until this node has applied the evictions. Peers that apply them first stop
+   * voting for the holder. Without those votes, this node could give the prefix to a rival that it has not evicted
+   * yet.
    */
   #areRivalsBeingEvicted({ text }: Prefix, holder: NodeId): boolean {
     const rivals = this.#deps.ownership.claimants(text).filter((origin) => origin !== holder)

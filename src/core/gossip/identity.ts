@@ -32,8 +32,8 @@ const probesMin = { silent: 2, refused: 5, hung: 5, unknown: 1, displaced: 1 } a
  */
 const probesAfterwards = 6
 /**
- * How long a clone (another host with this node's identity) must be silent to count as gone. A running clone keeps
- * probing this host.
+ * A clone (another host with this node's identity) keeps probing this host for as long as it runs. After this long
+ * without hearing from the clone, it counts as gone.
  */
 const cloneTimeoutMs = 3 * laterMs
 /**
@@ -118,8 +118,8 @@ export class DuplicateIdentityGuard {
       return publisher.refute(foreign, 'eviction')
     }
     if (areDisjoint(foreign.nextHops, nextHops)) {
-      // If the other host is the clone, publish a newer record. The clone gives up this node's identity when it
-      // receives that record.
+      // If this host is the original and the other host is the clone, publish a newer record. On receiving it, the
+      // clone stops using this node's identity.
       if (this.#isCloneOf(foreign) === false) return publisher.refute(foreign, 'twin')
       return this.#probeFor(foreign)
     }

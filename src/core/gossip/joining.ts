@@ -116,9 +116,8 @@ export class ClusterJoiner {
   }
 
   /**
-   * True if this node has ever known another node. Besides the node records, this checks whether a key rotation listed
-   * this node as a member. The records are not enough, because a rotation erases the records of the nodes that it
-   * locks out.
+   * True if this node has ever known another node. The stored records alone cannot tell, because a key rotation erases
+   * the records of locked-out nodes. Having been on a rotation's member list therefore counts as well.
    */
   get #hasKnownOthers(): boolean {
     const { records, rotation } = this.#deps

@@ -19,8 +19,9 @@ const publishMs = 20
 const witnessMs = 10_000
 const witnessSpreadMs = 500
 /**
- * Minimum interval between the records that this node publishes to refute its own eviction. The delay is safe, because
- * other nodes wait longer than this before they apply an eviction.
+ * When a running node learns that it is being evicted, it publishes a new record to prove that it is alive. This is
+ * the minimum interval between those records. The delay is safe, because other nodes wait longer than this before they
+ * apply an eviction.
  */
 const refuteMs = 1_000
 
@@ -74,8 +75,8 @@ export class RecordPublisher {
   }
 
   /**
-   * True if no update of this node's record is waiting to be published, so other nodes have had a chance to contest
-   * its current subnet claims. Also true before the first publication.
+   * True if all changes to this node's record have been published, which means that other nodes can see and contest
+   * its subnet claims. Also true if nothing has been published yet.
    */
   get isSettled(): boolean {
     const isPending = this.#isHeldBack || this.#publishTimer.isSet

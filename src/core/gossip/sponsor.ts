@@ -88,7 +88,7 @@ export class JoiningNodeSponsor {
   }
 
   changed({ node, before, after }: RecordChange): void {
-    // An unset timer means that no peer is joining, so there is nothing to relay.
+    // Records are relayed only while a peer is joining the cluster. If the timer is not set, no peer is joining.
     if (!this.#timer.isSet) return
     const { config, from, now } = this.#context
     const { claims = [] } = recordOfEntry(after) ?? {}

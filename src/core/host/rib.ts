@@ -269,7 +269,10 @@ function evaluateRoute(
   return { hop, isGone, record }
 }
 
-/** Returns a refusal if the prefix is not permitted, or would capture addresses that this host uses. */
+/**
+ * Returns why the prefix must not be routed, or undefined if it may be. A prefix is refused if the policy does not
+ * allow it, or if its route would divert addresses that this host uses.
+ */
 function faultOf(
   prefix: Prefix,
   kind: SelectedRoute['kind'],

@@ -126,8 +126,9 @@ export class EffectiveRouteChecker {
   }
 
   /**
-   * Treats two expected lookup failures as proof that our route is in use. One is EHOSTUNREACH for an `unreachable`
-   * route that we installed. The other is a dead route to the bridge, which has no carrier while it has no containers.
+   * Reinterprets a failed route lookup as "our route is in use" in the two cases where our route causes the failure:
+   * - We installed an `unreachable` route, and the lookup fails with EHOSTUNREACH.
+   * - Our route to the bridge is reported as dead, because a bridge without containers has no carrier.
    */
   #asWanted(answer: EffectiveRouteResult): EffectiveRouteResult {
     const { question, use } = answer

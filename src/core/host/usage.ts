@@ -63,7 +63,7 @@ export class EffectiveRouteCache {
     this.#due.set(routeKeyString(key), key)
   }
 
-  /** Returns the next batch of lookups to request, and marks them as requested. */
+  /** Returns the next batch of route lookups to send to the kernel, and removes those routes from the queue. */
   ask(isThere: (key: RouteKey) => boolean): EffectiveRouteQuery[] {
     const questions: EffectiveRouteQuery[] = []
     for (const [text, key] of this.#due) {

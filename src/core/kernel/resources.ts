@@ -199,8 +199,8 @@ export interface BlockingFirewallRule {
 /** Lets packets to and from the bridge pass although other programs' rules would drop them. */
 export interface ForwardAcceptRules {
   /**
-   * The WireGuard device, if this host relays traffic for other nodes. Packets that both enter and leave through it are
-   * accepted too.
+   * The name of the WireGuard device, set if this host relays traffic for other nodes. The rules then also accept
+   * relayed packets, which enter and leave through this device.
    */
   readonly relay?: string
   readonly bridge: string

@@ -204,8 +204,8 @@ export class ListReplicator {
     if (after && haveOnlyContainerListsChanged(change))
       this.#pacing.received(node, rateLimitCostOf(after.envelope), now)
     if (!recordOfEntry(after)) this.#pacing.forget(node)
-    // Pages are normally fetched from the peer that sent the record. While joining, all records come from one peer, so
-    // spread the requests over all peers instead.
+    // Fetch the node's container lists from the peer that sent its record (`from`). While this node is joining, one
+    // peer sends all the records, so pass undefined to spread the fetches over all peers.
     this.#replicas.review(node, this.#context.isInSync ? from : undefined)
     const isNewSource = recordOfEntry(after)?.lists && !recordOfEntry(before)?.lists
     if (isNewSource && this.#deps.peers.has(node)) this.#exchange.retryAll()

@@ -87,9 +87,10 @@ export class ListPublisher {
   }
 
   /**
-   * Adds the container lists to the record and signs it. Other nodes reject an oversized record, so it is shrunk if
-   * necessary. The lists' recent changes are dropped first. Next go the copies of the lists that are embedded for older
-   * agents, least important first.
+   * Adds the container lists to the record and signs it. Other nodes reject oversized records, so data is dropped in
+   * this order until the record fits:
+   * 1. The lists' recent changes.
+   * 2. The copies of the lists that are embedded for older agents, least important first.
    */
   seal(record: NodeRecord): Entry {
     const { config, now } = this.#context

@@ -42,8 +42,8 @@ export class ListPageSearchIndex {
   }
 
   /**
-   * Updates a node's list; an empty list removes the node. Returns the ids of the changed pages, which may later be
-   * reused for another node.
+   * Updates a node's list. An empty list removes the node. Returns the ids of the pages that changed. Once a node is
+   * removed, its page ids may be reused for another node.
    */
   update(node: NodeId, after: PagedList): PageId[] {
     const before = this.listOf(node)

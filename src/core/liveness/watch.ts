@@ -77,7 +77,7 @@ interface ReportBackoff {
 
 /** How many probes must show the same failure before it is reported. */
 const evidenceMin = 2
-/** How long a watched node gets to connect before this node probes it by dialling. */
+/** How long to wait for a monitored node to connect. After that, this node dials it to check whether it is alive. */
 const graceMs = 5_000
 /**
  * How long a node gets to connect before it is probed, if its ring neighbour has just failed. This is shorter than
@@ -219,8 +219,8 @@ export class RingFailureDetector {
   }
 
   /**
-   * Probes all failed nodes again. Called after this node has raised its incarnation, which invalidates its earlier
-   * failure reports.
+   * Discards the probe results so far and schedules new probes. Called after this node has raised its incarnation
+   * number. That invalidates its reports of failed nodes, so each failure must be detected afresh.
    */
   probeAgain(now: Millis): void {
     for (const [node, target] of this.#targets) {
@@ -234,7 +234,10 @@ export class RingFailureDetector {
     return this.#observed.has(node) || (this.#targets.get(node)?.evidence ?? 0) >= evidenceMin
   }
 
-  /** Must be called when members, connections or other nodes' reports changed. */
+  /**
+   * Re-evaluates which nodes to monitor. Call it whenever the membership, the connections or other nodes' failure
+   * reports change.
+   */
   review(now: Millis): void {
     for (const node of this.#reportBackoffs.keys()) {
       const isGone = this.#deps.incarnationOf(node) === undefined

@@ -217,8 +217,8 @@ export function tunnelEndpointsOf({
 }
 
 /**
- * True if the prefix contains the address at which the host is reached. Blocking such a prefix would cut off the host's
- * agent.
+ * True if the prefix contains the address at which other nodes reach `host`. Blocking traffic to that prefix would
+ * also block traffic to the host's agent.
  */
 export const prefixContainsHostAddress = (prefix: Prefix, host: UnderlayInfo): boolean =>
   (host.nat ? [host.nat.outside] : tunnelEndpointsOf(host).slice(0, 1)).some((one) =>

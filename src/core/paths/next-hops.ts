@@ -13,8 +13,8 @@ import { kernelRequestBatchSize } from '../step/backlog.ts'
 export type NextHopReachability = { readonly ifindex: number } | 'off-link' | 'unknown'
 
 /**
- * A next hop as announced by its node. For an IPv6 link-local address, `beside` is the same node's IPv4 next hop. It
- * identifies the interface, which a link-local address alone does not.
+ * A next hop as announced by its node. An IPv6 link-local address does not say which interface leads to it. For those
+ * addresses, `beside` holds the same node's IPv4 next hop, which is used to find the interface.
  */
 export interface AnnouncedNextHop {
   readonly address: Address
@@ -48,7 +48,10 @@ export class NextHopCache {
   readonly #counts = new Map<number | 'off-link' | 'unknown', number>()
   #uplink = 0
 
-  /** Sets the uplink interface. A link-local next hop is assumed to be there if its node has no IPv4 next hop. */
+  /**
+   * Sets the uplink interface. If a node announces a link-local next hop but no IPv4 next hop, it is assumed to be
+   * reachable through the uplink.
+   */
   set uplink(ifindex: number) {
     if (ifindex === this.#uplink) return
     this.#uplink = ifindex

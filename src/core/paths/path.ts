@@ -27,7 +27,7 @@ export class Path {
   hasNewCandidate = false
   /** Set if no tunnel to the host is possible. Gives the reason. */
   lack: NoTunnelReason | undefined
-  /** Set if encryption is needed but not possible, which leaves no way to reach the host. Gives the reason. */
+  /** Why the path cannot be encrypted although encryption is needed. While this is set, the host is unreachable. */
   refusal: NoEncryptionReason | undefined
   /** True if both hosts are behind NAT and appear to be on different LANs (their `nat.site` ids differ). */
   crossesSites = false

@@ -81,8 +81,8 @@ export class PathTestResponder {
   }
 
   /**
-   * Declines a test while this agent is overloaded, because lost probes would prove nothing. This agent tests the path
-   * itself once it has recovered.
+   * Declines a peer's request to test the path, and schedules our own test for later. Used when lost probes would
+   * prove nothing, for example while this agent is overloaded.
    */
   #putOff(path: Path): 'unable' | undefined {
     // If the path is known to have failed, do not reply. Replying `unable` would make the other agent forget the
@@ -168,8 +168,8 @@ export class PathTestResponder {
         return test ? undefined : this.#tester.change(path, { trial: undefined })
       default:
         if (test?.id !== message.test) return
-        // If both hosts have the same bridge address, probes must use other addresses. An older agent does not support
-        // that, so treat its reply as `unable`.
+        // When both hosts have the same bridge address, probes must use alternative addresses. A reply without
+        // `sharesGateway` comes from an older agent that cannot do that, so treat the reply as `unable`.
         test.replied(
           path.sharesGateway && !message.sharesGateway ? 'unable' : step,
           this.#context.now,

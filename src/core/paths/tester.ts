@@ -36,8 +36,8 @@ export interface PathTesterDeps extends PathTestSenderDeps {
 }
 
 /**
- * How many sends must fail before probes count as blocked. A single send can fail just because two datagrams of a flow
- * race in conntrack.
+ * How many sends must fail before probes count as blocked. One failure is not enough, because a conntrack race between
+ * two datagrams of the same flow can cause it.
  */
 const refusalsMax = 3
 const repeatBackoff: Backoff = { minMs: 4_000, maxMs: 30_000 }
@@ -74,7 +74,10 @@ export class PathTester {
   /** For each path, how many tests in a row have failed to show whether it works. */
   readonly #inconclusive = new WeakMap<Path, number>()
   #ids = 0
-  /** For each path, how many probes failed to be sent from this host since its last test began, and the error. */
+  /**
+   * For each path, the number of probes that this host could not send, and the send error. The count restarts with
+   * each test of the path.
+   */
   readonly #refusals = new WeakMap<Path, { readonly count: number; readonly error: string }>()
   readonly #tools: PathTestDeps = {
     readiness: ({ plan }) => this.readiness(plan.path, plan.candidate),

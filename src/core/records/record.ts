@@ -35,7 +35,10 @@ export interface PrefixWitnessReport {
   readonly holder: NodeId
 }
 
-/** Why a node does not answer: only its agent is down, its host is silent too, or another node has its address. */
+/**
+ * Why a node does not answer. `agent-down`: the host responds, but its agent does not. `host-down`: the host does not
+ * respond at all. `displaced`: another node now has its address.
+ */
 export type NodeFailureState = 'agent-down' | 'host-down' | 'displaced'
 
 /** A report that a monitored node has failed. */
@@ -368,7 +371,10 @@ export function agentMultiaddrsOf({ addresses, paths }: NodeRecord): readonly st
 /** Signs a body with this node's key. Pure: the same body and key give the same envelope (Ed25519, RFC 8032). */
 export type EntrySigner = <B extends EntryBody>(body: B) => Entry<B>
 
-/** Limits that keep a record far below gossipsub's message limit. The decoder rejects larger ones. */
+/**
+ * Size limits that keep a record far below gossipsub's maximum message size. The decoder rejects records that exceed
+ * them.
+ */
 export const recordLimits = {
   envelopeBytes: 40_960,
   /**

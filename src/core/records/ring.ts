@@ -23,7 +23,8 @@ export function ringNeighbours(
   const isMember = members[place] === self
   const count = members.length
   for (const step of [1, -1]) {
-    // If `self` is not a member yet, `place` already points to its successor.
+    // Start at the nearest neighbour in this direction. If `self` is not in `members`, `place` is already the index of
+    // the next node, so the forward walk starts there.
     const start = isMember || step < 0 ? place + step : place
     let standing = 0
     for (let walked = 0; walked < Math.min(count, walkMax) && standing < reach; walked += 1) {

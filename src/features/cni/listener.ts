@@ -45,8 +45,8 @@ export async function listenForCni(
       // Execute the queued DELs before accepting new calls.
       await handler.sweep()
       if (!server.listening) await listen(server)
-      // The plugin creates this file when no agent answers, and takes its age as the length of the outage. The outage
-      // is over, so remove it.
+      // Remove the outage marker, now that the agent is listening. The CNI plugin creates this file when no agent
+      // answers, and uses its age to tell how long the agent has been down.
       await rm(join(dirname(queue), 'unanswered'), { force: true })
       report(undefined)
     } catch (thrown) {

@@ -5,7 +5,7 @@ import type { Millis } from '../../core/step/rng.ts'
 
 /** The most neighbours to remember. A low limit is fine, because a single neighbour is enough to join a cluster. */
 const neighboursMax = 64
-/** The limit per address, so that one host cannot fill the list by announcing many ports. */
+/** The most neighbours to remember per IP address, so that one host cannot fill the list by announcing many ports. */
 const ofAddressMax = 4
 
 export class DiscoveredNeighbours {

@@ -49,7 +49,8 @@ export function createIpamDriverHandlers(
       async () => ({ LocalDefaultAddressSpace: 'starling', GlobalDefaultAddressSpace: 'starling' }),
     ],
     ['IpamDriver.RequestPool', (body) => driver.requestPool(body)],
-    // A Docker pool is just this host's subnet, which the agent keeps, so there is nothing to release.
+    // Releasing a pool does nothing. What Docker calls a pool is this host's subnet, and the agent keeps that
+    // regardless.
     ['IpamDriver.ReleasePool', async () => ({})],
     ['IpamDriver.RequestAddress', (body) => driver.requestAddress(body)],
     ['IpamDriver.ReleaseAddress', (body) => driver.releaseAddress(body)],
@@ -276,7 +277,7 @@ function leasesOf(result: CommandResult): readonly Lease[] {
 /** An error whose message Docker shows to the user. */
 export class IpamDriverError extends Error {}
 
-/** Parses a request body. An empty string counts as an empty object. Throws a `IpamDriverError` on invalid input. */
+/** Parses a request body. An empty string counts as an empty object. Throws an `IpamDriverError` on invalid input. */
 export function parseBody(text: string): JsonObject {
   if (text.trim() === '') return {}
   const parsed = parseJson(text)

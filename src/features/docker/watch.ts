@@ -33,8 +33,8 @@ export interface DockerWatchDeps
 const backoff: Backoff = { minMs: 250, maxMs: 10_000 }
 const pollMs = 2_000
 /**
- * How long to wait before reconnecting after dockerd closed the connection. It is probably shutting down, which can
- * take this long.
+ * How long to wait before reconnecting after dockerd has closed the connection. dockerd is probably shutting down, so
+ * this gives it time to finish.
  */
 const stoppingMs = 30_000
 /**

@@ -45,8 +45,8 @@ export function workloadLabelsOf(
 }
 
 /**
- * Guesses from a container's name and aliases whether Compose created it. Unlike labels, these cannot come from the
- * image.
+ * Guesses whether Compose created a container, by checking if its name or aliases follow Compose's conventions. Labels
+ * alone prove nothing, because a container inherits them from its image.
  */
 function isNamedByCompose({ name, labels, endpoints }: InspectedContainer): boolean {
   const [project, service = ''] = ['project', 'service'].map((key) => labels.get(compose(key)))

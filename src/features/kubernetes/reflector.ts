@@ -55,8 +55,8 @@ type Step =
   /** List from the server's cache, at our resource version or later. */
   | 'list'
   /**
-   * Like `list`, but as a consistency check. An object that is missing without a deletion event was lost in an etcd
-   * restore.
+   * List all objects to check our local copy. If an object is gone although we saw no deletion event, it was lost when
+   * etcd was restored from a backup.
    */
   | 'audit'
   /** List from etcd, because the server does not recognize our resource version. */
@@ -160,8 +160,8 @@ export class Reflector<T extends ApiObject, Facts> {
     const from = this.#version
     const query = `watch=1&allowWatchBookmarks=1&timeoutSeconds=${seconds}&resourceVersion=${from}`
     const auditAt = this.#auditAt
-    // Assume that the watch will be interrupted, and schedule the checks for an etcd restore. They are cancelled below
-    // if the watch ends normally.
+    // An interrupted watch may mean that etcd was restored from a backup. Schedule the checks for that (verify and
+    // audit) up front. They are cancelled below if the watch ends normally.
     this.#next = 'verify'
     this.#auditAt ??= clock.now() + auditMsMin * (1 + rng())
     const { events, fail } = await this.#server.watch<T>(`${this.#kind.path}?${query}`)

@@ -139,9 +139,8 @@ function addressesOf(
   // has only this host's containers.
   if (ofProject?.isFirm) return ofProject.addresses
   const own = asker.onOwnNetworks(name)
-  // Next, prefer containers with this name on the client's non-starling networks. But skip them if they are about to
-  // join the project's service of the same name. We assume so if that service exists and they all have starling
-  // addresses.
+  // Next, try containers with this name on the client's non-starling networks. Skip them if the project has a service
+  // of this name and they all have starling addresses: they are then probably about to join that service.
   if (own.length > 0 && !(ofProject && own.every(asker.isLeased))) return own
   const found = isDnsName(name) ? names.resolve({ name, project, services }, asker.turn) : []
   if (found.length > 0) return found

@@ -14,7 +14,10 @@ export interface PoolMapLayout {
   readonly subnets: string
   /** The map has 2^cellBits cells. */
   readonly cellBits: number
-  /** The prefix length of one cell: that of a subnet, or shorter in a large pool. */
+  /**
+   * The prefix length that one map cell covers. Normally a cell is one subnet. In a large pool, a cell covers several
+   * subnets and the length is shorter.
+   */
   readonly cellLength: number
 }
 

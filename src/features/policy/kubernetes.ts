@@ -29,7 +29,7 @@ export function watchPolicyObjects({
   const stop = new AbortController()
   const server = new KubernetesClient(stop.signal)
   const unlisted = new Set<string>()
-  /** One function per resource kind, which returns all its current objects. */
+  /** One function for each kind of Kubernetes resource. Each returns all current objects of its kind. */
   const copies: (() => KubernetesObjectChange[])[] = []
   let changes: KubernetesObjectChange[] = []
   let isLate = false

@@ -23,8 +23,8 @@ export class ServiceBridgePorts {
   /** The ports on which hairpin mode has been enabled. */
   #hairpins = new Set<number>()
   /**
-   * The MAC addresses of Docker leases whose containers have not been seen on the bridge. A power cut leaves such
-   * leases behind.
+   * The MAC addresses of Docker containers that have a lease but have not been seen on the bridge. This happens after
+   * a power cut, which ends the containers without releasing their leases.
    */
   #absent: readonly string[]
 

@@ -1,4 +1,4 @@
-/** Decodes text written by a person, whichever editor, shell or container engine it passed through. */
+/** Decodes text that a person wrote, tolerating the quirks that editors, shells and container engines introduce. */
 
 /**
  * Decodes UTF-8 or UTF-16, with or without a byte-order mark, and normalizes line endings to LF. Invalid bytes become

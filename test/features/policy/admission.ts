@@ -12,8 +12,8 @@ import { makeLinksReadEvent } from './links.ts'
 const nodes = Number(process.argv[2] ?? 64)
 
 /**
- * Creates the isolation module and sends it a fake `links-read` event, because simulated hosts have no bridge ports to
- * read.
+ * Creates the network policy feature and sends it a fake `links-read` event, because simulated hosts have no bridge
+ * ports to read.
  */
 const withLinks: FeaturePartFactory = (context, base) => {
   const part = createFeatureCore(context, base)

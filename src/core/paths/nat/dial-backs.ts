@@ -23,8 +23,8 @@ export interface DialBackProberDeps {
 }
 
 /**
- * Delay between the first retries of a failed dial-back. It is short, because a new node must learn that it is behind
- * NAT within 5 s, when other nodes start probing it.
+ * Delay between the first retries of a failed dial-back (a test of whether a peer accepts inbound connections). It is
+ * short because a new node has only 5 s to learn that it is behind NAT. After that, other nodes start probing it.
  */
 const quickRetryMs = 1_000
 const quickRetriesMax = 4
@@ -139,8 +139,8 @@ export class DialBackProber {
     const { peers, own, isOnNetwork } = this.#deps
     const from = peers.ipOf(record.origin)
     if (!from || !record.paths || record.paths.publicAddresses.length > 0) return false
-    // A public IPv6 address outside our LAN needs a dial-back too. A home router does not translate such addresses, but
-    // still blocks inbound connections.
+    // A peer with a public IPv6 address outside our LAN may be unreachable even without NAT, because home routers
+    // block inbound connections. Dial the peer back to find out.
     const mayCrossFirewall = from.family === 6 && !isPrivate(from) && !isOnNetwork(from)
     return (
       mayCrossFirewall ||

@@ -107,6 +107,6 @@ export class RelaySelector {
   }
 }
 
-/** True if the path reaches its host without a relay, or is still undecided. */
+/** True if the path reaches its host without a relay, or if no way of reaching the host has been chosen yet. */
 const isUnrelayed = ({ refusal, lack, current }: Path): boolean =>
   !refusal && !lack && current?.kind !== 'relay'

@@ -47,8 +47,8 @@ async function find({
 }
 
 /**
- * Returns how to reinstall the plugin and its network if they are out of date. An old plugin does not pass on labels,
- * and an old network file may lack the DNS settings.
+ * Returns a plan to reinstall the CNI plugin and its network file if they are out of date. The update matters because
+ * an old plugin does not pass labels to the agent, and an old network file may lack the DNS settings.
  */
 async function refresh(
   config: InstalledAgent<CniSettings>['config'],

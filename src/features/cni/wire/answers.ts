@@ -27,7 +27,10 @@ export function formatAddResult(leases: readonly Lease[], conf: Netconf, ours?: 
 export const formatResultWithDns = (result: JsonObject, ours: CniDns | undefined): string =>
   `${JSON.stringify({ ...result, dns: merged(asObject(result.dns) ?? {}, ours) })}\n`
 
-/** Merges DNS settings. The network's own settings take precedence over the agent's. */
+/**
+ * Merges the CNI network's DNS settings (`written`) over the agent's (`ours`). If the network sets nameservers, the
+ * agent's settings are ignored entirely.
+ */
 const merged = (written: CniDns | JsonObject, ours: CniDns | undefined): object =>
   written.nameservers ? written : { ...ours, ...written }
 

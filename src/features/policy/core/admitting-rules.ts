@@ -80,9 +80,9 @@ function peerMatches(peer: PolicyPeer, scope: RuleCompilerContext): string[] {
   if (peer.kind === 'group') return [`${scope.peer} @${peer.group.name}_${scope.v}`]
   if (peer.kind === 'blocks') return blockMatches(peer.blocks, scope)
   if (peer.kind === 'anyone') return ['']
-  // Match connections to published ports. These have been through DNAT, and were originally addressed either outside
-  // the container pool or to this host. DNAT from any other pool address means a connection to a service, which must
-  // not count as a published port.
+  // Match connections to published ports: they went through DNAT, and their original destination was this host or an
+  // address outside the container pool. Connections to services also go through DNAT, but do not match, because
+  // service addresses are inside the pool.
   const called = `ct status dnat ct original ${nftFamilyKeyword[scope.v]} daddr`
   return [`${called} != ${scope.pool}`, `${called} @${hostSetName(scope.v)}`]
 }

@@ -5,5 +5,8 @@
 
 import type { LegacyListField } from '../../../core/records/record.ts'
 
-/** The name and size limit of the member list. A node publishes this list if it isolates projects. */
+/**
+ * The legacy record field that lists which of a node's containers belong to which project. A node publishes it if it
+ * isolates projects from each other.
+ */
 export const legacyProjectMembersField: LegacyListField = { name: 'members', bytesMax: 20_480 }

@@ -111,7 +111,8 @@ function namesOf({ workload, naming }: Lease): readonly string[] {
   const plain = naming?.names ?? []
   const exact = workload?.name ? encodeContainerNames(workload) : plain
   if (exact.every(isDnsName) && plain.every((name) => exact.includes(name))) return exact
-  // Prefix each name in the runtime's exact spelling with `=`. Any `=` name tells other nodes to ignore the DNS
-  // spellings that follow, so emit a bare `=` if there are no exact names.
+  // List both spellings: first the names exactly as the runtime gives them, marked with `=`, then the DNS names. A
+  // node that sees a `=` entry ignores the DNS names. If there are no exact names, emit a bare `=` for the same
+  // effect.
   return [...(exact.length > 0 ? exact : ['']).map((name) => `=${name}`), ...plain]
 }

@@ -26,8 +26,8 @@ export class PodIndex {
   /** For each address, the newest Pod whose status has it. */
   readonly #reported = new Map<string, Pod>()
   /**
-   * For each address, the Pods other than the newest whose status has it, newest first. Several Pods can report one
-   * address, because the API server may keep a dead Pod while its node is down.
+   * When several Pods report the same address, this holds all but the newest of them, sorted from newer to older.
+   * Duplicates occur because the API server may keep a dead Pod while its node is down.
    */
   readonly #rivals = new Map<string, Pod[]>()
   readonly #published = new Map<string, PodReference>()

@@ -84,8 +84,8 @@ export function findOversizedPolicies(
     policyLimits.rules,
     summed((rule, copies) => copies + selectionsOf(rule).length + portNamesOf(rule).length),
   )
-  // Count the addresses that each policy selects. For a named port in an egress rule, this includes every Pod that
-  // defines the port, because its number is resolved per destination.
+  // Count the addresses that each policy selects. An egress rule with a named port also counts every Pod that defines
+  // that port name, because the name can map to a different number on each Pod.
   keepWithin(policyLimits.members, ({ policy }) => {
     const meanings = [
       ...rulesOf(policy).flatMap(selectionsOf),

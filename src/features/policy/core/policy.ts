@@ -287,8 +287,8 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
     if (this.#isPurged || this.#isLanBridge || this.isStaged) return undefined
     if (this.#needsFlags) this.#base.kernel.filterBridge()
     this.#needsFlags = false
-    // Wait until netfilter is enabled on the bridge. Before that, the rules would cut isolated containers off from each
-    // other.
+    // Install no rules until bridged traffic passes through netfilter. Installed earlier, they would block even
+    // allowed traffic between isolated containers.
     const isReady = links && (links.bridge !== 'unfiltered' || !links.hasNetfilter)
     if (!isReady || !this.#mayEnforce) return 'undecided'
     source.fill()

@@ -100,8 +100,9 @@ export const loadBalancingDnatRules = (targets: readonly Address[]): string[] =>
   draw(targets.map(({ family, text }) => `dnat ${nftFamilyKeyword[family]} to ${text}`))
 
 /**
- * Builds rules that pick one of the statements with equal probability. The first statement goes last and is
- * unconditional. It is a safe fallback, because it selects the first backend, which every non-empty service has.
+ * Builds nftables rules that run one of the statements at random, with equal probability. For three statements, the
+ * rules match with probability 1/3, then 1/2, then always. The final catch-all rule runs `statements[0]`. That is safe
+ * because it selects the first backend, which every non-empty service has.
  */
 const draw = (statements: readonly string[]): string[] =>
   statements

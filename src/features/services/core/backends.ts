@@ -110,7 +110,8 @@ export class ServiceBackends {
         after: service ? this.#servedOf(service) : [],
       }
     })
-    // Remove all old entries first, because an address may move from one service to another.
+    // Remove the old index entries of all services before adding any new ones, because an address may have moved from
+    // one service to another.
     for (const { before } of changes) for (const each of before) this.#index(each, -1)
     let hasChanged = false
     for (const { name, service, before, after } of changes) {

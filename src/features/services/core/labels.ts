@@ -71,8 +71,8 @@ export function describeUnknownLabel({ labels = [] }: Workload): string | undefi
 }
 
 /**
- * Returns the service's id, built from the runtime's exact names, such as `api/shop`. Without a project, containers
- * with the same alias or name form a service.
+ * Returns the id of the container's service, such as `api/shop` for service `api` in project `shop`. Names keep the
+ * runtime's spelling. If the container has no service name, its alias or its own name is used instead.
  */
 export function serviceIdOf(workload: Workload): string {
   const { name, aliases, hostname, service, project, namespace } = workload

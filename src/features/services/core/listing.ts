@@ -84,10 +84,11 @@ export interface LanAddressOwnership {
 }
 
 /**
- * True once a node's hold on a LAN address is confirmed, which happens when a machine on the LAN uses the address.
+ * True if a node is the confirmed holder of a LAN address. A holder is confirmed once a machine on the LAN uses the
+ * address.
  *
- * A host whose switch port is blocked sees no holder, and may take the address by mistake. An unconfirmed holder
- * therefore answers no ARP or NDP requests, and yields to any other holder.
+ * Confirmation is needed because a host with a blocked switch port cannot see the real holder, and may take the
+ * address by mistake. Until confirmed, a holder answers no ARP or NDP requests and yields to any other holder.
  */
 export const isOwnershipConfirmed = ({ since }: LanAddressOwnership): boolean => since > 0
 

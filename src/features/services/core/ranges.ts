@@ -61,8 +61,9 @@ export class ServiceAddressRanges {
   }
 
   /**
-   * Returns ranges that cover these subnets. Where possible, a subnet is widened to its whole block (the unit in which
-   * a pool is set aside for services). Subnets that overlap this host's other networks or routes are omitted.
+   * Returns address ranges that cover the given subnets. Service addresses are reserved in blocks of subnets, so each
+   * subnet is widened to its whole block where possible. A subnet is left out if it overlaps this host's other
+   * networks or routes.
    */
   covering(subnets: readonly Prefix[]): Prefix[] {
     const { pools, limits } = this.#context.config

@@ -57,7 +57,8 @@ export function buildServiceRules(layout: ServiceRuleInputs): NftTableContents {
     },
     ...ofFamilies.flatMap((each) => each.chains),
     ...['prerouting', 'output'].flatMap((hook) => [
-      // The first NAT rule that matches a flow wins, so these rules run before those for published ports.
+      // Priority -105 runs the service DNAT rules before the DNAT rules for published ports. The order matters,
+      // because the first NAT rule that matches a flow wins.
       chain('destination', `nat hook ${hook} priority -105`, hook),
       chain('refusal', `filter hook ${hook} priority -90`, `${hook}_refusal`),
     ]),
@@ -144,8 +145,9 @@ function familyOf(layout: ServiceRuleInputs, v: Family): NftTableObjects & { rul
       ...ifLan(`iif 0 ${from} @lan${v} ct status dnat masquerade`),
       ...[`@ranges${v}`, ...ifLan(`@lan${v}`)].flatMap((called) => [
         `ct original ${to} ${called} ${from} . ${to} @hairpin${v} masquerade`,
-        // A container on two networks may reach a service through its default route on the other network. Rewrite the
-        // source to its starling address, or the reply could return directly over that network and bypass reverse NAT.
+        // A container on two networks may send to a service through its non-starling network, if its default route is
+        // there. Rewrite the source to the container's starling address. Otherwise the reply could return directly
+        // over the non-starling network, and the DNAT would never be reversed.
         `ct status dnat ct original ${to} ${called} snat ${nftFamilyKeyword[v]} to ${from} map @sides${v}`,
       ]),
     ],

@@ -42,7 +42,9 @@ export class ServiceRuleset {
   #isStale = true
   #hasFailed = false
 
-  /** `onApplied` is called when a write has changed `written`, or has failed. */
+  /**
+   * `onApplied` is called after an nftables write that changed the installed service rules (`this.written`) or failed.
+   */
   constructor(context: Context, base: Base, backends: ServiceBackends, onApplied: () => void) {
     this.#context = context
     this.#base = base

@@ -55,8 +55,8 @@ export interface LanReachabilityCheck {
 }
 
 /**
- * The TCP port used to test whether a container's replies get through. Even a refused connection proves that they do,
- * so no application needs to be involved.
+ * The TCP port to connect to when testing whether a container's replies get through. Nothing needs to listen on it,
+ * because a TCP reset counts as a reply.
  */
 const discardPort = 9
 

@@ -80,8 +80,8 @@ function arpInput(probed: ProbedLanAddress): string[] {
   return [
     `${on('iif', probed)} arp saddr ip ${address.text} ${collect('claims', probed, 'arp saddr ether')}`,
     `${on('iif', probed)} ${request} arp saddr ip != ${address.text} ${collect('callers', probed, 'arp saddr ether')}`,
-    // To keep the host from answering for the address, drop requests on all interfaces. A second interface on the same
-    // LAN would answer too.
+    // While muted, the host must not answer ARP requests for the address. Drop them on every interface, because Linux
+    // would also answer on a second interface in the same LAN.
     ...(isMuted ? [`${request} drop`] : []),
   ]
 }

@@ -1,6 +1,6 @@
 /**
- * Collects the requests for LAN addresses that nodes have published. Only nodes behind the same NAT as this host
- * count. If this host is not behind NAT, all nodes without NAT count.
+ * Collects the requests for LAN addresses that nodes have published. If this host is behind NAT, it considers only
+ * nodes behind the same NAT. Otherwise it considers all nodes that are not behind NAT.
  */
 
 import type { PortRange } from '../../../../core/addresses/label-text.ts'

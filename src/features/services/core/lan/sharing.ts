@@ -44,8 +44,8 @@ export function allocateLanPorts(requests: readonly LanAddressRequester[]): LanP
 }
 
 /**
- * Returns the timestamps that rank a service's request for a LAN address, where older wins. A new request is dated
- * after all others, even if clocks are skewed.
+ * Returns the timestamps used to rank a service's request for a LAN address. Older requests win. A new request always
+ * gets a later `since` than all existing ones, so that a slow clock cannot put it first.
  */
 export function timestampsForRankingRequest(
   service: string,
