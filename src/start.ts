@@ -30,8 +30,8 @@ async function agent(args: readonly string[], loadList: LoadList): Promise<numbe
     return 1
   }
   const { agentCommand } = await import('./daemon/agent-command.ts')
-  // When this returns, everything is closed and stored. Exit explicitly below, so that libraries' open handles cannot
-  // keep the process alive.
+  // By the time `agentCommand` returns, the agent has saved its state and closed everything. Exit explicitly below, so
+  // that handles left open by libraries cannot keep the process alive.
   const outcome = await agentCommand(args, stop, loadList)
   // Let a command such as `docker exec ... starling leave` finish before the container stops.
   if (outcome === 0) {

@@ -324,7 +324,10 @@ export class UniqueVersionChecker {
   readonly #hashes = new Map<string, string>()
   readonly #exempt = new Set<NodeId>()
 
-  /** Excludes a node from the check, for when two processes use its identity. */
+  /**
+   * Allows a node to publish different entries with the same version. That is expected when two processes use its
+   * identity.
+   */
   exempt(node: NodeId): void {
     this.#exempt.add(node)
   }

@@ -79,8 +79,8 @@ export class FakeKernel {
   readonly #links = new Map<number, Interface>()
   #addresses: HostAddress[] = []
   /**
-   * The keys of other programs' routes that made one of the agent's writes fail with EEXIST. The agent is always
-   * notified when one of these routes changes.
+   * The keys of other programs' routes that have blocked a write by the agent (EEXIST). The agent is always notified
+   * when one of these routes changes.
    */
   readonly #inTheWay = new Set<string>()
   #deliver: ((event: KernelEvent) => void) | undefined

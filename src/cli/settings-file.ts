@@ -92,8 +92,8 @@ export async function findSettingsFile(
       `set ${environmentVariableOf(subject)} ${place}`,
     )
   }
-  // Rebuild flags for the running agent's settings that override the file, so that `load` applies the same overrides.
-  // Skip secrets, because the agent reports only masked values for them.
+  // Some of the running agent's settings override the file. Convert them to flags, so that `load` applies the same
+  // overrides. Skip secrets, because the agent reports only masked values for them.
   const args = given
     .filter(({ key }) => schema.keys.includes(key) && !schema.fieldOf(key).secret)
     .map(({ key, values }) => `${flagNameOf(key)}=${values.join()}`)

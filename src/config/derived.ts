@@ -20,8 +20,8 @@ export type Config = Readonly<Omit<BaseSettings, keyof Derived> & Derived>
 type Derived = ReturnType<typeof deriveConfig>
 
 /**
- * Computes the derived values. `keys` holds the cluster keys in lower-case hex, and `former` holds the previous run's
- * pools (see `pairPoolsWithSubnetLengths`).
+ * Computes the configuration values that are derived from the settings. `keys` holds the cluster keys in lower-case
+ * hex. `former` holds the previous run's address pools (see `pairPoolsWithSubnetLengths`).
  */
 export function deriveConfig(
   settings: BaseSettings,

@@ -191,8 +191,8 @@ export interface NodeView {
   readonly connected: boolean
   readonly address: string
   /**
-   * True if that node has the same cluster state as we do, judging by the last digest that it sent. Recent changes to
-   * the nodes' container lists are ignored. Undefined before the first comparison.
+   * True if the last digest from the node shows the same cluster state as ours. Recent changes to container lists are
+   * ignored. Undefined before the first comparison.
    */
   readonly digestEqual: boolean | undefined
   readonly liveness: Liveness

@@ -107,7 +107,8 @@ async function configurations(
   places: readonly string[],
   dropIns = `${file}.d`,
 ): Promise<string[]> {
-  // If several directories have a file with the same name, the first directory wins. That also holds for the main file.
+  // If several directories have a file with the same name, the first directory wins. This applies both to drop-ins and
+  // to `file` itself.
   const named = new Map<string, string>()
   for (const place of places) {
     for (const name of await readdir(`${place}/${dropIns}`).catch(() => [])) {

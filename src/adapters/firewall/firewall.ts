@@ -99,8 +99,8 @@ export function createFirewall({
     const others = keptTables.committed(changes).filter(({ of }) => of !== 'elements')
     const isSurveyed = isSurveying && others.some((change) => rules.concerns(change))
     if (isSurveyed) rules.markDirty()
-    // Also react to changes in our own tables: restoring a saved rule set may bring back a table whose feature is
-    // disabled.
+    // React to changes in starling's own tables as well. If someone restores a saved rule set, it may bring back the
+    // table of a feature that is now disabled.
     const isOurs = ({ table }: NftChange) => table.startsWith(`inet ${name}`)
     if (isSurveyed || others.some((change) => isOurs(change) || opening.concerns(change))) changed()
   }

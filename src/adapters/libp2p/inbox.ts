@@ -79,7 +79,7 @@ export class InboundMessageQueue {
     this.push(peer, reading(), bytes)
   }
 
-  /** Processes all queued messages from the peer now, regardless of this turn's budget. */
+  /** Processes all queued messages from the peer now, ignoring the limit on work per event loop turn. */
   drain(peer: NodeId): void {
     const own = this.#waiting.filter((each) => each.peer === peer)
     this.#waiting = this.#waiting.filter((each) => each.peer !== peer)

@@ -8,8 +8,8 @@ import type { SyncMessage } from '../../core/sync-message.ts'
 import type { Transport, TransportEvent } from '../../ports/transport.ts'
 
 /**
- * Wraps `transport` for a dry run of the node `self`. The transport stops when the core first publishes its own record,
- * because no other node may see that record.
+ * Wraps `transport` for a dry run of the node `self`. Other nodes must never see this node's record, so the transport
+ * stops as soon as the core tries to publish it.
  */
 export function createListenOnlyTransport(transport: Transport, self: NodeId): Transport {
   let isMute = false

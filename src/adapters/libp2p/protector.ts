@@ -40,8 +40,8 @@ export interface HandshakeListener {
 }
 
 /**
- * Creates a protector that offers the first key and accepts any of the keys. If there are no keys, it only detects
- * peers that require a key.
+ * Creates a libp2p connection protector. It offers the first cluster key when dialling, and accepts any of the keys
+ * from peers. If there are no keys, it only detects peers that require one.
  */
 export function clusterKeyProtector(
   currentKeys: () => readonly Uint8Array[],

@@ -95,8 +95,9 @@ export class KernelMonitor {
 
   /** Stops reading route changes, our own and others', until `resume`. Returns false if that is not possible. */
   async pause(): Promise<boolean> {
-    // Give up if the monitor is not ready, or has not acknowledged an earlier pause and so may be suspended. Writing
-    // without a pause is safe: at worst the monitor's buffer overruns, and the agent rereads all routes.
+    // Do not pause if the monitor is not ready. Nor if an earlier pause is unacknowledged, since the monitor process
+    // may be suspended. The caller can safely write routes anyway: at worst the monitor's buffer overruns, and the
+    // agent rereads all routes.
     if (this.#capacity === 0 || this.#isPausing) return false
     this.#isPausing = true
     this.#readsRoutes = false

@@ -162,9 +162,9 @@ export class NftablesListener implements NftListener {
   /** Reports all unreported transactions up to `generation` as missed. */
   #advance(generation: number): void {
     const last = this.#generation
-    // Count the missed transactions. `| 0` handles wraparound. The count can be zero or negative: the kernel
-    // increments its generation number before it notifies, so we may have queried this number, or a later one,
-    // already.
+    // Count the missed transactions. `| 0` handles wraparound. The count can be zero or negative, because the kernel
+    // increments its generation number before it sends the notification. A query may therefore have moved `last` to
+    // `generation` or beyond.
     const count = typeof last === 'number' ? (generation - last) | 0 : Number.POSITIVE_INFINITY
     if (count <= 0) return
     this.#generation = generation

@@ -14,7 +14,10 @@ import {
 import { isEqual } from '../../core/step/equal.ts'
 import { parseObjectOrEmpty } from '../../wire/files/foreign-json.ts'
 
-/** The kinds of `meta` entries. An entry's key is its kind, a space, and the lease's address. */
+/**
+ * The kinds of lease details that are stored in the database's `meta` table. Each key is a kind followed by the
+ * lease's address, such as `names 10.48.0.2`.
+ */
 export const leaseDetailKinds = ['names', 'details'] as const
 
 export type SerializedLeaseDetails = Readonly<

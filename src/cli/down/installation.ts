@@ -56,8 +56,8 @@ export async function findInstallation(
     const env = { ...variables, [configFileVariable]: path ?? '' }
     return { config: load(words, env), args, env, path }
   }
-  // If STARLING_CONFIG names a missing file, try to load it so that `load` throws. Falling back to the defaults could
-  // take down the wrong agent.
+  // Fail if STARLING_CONFIG names a missing file; `load` is called only to throw that error. Falling back to the
+  // default settings could take down the wrong agent.
   const own = normalizeEnvironment(process.env)[configFileVariable]
   if (own && !existsSync(own) && readFlags(schema, args, others).file === undefined)
     load([], { [configFileVariable]: own })

@@ -167,8 +167,8 @@ export class Ipam {
   }
 
   /**
-   * Recovers from lost leases by creating a lease for each address in `held`, which lists all addresses in use.
-   * Addresses that cannot be granted are skipped.
+   * Rebuilds the leases after they were lost. `held` lists all addresses in use, and each gets a new lease. Addresses
+   * that cannot be granted are skipped.
    */
   adopt(id: number, held: readonly AddressInUse[]): void {
     if (this.allocator.serving.length === 0)

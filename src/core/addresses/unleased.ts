@@ -20,8 +20,8 @@ import type { Ipam } from './ipam.ts'
  */
 const probesPerScanMax = 400
 /**
- * The size, in addresses, of the largest subnet that is searched for containers without a lease. Searching a larger one
- * would take minutes, and address collisions are rare in large subnets anyway.
+ * Subnets with more addresses than this are not scanned for containers that lack a lease. The scan would take minutes,
+ * and address collisions are rare in large subnets anyway.
  */
 const sizeMax = 4_096n
 /**

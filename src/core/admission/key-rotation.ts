@@ -57,7 +57,10 @@ export class KeyRotation {
   #unfinished: readonly KeyRotationSpec[] = []
   /** The key rotations whose rosters (lists of existing members) currently restrict which nodes are admitted. */
   #enforced: readonly KeyRotationSpec[] = []
-  /** The members listed by the latest rotation that have not yet switched to the new key, keyed by `keyedHashOfNodeId`. */
+  /**
+   * The members that the latest key rotation is still waiting for, because they have not switched to the new key.
+   * Indexed by `keyedHashOfNodeId`.
+   */
   #awaited = new Map<string, NodeAwaitingNewKey>()
   /** The nodes whose records do not yet prove that they have the new key. */
   readonly #unswitched = new Set<NodeId>()

@@ -149,8 +149,8 @@ export class SubnetClaimant {
       exclusions.push(...found)
     }
     context.wake('claims')
-    // A record holds only a limited number of exclusions. The rest are not published, but this node still avoids them
-    // itself.
+    // Publish only as many exclusions (prefixes that nodes should not claim) as fit in this node's record. This node
+    // itself avoids all of them, published or not.
     const announced = exclusions.slice(0, recordLimits.exclusions)
     const prefixes = announced.map(({ text }) => text)
     if (prefixes.join() === this.#exclusions.map(({ text }) => text).join()) return

@@ -9,8 +9,9 @@ import type { Prefix } from '../ip/prefix.ts'
 import type { AddressOwnershipDecision, EntryBody, NodeId } from '../records/record.ts'
 
 /**
- * The valid address lists of one record. `kept` holds addresses that the node still uses in subnets that it lost.
- * `awarded` assigns addresses in the node's own subnet to their owners.
+ * The valid address lists in one node's record:
+ * - `kept`: addresses that the node still uses, although it has lost their subnet.
+ * - `awarded`: the node's decisions on who owns individual addresses in its own subnet.
  */
 interface Assignments {
   readonly kept: readonly PackedAddressList[]
@@ -166,8 +167,9 @@ export class AddressOwnersInLostSubnets {
   }
 
   /**
-   * Updates the index of addresses that nodes still use in subnets that they have lost. Only the `keepersMax` nodes
-   * with the lowest ids are indexed, so the result does not depend on the order in which records arrived.
+   * Updates the index of kept addresses, which a node goes on using after it has lost their subnet. At most
+   * `keepersMax` nodes are indexed. Those with the lowest ids are chosen, so that the result does not depend on the
+   * order in which records arrived.
    */
   #updateKeptIndex(origin: NodeId, before: Assignments, touched: Map<string, Address>): void {
     const keeping = [...this.#assignments].filter(([, { kept }]) => kept.length > 0)

@@ -55,8 +55,8 @@ export function buildExcludedPrefixTrie(exclusions: Iterable<Prefix>): PrefixTri
 }
 
 /**
- * Returns those of a node's exclusions (prefixes that it asks others not to claim) that overlap the pool. Returns none
- * if together they cover the whole pool, or a larger fraction of it than `shareMax`.
+ * Filters a node's exclusions (prefixes that it asks others not to claim) to those that overlap the pool. Returns an
+ * empty list if together they cover the whole pool, or more than the fraction `shareMax` of it.
  */
 export function effectivePoolExclusions(
   exclusions: readonly Prefix[],

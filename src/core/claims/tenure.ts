@@ -251,7 +251,7 @@ export class WitnessReportIndex {
   readonly #witnessed = new Map<string, Map<NodeId, Set<NodeId>>>()
 
   /**
-   * Replaces the votes that the node `witness` has published on who holds contested prefixes. Returns the prefixes that
+   * Replaces the votes of the node `witness`. Each vote says who holds a contested prefix. Returns the prefixes that
    * must be re-evaluated.
    */
   update(

@@ -143,7 +143,10 @@ export class RecordPublisher {
     this.soon()
   }
 
-  /** Overrides an entry about this node that came from elsewhere, such as an eviction, by publishing a newer record. */
+  /**
+   * Publishes a newer record to override `foreign`. That is an entry about this node that the running agent did not
+   * write, such as an eviction.
+   */
   refute(foreign: EntryBody, what: 'eviction' | 'older-self' | 'twin'): void {
     const { now, isInSync } = this.#context
     // Schedule anti-entropy in addition to gossip. If another host uses our node id, gossip will not deliver our newer

@@ -75,8 +75,8 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
       this.#surveyOf(forwardingInterfaces, inbound),
     )
     this.#wasDesired ||= survey !== undefined
-    // Return `undecided` until a check is first needed, so that the reconciler does nothing. No cleanup is needed
-    // after an earlier run either, because the check only reads the firewall.
+    // Until the firewall first needs checking, return `undecided`, which makes the reconciler do nothing. This is safe
+    // because checks only read the firewall, so an earlier run cannot have left anything to clean up.
     return this.#wasDesired ? survey : 'undecided'
   }
 

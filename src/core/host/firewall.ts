@@ -166,8 +166,9 @@ interface Inputs {
 }
 
 /**
- * Caches a computed value. Changes of local state (`own`) recompute it immediately. Changes by other nodes (`revision`)
- * recompute it at most every `followMs`, unless a command is waiting.
+ * Caches a computed value. It is recomputed immediately when local state (`own`) changes. When other nodes' state
+ * (`revision`) changes, it is recomputed at most once per `followMs`. That limit is lifted while a command is waiting
+ * for the kernel to be updated.
  */
 export function createThrottledCache<T>(
   context: Context,

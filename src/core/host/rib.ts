@@ -398,7 +398,8 @@ export class WantedFib {
     if (!path || !outcome || !('hop' in outcome) || path.current?.kind === 'direct')
       return undefined
     const nextHop = outcome.hop.address.text
-    // The tunnel endpoint must not lie inside the prefix, or encapsulated packets would loop.
+    // Report that there is no usable address if the tunnel's remote endpoint lies inside the prefix. Encapsulated
+    // packets would be routed back into the tunnel.
     if (path.current && containsAddress(prefix, path.current.far))
       return { nextHop, lack: 'no-address' }
     const found = diagnoseOffLinkNextHop(path, paths.here)

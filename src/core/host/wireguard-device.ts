@@ -116,7 +116,8 @@ function peersOf(
   handshakes: WireguardHandshakeMonitor,
   here: UnderlayInfo,
 ): WireguardPeer[] {
-  // A peer's endpoint must not be routed into the WireGuard device itself, or packets would loop.
+  // True if the address is outside the prefixes that we route to other nodes. A peer's endpoint must pass this test,
+  // or WireGuard's own packets could loop back into the device.
   const isOutside = (address: Address) =>
     !announced.covering(address).some((prefix) => paths.target(prefix))
   const loads = [...paths.encrypted].flatMap((path) => {

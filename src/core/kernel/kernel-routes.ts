@@ -171,7 +171,10 @@ export class KernelRoutes {
     }
   }
 
-  /** Marks writes as failed if they keep returning EEXIST although no route is visible. */
+  /**
+   * Gives up on route writes that keep failing with EEXIST although we can see no conflicting route, and marks them as
+   * failed.
+   */
   giveUpBlocked(isWanted: (key: RouteKey) => boolean): void {
     for (const [text, { key, tries }] of this.#blockedTries) {
       if (!isWanted(key) || this.#fib.alien(key) || this.#fib.owned(key))
@@ -309,8 +312,8 @@ export function makeBeforeBreak(
   const isLive =
     targets.every(({ type }) => type === 'via' || type === 'tunnel') &&
     targets.some((target) => target.type === 'tunnel' || 'mtu' in target)
-  // Encrypted routes always need the temporary route. Without it, packets would briefly take the default route in
-  // plaintext.
+  // Always add a temporary backup route while switching to or from an encrypted route. Without it, packets would
+  // briefly take the default route in plaintext.
   const isSecret = targets.some(({ type }) => type === 'encrypted')
   if (!(isLive || isSecret) || add.key.metric === 0xffff_ffff) return changes
   const key = { ...add.key, metric: add.key.metric + 1 }

@@ -204,7 +204,10 @@ export interface ForwardAcceptRules {
    */
   readonly relay?: string
   readonly bridge: string
-  /** Set if the operator supplied the bridge. On a Docker host, the firewall is then opened only for these prefixes. */
+  /**
+   * The cluster's address pools. Set only if the operator supplied the bridge. On a Docker host, the accept rules are
+   * then limited to these prefixes.
+   */
   readonly pools?: readonly Prefix[]
   readonly families: readonly (4 | 6)[]
 }

@@ -108,7 +108,7 @@ export interface HostAddress {
   readonly owned?: true
 }
 
-/** An address on a link identified by name, because its index may be unknown. */
+/** An IP address on a network interface. The interface is identified by name, because its ifindex may be unknown. */
 export interface LinkAddress {
   readonly link: string
   readonly address: Address

@@ -305,8 +305,8 @@ export class ListReplicator {
     if (!isInSync) return false
     const isFirst = !this.#joining
     this.#joining ??= { at: now, progressAt: now, awaited: [...this.#replicas.missing] }
-    // On the first call, assume that routes are pending. The records have only just arrived, so their routes have not
-    // been requested yet.
+    // Fetching lists waits while routes are being installed. On the first call, assume that they are: the nodes'
+    // records have only just arrived, so their routes have not even been requested yet.
     const isRouting = isFirst || this.#deps.isRouting()
     if (
       this.#replicas.missing.size > 0 &&

@@ -31,8 +31,8 @@ const averageMs = 2_000
 /** A record of up to this many bytes costs one token in the rate limits. Larger records cost proportionally more. */
 const bytesPerRecord = 6_000
 /**
- * Rate limit on the list changes received from any one node. Changes beyond it are neither forwarded nor counted as
- * cluster load. Correct agents stay below it.
+ * Rate limit on the container list changes received from any one node. Excess changes are not forwarded, and do not
+ * count towards the cluster's load. Well-behaved agents stay below the limit.
  */
 const allowance = { burst: 48, perMinute: 16 * 60 }
 

@@ -151,7 +151,10 @@ export function truncateLinesToLimit(
   return end < 0 ? lines : lines.slice(0, end)
 }
 
-/** An upper bound on the length in UTF-8, where no UTF-16 code unit takes more than three bytes. */
+/**
+ * Returns an upper bound on the text's size in UTF-8 bytes. Each non-ASCII UTF-16 code unit counts as three bytes, the
+ * most that it can take.
+ */
 export const utf8LengthUpperBound = (text: string): number =>
   text.length + 2 * text.replace(/\p{ASCII}+/gu, '').length
 

@@ -216,8 +216,9 @@ export class ListReplicas {
     missing.source = source
     missing.isRefused ||= list !== undefined
     if (!replica || replica.text !== undefined) this.useLegacyText(missing)
-    // A new record normally resets the backoff for fetching the list. Keep the backoff if the list is too large, or if
-    // we have fallen back to the copy that the record carries for older agents.
+    // A new record resets the backoff for fetching the list, except in two cases:
+    // - We have fallen back to the legacy copy of the list, which the record embeds for older agents.
+    // - The list was refused as too large.
     if (this.isStandingIn(missing) || missing.isRefused) return
     missing.failures = 0
     if (Number.isFinite(missing.dueAt)) missing.dueAt = Math.min(missing.dueAt, now)

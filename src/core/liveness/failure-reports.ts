@@ -76,12 +76,15 @@ export class FailureReports {
     return [...this.#about.keys()]
   }
 
-  /** Returns the reports about the node's present incarnation. A higher incarnation refutes earlier reports. */
+  /**
+   * Returns the failure reports about the node's current incarnation. Older reports are ignored, because a node
+   * refutes them by raising its incarnation number.
+   */
   about(node: NodeId): FailureReportWithAuthor[] {
     const incarnation = this.#incarnationOf(node)
     const words: FailureReportWithAuthor[] = []
     for (const [author, observed] of this.#about.get(node) ?? []) {
-      // Ignore a report of a host failure if the reporter cannot dial that host at all, as across NAT.
+      // Ignore a report that a host is down if the reporter could not dial it anyway, for example because of NAT.
       const isFounded = observed.state === 'agent-down' || this.#sites.canDial(node, author)
       if (observed.incarnation === incarnation && isFounded) words.push({ author, observed })
     }
@@ -101,8 +104,8 @@ export class FailureReports {
   }
 
   /**
-   * Returns the liveness of `node`. Pass the local node's id as `loner` if it has no connections; its own report then
-   * decides alone.
+   * Returns the liveness of `node`. If the local node has no connections, pass its id as `loner`. The local node's
+   * failure report then decides the result, without a quorum.
    */
   state(node: NodeId, loner?: NodeId): Liveness {
     const own = loner && this.about(node).find(({ author }) => author === loner)

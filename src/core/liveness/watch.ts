@@ -427,8 +427,8 @@ export class RingFailureDetector {
   }
 
   /**
-   * Handles a node that refuted our report but is still not connected. Dials it again immediately, but backs off before
-   * reporting it again.
+   * Called when a node has refuted our failure report, but we still have no connection to it. Redials the node
+   * immediately, but backs off before reporting it as failed again.
    */
   #backOffReporting(node: NodeId, now: Millis): void {
     const count = (this.#reportBackoffs.get(node)?.count ?? 0) + 1

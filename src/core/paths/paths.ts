@@ -70,7 +70,10 @@ export class PathTable {
   /** Increases when the paths in `encrypted` change. */
   encryptedRevision = 0
   readonly encrypted = new Set<Path>()
-  /** Encrypted paths to public hosts that share no address family with this host. */
+  /**
+   * Encrypted paths to public hosts that have no address family in common with this host, for example from an
+   * IPv4-only host to an IPv6-only host.
+   */
   readonly indirect = new Set<Path>()
   readonly #context: Context
   readonly #around: PathTableDeps
@@ -354,8 +357,8 @@ export class PathTable {
 }
 
 /**
- * Takes a snapshot of the path's fields from which routes, firewall rules and indexes are derived, so that `change` can
- * tell what to update.
+ * Takes a snapshot of the fields that affect routes, firewall rules and indexes. `change` compares the snapshots from
+ * before and after a change to decide what to update.
  */
 function consequencesOf(path: Path) {
   const { current, trial, subnet, prefixes, measuredMtu, state, silence, lack, isUndecided } = path

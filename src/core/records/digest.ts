@@ -1,4 +1,6 @@
-/** A digest of a set that is updated in O(1) when an item comes or goes: the XOR of the items' hashes, per bucket. */
+/**
+ * A digest of a set, in which each bucket holds the XOR of its items' hashes. Adding or removing an item takes O(1).
+ */
 
 import { syncLimits } from '../sync-message.ts'
 import { fnv1aWithFinalizer } from '../text/fnv1a.ts'

@@ -192,8 +192,8 @@ export class RecordMap {
   }
 
   /**
-   * True if another node is or was in the cluster. Also checks the expired tombstones that are kept as proof of freed
-   * prefixes.
+   * True if any node other than `self` is or was in the cluster. Nodes that left long ago are found in `#fences`,
+   * which keeps their expired tombstones as proof that their prefixes were freed.
    */
   knowsOtherThan(self: NodeId): boolean {
     for (const node of this.#entries.keys()) if (node !== self) return true

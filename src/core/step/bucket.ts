@@ -28,7 +28,10 @@ export class TokenBucket {
     return true
   }
 
-  /** Takes tokens for work that is already done. Returns how many ms to wait until the debt is paid. */
+  /**
+   * Takes tokens for work that is already done, even if the balance goes negative. Returns how many ms it will take to
+   * refill to zero, or 0 if there were enough tokens.
+   */
   owe(amount: number, now: Millis): Millis {
     this.#refill(now)
     this.#left -= amount

@@ -85,7 +85,9 @@ export class Context {
     this.now = now
   }
 
-  /** Milliseconds since 1970, unaffected by later changes of the wall clock. */
+  /**
+   * The current time in milliseconds since 1970. It does not jump if the system clock is changed while the agent runs.
+   */
   get wallMs(): Millis {
     return this.now + this.config.wallOffsetMs
   }

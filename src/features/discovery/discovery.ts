@@ -202,7 +202,7 @@ export class MdnsDiscovery implements Discovery {
 
   #ask(now: Millis): void {
     void this.#socket?.send(encodeQuery(this.#names))
-    // Clear any reported failure from the second query on. A socket that has stayed open that long is working.
+    // If the socket has stayed open since an earlier query, it is working, so clear any reported failure.
     if (this.#questions > 0) this.#reportFailure(undefined)
     this.#askAt = now + this.#spread(this.#pauseMs)
     this.#questions += 1

@@ -30,7 +30,7 @@ export const rootlessDockerMessage = {
   fix: 'use a Docker that runs as root',
 } as const
 
-/** Returns the socket of a user's own dockerd, or undefined if this process sees none. */
+/** Returns the socket path of a rootless dockerd, or undefined if none is visible to this process. */
 export async function findRootlessDockerSocket(): Promise<string | undefined> {
   const users = await readdir('/run/user').catch(() => [])
   const directories = [process.env.XDG_RUNTIME_DIR ?? [], users.map((id) => `/run/user/${id}`)]

@@ -149,8 +149,8 @@ class Driver {
       ? await this.#deps.startGate?.([lease])
       : notServed(prefix.text, [lease.subnet])
     if (!refusal) return granted(lease.address, prefix)
-    // Release the lease, because the request is refused. But keep a lease that existed before this request and is in
-    // the right subnet. A running container may be using it, since Docker replays old requests at start-up.
+    // The request is refused, so release its lease. The exception is a lease in the right subnet that existed before
+    // this request. Docker replays old requests at start-up, so a running container may be using that lease.
     if (!isServed || !isRepeated)
       await this.#operator.command({ type: 'release', attachment, address: lease.address })
     throw new IpamDriverError(refusal)

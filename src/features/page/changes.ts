@@ -78,7 +78,7 @@ function part(
 
 /**
  * Sanitizes JSON that contains strings from other hosts, replacing characters that could hide text or change its
- * direction. Control characters must be matched in their escaped form.
+ * direction. JSON escapes control characters, so the regex looks for sequences such as `\n` and `\u001b`.
  */
 function printableJson(json: string): string {
   if (plain.test(json)) return json

@@ -34,8 +34,8 @@ export const tunnelGuardTable: NftTableDefinition<TunnelGuardConfig> = {
 }
 
 function contentsOf(wanted: TunnelGuardConfig): NftTableContents {
-  // If nft cannot express the bridge's name, omit the SNAT rules, which are the only rules that need the name. The
-  // tunnel works without them.
+  // If the bridge's name cannot be written in an nft rule, clear `gateways` to omit the SNAT rules. No other rules
+  // need the name, and the tunnel works without SNAT.
   const guard = isInterfaceNameUsableInRules(wanted.bridge) ? wanted : { ...wanted, gateways: [] }
   const { senders } = guard
   const bySender = Map.groupBy(senders, ({ address }) => chainOf(address))
@@ -115,8 +115,8 @@ function filterChains({ port, isTracked }: TunnelGuardConfig): NftTableChain[] {
 const innerSource = { 4: '@th,88,8 1 @th,224,32', 6: '@th,88,8 2 @th,192,128' } as const
 
 /**
- * Builds a rule that accepts inner sources in the prefix. It uses a range, because nft does not accept prefixes in raw
- * payload matches.
+ * Builds a rule that accepts a tunnel packet if its inner source address is in the prefix. The prefix is written as a
+ * range, because nft does not accept prefixes in raw payload matches.
  */
 function accepting({ first, last, family }: Prefix): string {
   const hex = (value: bigint) => `0x${value.toString(16).padStart(addressBits(family) / 4, '0')}`

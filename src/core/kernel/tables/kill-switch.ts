@@ -63,8 +63,8 @@ function contentsOf(killSwitch: DesiredKillSwitchState): NftTableContents {
     chains: [
       {
         name: 'arriving',
-        // Runs before NAT. At that point, masqueraded replies and requests to published ports still have the host as
-        // their destination, so the rules let them pass.
+        // This chain runs before NAT, so that two kinds of packet pass its rules: replies to masqueraded connections,
+        // and requests to published ports. Before NAT, both are addressed to the host rather than to a container.
         base: 'type filter hook prerouting priority -300',
         rules: [
           ...untracked('fib daddr type local notrack return'),

@@ -14,7 +14,10 @@ export interface NftTableDefinition<State = unknown> {
    * companion.
    */
   readonly frames?: 'bridge' | 'arp'
-  /** Set if the table needs packets between the bridge's ports to traverse the firewall. */
+  /**
+   * Set if the table must see bridged traffic. Packets between the bridge's ports are then passed through the
+   * firewall.
+   */
   readonly filtersBridge?: true
   /**
    * Set if a slow update of this table causes packet loss. The adapter then starts an nft process in advance, so that

@@ -48,7 +48,10 @@ export interface PacketTraceContext {
 /** Whether a container replies to packets from outside its own subnet. */
 export type ContainerProbeResult =
   | { readonly type: 'answered'; readonly asker: Address }
-  /** The container answers only its gateway. `missing` is the prefix to which it needs a route. */
+  /**
+   * The container replies to its gateway, but not to addresses outside its subnet. It lacks a route to the prefix
+   * `missing`.
+   */
   | {
       readonly type: 'gateway-only'
       readonly asker: Address

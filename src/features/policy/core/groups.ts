@@ -23,8 +23,9 @@ export class AddressGroups {
   }
 
   /**
-   * Like `use`, but reference-counted: the group remains until each call is matched by a `release`. Must not be mixed
-   * with `settle`.
+   * Returns the group for `text`, creating it if needed, and increments its reference count. The group remains until
+   * each call is matched by a `release`. This is an alternative to `use` and `settle`, and must not be mixed with
+   * `settle`.
    */
   hold(text: string): AddressGroup {
     const group = this.#byText.get(text) ?? this.#create(text, { hasPorts: false })

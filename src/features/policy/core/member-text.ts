@@ -55,7 +55,10 @@ export const projectMemberListDefinition = (
   },
 })
 
-/** False if the list identifies projects only by their DNS names, which may be ambiguous. */
+/**
+ * True if the member list gives the projects' exact names. A list that starts with `projects` gives only their DNS
+ * names, which may be ambiguous.
+ */
 export const hasExactProjectNames = (text: string): boolean => !text.startsWith('projects')
 
 /**

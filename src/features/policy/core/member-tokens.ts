@@ -1,6 +1,6 @@
 /**
- * Encodes a container's project and names, as the runtime spells them, into words for the member list that each node
- * publishes.
+ * Encodes a container's project and names as tokens, keeping the container runtime's spelling. Each node publishes
+ * these tokens in its list of project members.
  */
 
 import { maxDnsNameLength, maxDnsNamesPerContainer } from '../../../core/addresses/naming.ts'
@@ -32,7 +32,8 @@ export function encodeContainerNames(workload: Workload): string[] {
   const isJob = project !== '' && (name === project || name.startsWith(`${project}/`))
   const inside = [...(service ? [service] : []), ...aliases.slice(0, maxDnsNamesPerContainer)]
   const within = (place: string) => inside.map((each) => (place ? `${each}.${place}` : each))
-  // Replace slashes with hyphens, as the DNS name does, so that the name need not be listed in two spellings.
+  // Replace the slashes in a job's name with hyphens, to match its DNS name. Otherwise the name would have to be
+  // published in both spellings.
   const own = isJob ? project + name.slice(project.length).replaceAll('/', '-') : name
   const texts = [...(isJob ? within(own) : []), own, ...within(project)]
   const full = texts.map((text) => [text, namespace].filter(Boolean).join('.'))

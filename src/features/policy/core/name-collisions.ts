@@ -80,8 +80,8 @@ export class NameCollisionDetector {
 
 /**
  * Takes one container's line from a member list, and returns the DNS names that its project occupies. That is normally
- * just the project's domain. A project without a Latin letter or digit has no domain, and occupies the names of its
- * services instead.
+ * just the project's domain. If the project's name has no Latin letter or digit, there is no domain, and the names of
+ * its services are returned instead.
  */
 function holdingsOn(line: string): Holding[] {
   const { words, plain } = parseProjectMemberLine(line)

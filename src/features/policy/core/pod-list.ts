@@ -95,8 +95,8 @@ export class PodAddressPublisher {
       if (isNeeded) this.#own.set(address, { text, sentAt: old?.sentAt })
       else if (old) this.#own.set(address, { agreedAt: this.#context.now, ...old })
     }
-    // If the list has a new entry, publish it at the top priority (`stop`). Until other nodes receive the entry, they
-    // may give the address the permissions of its previous Pod.
+    // If the list has a new entry, publish it at the highest priority, which is named `stop`. Until other nodes
+    // receive the entry, they may treat the address as belonging to its previous Pod, with that Pod's permissions.
     this.#publish(isUrgent ? 'stop' : 'cleanup')
   }
 

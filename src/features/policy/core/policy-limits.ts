@@ -1,4 +1,7 @@
-/** Leaves out the policies that would make a node's rules too large to write, so that all others still work. */
+/**
+ * Leaves out network policies that would make a node's firewall rules too large to install, so that the remaining
+ * policies keep working.
+ */
 
 import type {
   NetworkPolicy,
@@ -32,8 +35,8 @@ type Needs = ReadonlyMap<string, number>
 interface Selecting {
   readonly policy: NetworkPolicy
   /**
-   * The distinct sets of named ports among the selected local Pods. An ingress rule with a named port is generated once
-   * per set.
+   * The distinct mappings from port names to numbers among the local Pods that the policy selects. An ingress rule
+   * with a named port is generated once per mapping.
    */
   readonly variants: ReadonlySet<PackedKeyValues>
 }

@@ -99,8 +99,9 @@ export class AddressReuseGuard {
   }
 
   /**
-   * Returns when to check a blocked container again, or undefined if it may use its addresses. When the block ends,
-   * this clears the lease's record of the previous container (`former`).
+   * A container that reuses an address may be blocked until other hosts have learned that the address was released.
+   * Returns when to check again, or undefined if the container is not blocked. When the block ends, this method clears
+   * the lease's record of the previous container (`former`).
    */
   waitsUntil(leases: ContainerLeases, { identity }: ContainerIsolation): Millis | undefined {
     if (leases.every(({ former }) => !former)) return undefined

@@ -49,8 +49,8 @@ export function decideContainerStart(
     const cause = source.isKnown ? 'try again' : "the agent still waits for Kubernetes' API server"
     return waiting(`the rules of network policy are not written yet: ${cause}`)
   }
-  // Do not wait for the bridge port or the container's metadata, because Docker provides them only after we respond.
-  // Until they arrive, the container can only make outbound connections.
+  // For Docker, do not wait for the bridge port or the container's metadata. Docker provides them only after we have
+  // answered its address request. Until they arrive, the container can only make outbound connections.
   if (lease.attachment.door !== 'cni') return { isFinal: inKernel !== undefined }
   if (wanted?.identity === undefined)
     return waiting(

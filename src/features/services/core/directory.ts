@@ -198,8 +198,8 @@ export class ServiceDirectory {
   }
 
   /**
-   * Chooses the service's address in each family. An address from a running container's label comes first, then the
-   * oldest claim.
+   * Chooses the service's IPv4 and IPv6 addresses. An address that is pinned by a running container's label wins.
+   * Otherwise the address that was claimed first wins.
    */
   #claimsOf(name: string): ServiceAddressClaim[] {
     const isOwned = ({ address }: ServiceAddressClaim) =>

@@ -35,8 +35,9 @@ export interface TcpReadinessCheck {
 export interface HostNetworkSettings {
   readonly pools: readonly Prefix[]
   /**
-   * True if network policy is enabled. In that case, reporting unknown labels is left to network policy. A container
-   * is also not ready while network policy blocks its recently reused address.
+   * True if network policy is enabled. This has two effects:
+   * - Unknown labels are reported by the policy feature instead of here.
+   * - A container does not count as ready while network policy blocks it for reusing a recently released address.
    */
   readonly isolates: boolean
 }

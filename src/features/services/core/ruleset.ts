@@ -27,7 +27,7 @@ interface Written {
 }
 
 export class ServiceRuleset {
-  /** Describes the rules that were last written. Undefined while the kernel is not known to have them. */
+  /** Describes the rules that were last written to the kernel. Undefined if the kernel may not have them. */
   written: Written | undefined
   readonly #context: Context
   readonly #base: Base

@@ -5,7 +5,10 @@ import { isOwnershipConfirmed, type LanAddressOwnership } from '../listing.ts'
 
 export interface ForeignMachine {
   readonly mac: string
-  /** When the LAN address will count as free. Undefined while the machine still answers. */
+  /**
+   * When the LAN address that this machine was using will count as free. Undefined while the machine still answers for
+   * the address.
+   */
   readonly freeAt: Millis | undefined
 }
 

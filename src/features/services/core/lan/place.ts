@@ -33,7 +33,8 @@ export function whyLanAddressIsReserved(
 ): string | undefined {
   const { family, value } = address
   const { length = addressBits(family) } = findHostAddressOnLan(base, address) ?? {}
-  // Skip /31 and /127 point-to-point links, on which both addresses are usable (RFC 3021, RFC 6164).
+  // Reject the subnet's network and broadcast addresses. Point-to-point links (/31 and /127) are exempt, because both
+  // of their addresses are usable (RFC 3021, RFC 6164).
   if (length < addressBits(family) - 1) {
     const { first, last, text } = prefix(family, value, length)
     if (value === first) return `it is the network address of ${text}`

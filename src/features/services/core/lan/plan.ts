@@ -144,8 +144,8 @@ function ownRequests(
     .map((each) => (each.node === self ? { ...each, isRunning: false } : each))
   for (const [service, own] of Map.groupBy(containers, (each) => each.service)) {
     const old = published.find((each) => each.node === self && each.service === service)
-    // While this host is off the LAN, make no new request but keep an existing one. Older requests win, so withdrawing
-    // and renewing it could lose the address.
+    // While this host is off the LAN, make no new request for the LAN address, but keep an existing request. Older
+    // requests win, so withdrawing a request and making it again could lose the address.
     if (!place && !old) continue
     const ports = own
       .flatMap(({ labels }) => labels.lan)
