@@ -237,7 +237,7 @@ function aliens(swarm: SimulatedCluster): void {
     metric: 0,
     target: { type: 'via', nextHop: router, ifindex: 2 },
   })
-  // Foreign routes that cover the whole pool must not stop any subnet from being claimed.
+  // Add routes of other programs that cover the whole pool. They must not stop any subnet from being claimed.
   for (const host of swarm.hosts) swarm.plant(host, via('0.0.0.0/0'))
   swarm.plant(second, via('172.16.0.0/12'))
   // The lowest subnet overlaps a local network, so nobody may claim it.

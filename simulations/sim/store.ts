@@ -22,8 +22,8 @@ export class FakeStore {
   #own: OwnNodeState = emptyOwn
   #known: readonly EntryWithTtl[] = []
   /**
-   * The records most recently passed to `persistKnown`. A pending write stores these when it completes, even if it
-   * began with older ones.
+   * The records most recently passed to `persistKnown`. When a pending write completes, it stores these records, even
+   * if they arrived after the write began.
    */
   #newestKnown: readonly EntryWithTtl[] = []
   #lists: readonly StoredContainerLists[] = []

@@ -116,7 +116,9 @@ export interface FirewallConfig {
    * this host's networks.
    */
   readonly accepted: readonly Prefix[]
-  /** Lets packets to and from the bridge pass although other programs' rules would drop them. */
+  /**
+   * If true, packets to and from the bridge are let through even where other programs' firewall rules would drop them.
+   */
   readonly opens: boolean
 }
 

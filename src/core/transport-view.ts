@@ -16,8 +16,8 @@ export interface AgentViewForTransport {
    */
   hasMember(node: NodeId): boolean
   /**
-   * Returns the cluster member that has this multiaddr, so that the transport need not dial a seed address of a node
-   * that it already knows. Always undefined in a small cluster, where extra dials do no harm.
+   * Returns the cluster member that has this multiaddr. The transport uses it to skip seeds that are already known
+   * members. Always undefined in a small cluster, where extra dials do no harm.
    */
   memberAt(address: string): NodeId | undefined
   /** True if the address belongs to a host in the orchestrator's inventory. */

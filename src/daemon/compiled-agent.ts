@@ -52,8 +52,8 @@ export const agentCommand: Agent['agentCommand'] = async (args, stop) => {
   }, startedMs)
   const outcome = await agent.agentCommand(args, stop)
   clearTimeout(start)
-  // The timer above normally saves the code cache. If the agent exited before it fired, save what has been compiled so
-  // far. The agent exits that early when it is run during a container image build.
+  // Save the code cache now if the agent exited before the timer above could save it. This happens when the agent is
+  // run during a container image build.
   if (!isKnown && !isStarted) await keep(kept, script.createCachedData())
   return outcome
 }

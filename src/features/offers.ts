@@ -97,7 +97,7 @@ export interface DockerContainer {
 }
 
 /**
- * The names of the cluster's reachable containers. Excludes containers whose host is down or that have lost their
+ * The names of the cluster's reachable containers. A container is left out if its host is down or it has lost its
  * address.
  */
 export interface ContainerNamesView {

@@ -202,7 +202,7 @@ export function splitDeltaMessage(packed: Uint8Array, entries: number): Uint8Arr
       return pack([type, all.slice(end - entries, end), ...ending, ...rest])
     })
   } catch {
-    // Pass a malformed message on, so that `decodeMessage` reports the error.
+    // Return a malformed message unchanged, so that `decodeMessage` reports the error.
     return [packed]
   }
 }

@@ -79,8 +79,8 @@ export function checkTcpStreams(
   return lines.flatMap((line): ChaosViolation[] => {
     if (line.type !== 'stream') return []
     const { from, to, kind, fromMs, toMs, why } = line
-    // Treat the connection like MTU-sized echoes (`isFull`), because a fault that drops only large frames also
-    // disrupts TCP.
+    // Excuse a TCP failure in any period when MTU-sized echoes (`isFull`) may be lost. A fault that drops only large
+    // frames also disrupts TCP.
     const isExcused = periodsOfExcusedPacketLoss(played, { from, to, isFull: true }).some(
       (span) => span.fromMs <= fromMs && fromMs <= span.toMs,
     )

@@ -70,8 +70,8 @@ const hasFirstMounts = async (): Promise<boolean> =>
   (await link('/proc/self/ns/mnt')) === (await link('/proc/1/ns/mnt'))
 
 /**
- * Whether the agent can see the host's named network namespaces. Each should be a mount point. A plain file means that
- * the host's mounts do not propagate to the agent.
+ * Whether the agent can see the host's named network namespaces. Each namespace's file should be a mount point. If it
+ * is a plain file, the host's mounts do not propagate to the agent.
  */
 async function seesNamespaces(): Promise<boolean> {
   try {

@@ -157,8 +157,8 @@ export class Dialler {
     const answers = await Promise.all(
       addresses.map((address) => this.#probeOne(peer, address, silentMs, signal)),
     )
-    // `displaced` means that a different node answered. Trust that only for the first address, because the others, such
-    // as floating or private IPs, may be shared between hosts.
+    // Ignore `displaced` (a different node answered) for all but the first address. The other addresses may be
+    // floating or private IPs that several hosts share, so a different node answering there proves nothing.
     const conclusive = answers.filter(({ type }, at) => at === 0 || type !== 'displaced')
     const best = answerOrder.find((type) => conclusive.some((answer) => answer.type === type))
     return { type: best ?? 'unknown' }

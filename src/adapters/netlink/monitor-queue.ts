@@ -137,8 +137,8 @@ export class KernelNotificationQueue {
     if (facts === undefined) return
     const { ifindex, length, family, addressAt, removed } = facts
     const text = message.data.toString('hex', addressAt, addressAt + (family === 4 ? 4 : 16))
-    // Include `removed` in the key, so that adding the address back cannot hide its removal. The removal may also have
-    // deleted routes.
+    // Include `removed` in the key, so that re-adding an address does not overwrite the queued notification of its
+    // removal. The agent must see the removal, because it may also have deleted routes.
     this.#keep(`address ${ifindex} ${text}/${length} ${removed}`, message)
   }
 

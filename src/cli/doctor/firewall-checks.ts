@@ -25,8 +25,8 @@ import {
 } from './check.ts'
 
 /**
- * Assigns checks to the report's firewall section, and skips them if the agent manages no bridge. Without the bridge,
- * they cannot identify container traffic.
+ * Puts the checks in the report's firewall section. The checks are skipped if the agent manages no bridge, because
+ * they need the bridge to identify container traffic.
  */
 export const assignChecksToFirewallGroup = (checks: readonly DoctorCheck[]): DoctorCheck[] =>
   checks.map((check) => ({

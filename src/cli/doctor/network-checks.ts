@@ -163,7 +163,7 @@ function checkAdvertisements({ sysctls, setup, uplink, agent }: DoctorFacts): Ch
   const { bridge } = setup
   const setting = `ipv6/conf/${bridge}/accept_ra`
   const value = sysctls.get(setting)
-  // The sysctl does not exist if IPv6 is disabled or the bridge is missing.
+  // Skip the check if the sysctl does not exist, which means that IPv6 is disabled or the bridge is missing.
   if (value === undefined) return []
   // accept_ra=1 accepts advertisements only while forwarding is off. accept_ra=2 always accepts them.
   const believes =

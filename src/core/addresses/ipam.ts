@@ -43,9 +43,9 @@ import {
  */
 const earlyReuseMs = 60_000
 /**
- * Interval between retries after a failed lease write. The agent must retry on its own to notice that the disk has
- * recovered. No request will trigger a write: after the failure the agent reports that it is not ready, so container
- * runtimes stop sending requests.
+ * Interval between retries after a failed lease write. After the failure, the agent reports that it is not ready, so
+ * container runtimes stop sending the requests that trigger writes. Without retries, the agent would never notice that
+ * the disk has recovered.
  */
 const retryMs = 10_000
 

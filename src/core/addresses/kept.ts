@@ -215,7 +215,8 @@ export class AddressesInLostSubnets {
     const { isInSync, config } = this.#context
     if (cluster.keepers.isEmpty && this.#awarded.length === 0) return
     const before = ownersIn(this.#awarded)
-    // Keep the previous assignments until this node is in sync with the cluster and can read its leases.
+    // Do not change the owners of addresses until this node is in sync with the cluster and can read its leases.
+    // Meanwhile, avoid allocating the addresses that were assigned to other nodes.
     if (!isInSync || ipam.isUnreadable) return ipam.allocator.withhold(this.#leftBefore())
     const awards: AddressOwnershipDecision[] = []
     const contested: AssignedAddress[] = []
@@ -244,8 +245,8 @@ export class AddressesInLostSubnets {
   }
 
   /**
-   * Chooses the owner of each address in `prefix` that other nodes still use. This node's containers take precedence,
-   * then the previous owner, then the lowest node id.
+   * Chooses an owner for each address in `prefix` that other nodes still use. This node wins if one of its containers
+   * has the address. Next in line is the previous owner, and then the node with the lowest id.
    */
   #ownedIn(prefix: Prefix, before: ReadonlyMap<string, NodeId>): AssignedAddress[] {
     const { cluster, ipam, kernel } = this.#deps

@@ -257,8 +257,8 @@ const firewallLosses: Readonly<Record<string, string>> = {
 }
 
 /**
- * Returns advice for permission errors from iptables-legacy. It needs a raw socket, which the agent's service is not
- * permitted to open.
+ * Returns advice for permission errors from iptables-legacy. That program needs a raw socket, which the agent's
+ * service is not permitted to open.
  */
 const legacyFix = (error: string): string | undefined =>
   /^ip6?tables.*Permission denied/.test(error)

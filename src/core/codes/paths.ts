@@ -81,8 +81,8 @@ export const networkPathEventDefinitions = {
     fix: 'Let the pool or the tunnel pass: see [networks.md](../guides/networks.md).',
   }),
   /**
-   * The route's `mtu` is higher than the `measured` path MTU. The agent cannot lower it, because the operator has set
-   * it or it is already the minimum for the address family.
+   * The route's `mtu` is higher than the `measured` path MTU. The agent cannot lower the route's MTU, either because
+   * the operator has set it or because it is already the minimum for the address family.
    */
   'path-mtu': defineProblem<
     { measured: number; mtu: number; isSetting: boolean } & DestinationWithPathProblem

@@ -191,9 +191,9 @@ export class AntiEntropy {
   }
 
   /**
-   * Compares records with every peer that may differ, and repeats until all agree. A node therefore knows within
-   * seconds whether it is in sync, in a cluster of any size. The node with the lower id starts the comparison, because
-   * the result informs both sides.
+   * Compares records with every peer whose records may differ from ours, and repeats until all agree. This tells the
+   * node within seconds whether it is in sync, in a cluster of any size. Both sides learn the result of a comparison,
+   * so only the node with the lower id starts one.
    */
   #seekAgreement(): void {
     const { records, peers, rotation } = this.#deps

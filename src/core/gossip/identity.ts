@@ -154,9 +154,8 @@ export class DuplicateIdentityGuard {
   }
 
   /**
-   * Called when a peer connects. If it is the only peer, restarts any running timer for this host's move to new
-   * addresses. Peers must see the new addresses for a while before the move is final, so time spent alone does not
-   * count.
+   * Called when a peer connects. After this host changes its IP addresses, peers must see the new ones for a while
+   * before the change is final. Time without peers does not count, so the wait restarts when the first peer connects.
    */
   connected(): void {
     if (this.#deps.peers.size === 1 && this.#moveTimer.isSet) this.#beginMove()

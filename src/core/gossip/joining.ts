@@ -207,7 +207,8 @@ export class ClusterJoiner {
   #review(): void {
     if (!this.#context.isInSync)
       return this.#dial([...this.#neighbours, ...this.#deps.inventory.seeds()])
-    // Stop dialling hosts that have disappeared. New hosts are not dialled yet, because they may join by themselves.
+    // Stop dialling hosts that have disappeared. Do not dial newly discovered hosts yet, because they may join the
+    // cluster by themselves.
     const places = new Set([...this.#neighbours, ...this.#servingNonMembers()].map(dialable))
     this.#dial(this.#dialTargets.filter((each) => places.has(dialable(each))))
     this.#seekSoon()

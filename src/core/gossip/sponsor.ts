@@ -68,8 +68,8 @@ export class JoiningNodeSponsor {
   }
 
   /**
-   * Starts relaying for a new peer, and offers it subnets. If too many peers are joining already, the peer gets no
-   * offer and connects to its neighbours by itself.
+   * If the connected peer is new to the cluster, starts relaying records for it and offers it free subnets. If too
+   * many peers are joining already, the peer gets no offer and connects to its neighbours by itself.
    */
   connected(peer: NodeId): void {
     const context = this.#context
@@ -93,8 +93,8 @@ export class JoiningNodeSponsor {
     const { config, from, now } = this.#context
     const { claims = [] } = recordOfEntry(after) ?? {}
     if (claims.length > 0) this.#offers.delete(node)
-    // Stop relaying for a node that already has a confirmed claim. It is not new, but comes from another partition and
-    // has its own connections.
+    // Stop relaying records for a node if the first record that we see from it already has a confirmed subnet claim.
+    // That node is not a newcomer: it comes from another partition and has its own connections.
     if (!before && claims.some(({ state }) => state === 'confirmed')) this.#end(node)
     this.#timer.dueBy(Math.max(now, this.#passedAt + relayIntervalMs))
     // Choose the peers to relay the record to:

@@ -119,8 +119,8 @@ export class BridgeResource implements KernelResource<DesiredBridgeState> {
   }
 
   /**
-   * Called after each full read of the kernel's state. Forces a rewrite of the proxy NDP entries in case they were
-   * removed, which the kernel does not report.
+   * Called after each full read of the kernel's state. Forces a rewrite of the proxy NDP entries, because the kernel
+   * sends no notification when they are removed.
    */
   dumped(): void {
     if (this.#answers.neighbours.length > 0) this.#appliedProxyConfig = undefined

@@ -60,8 +60,8 @@ export interface KernelResource<T = unknown> {
   /** True if the cached kernel state already matches `desired`, so that a write need not be verified by a dump. */
   isShown?(desired: T): boolean
   /**
-   * Called with the outcome of each request. For a resource with `isInKernel`, a success is reported only once a kernel
-   * dump has verified it.
+   * Called with the outcome of each request. If the resource defines `isInKernel`, a success is reported only after a
+   * kernel dump has verified it.
    */
   applied?(desired: T, outcome: ResourceReconcileResult): void
   problem(failure: ResourceFailure): Problem | undefined
@@ -250,7 +250,7 @@ export class Reconciler {
     if (error && !wasDesired && slot.failures === 0) {
       this.#context.note({ code: 'sweep-failed', resource: name, error })
     }
-    // If another program immediately undoes the change, back off as for a failure.
+    // Count a failure and back off if the write failed, or if another program immediately undid it.
     slot.failures = error || !matches(slot, value) ? slot.failures + 1 : 0
     if (slot.failures === 0) return
     slot.dirtyAt = 0

@@ -49,8 +49,8 @@ export class RouteChangePlanner {
     for (const [text, key] of this.#dirty) {
       // Skip a route that is being written. It is compared again when the write's result arrives.
       if (this.#kernel.isInFlight(key)) continue
-      // Do not remove a route with an outdated metric until its replacement is installed. It stays dirty, so it is
-      // checked again.
+      // Keep a route with an outdated metric until its replacement is installed. The old route stays in `#dirty`, so
+      // it is checked again later.
       if (removals === 'allowed' && this.#isServing(key)) continue
       this.#dirty.delete(text)
       const wanted = this.#wanted.of(key)

@@ -131,8 +131,8 @@ export class EffectiveRouteCache {
       if (insiders.some((inside) => containsAddress(inside, sample))) continue
       if (prefix.first !== prefix.last && isApart(sample)) continue
       found.push(sample)
-      // Inside a pool one sample is enough, because all competing routes there are known. Elsewhere they are not, so
-      // several addresses are sampled to detect them.
+      // One sample address is enough inside an address pool, where the agent knows all competing routes. Outside the
+      // pools, sample several addresses to detect unknown routes.
       if (poolOf(prefix)) break
     }
     if (found.length === 0) found.push(firstSample(prefix))

@@ -63,8 +63,8 @@ export class RateLimiterForPublishingLists {
   }
 
   /**
-   * Accounts for another node's record in the rate limits. Called for each record in which only the container lists
-   * have changed.
+   * Charges a record received from another node against the rate limits. Called for each record in which only the
+   * container lists have changed.
    */
   received(node: NodeId, cost: number, now: Millis): void {
     const origin = this.#origins.get(node) ?? {

@@ -92,9 +92,9 @@ export class FailureReports {
   }
 
   /**
-   * Returns the failure reports about `node` that count as votes. Two kinds of report do not count:
-   * - reports from a node that is itself reported as down, because both sides of a partition report each other;
-   * - reports that their author wrote under an earlier incarnation, because it may have been cut off at the time.
+   * Returns the failure reports about `node` that count as votes. A report does not count if its author:
+   * - is itself reported as down, because both sides of a partition report each other;
+   * - wrote it under an earlier incarnation, because the author may have been cut off at the time.
    */
   votes(node: NodeId): FailureReportWithAuthor[] {
     return this.about(node).filter(

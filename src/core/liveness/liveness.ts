@@ -395,8 +395,8 @@ export class LivenessTracker {
   }
 
   /**
-   * Schedules a refutation of reports about this node: promptly if there are several, and with backoff if there is only
-   * one.
+   * Schedules a refutation of other nodes' reports that this node is down. Several reports are refuted promptly, and a
+   * single report with backoff.
    */
   #scheduleRefutation(): void {
     const { config, now } = this.#context

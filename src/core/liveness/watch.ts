@@ -133,7 +133,10 @@ export class RingFailureDetector {
   #span: ReadonlySet<NodeId> = new Set()
   #nearest: ReadonlySet<NodeId> = new Set()
   readonly #earlyProbes = new TokenBucket(earlyProbeRate)
-  /** Nothing has been received since the process started or was suspended. Silence may then be this node's own fault. */
+  /**
+   * True if nothing has been received since the process started or was last suspended. While it is true, a peer's
+   * silence may be this node's own fault.
+   */
   #hasReceivedNothing = true
   #overloadedUntil: Millis = 0
   #news: 'reported' | 'retracted' | undefined
@@ -383,7 +386,7 @@ export class RingFailureDetector {
     const observer = this.#deps.incarnation()
     const isSame = before?.state === state && before.incarnation === incarnation
     if (isSame && before.observer === observer) return
-    // Add no failure report if we do not watch the node and enough other nodes already report it.
+    // Leave the reporting to others if we do not monitor the node and enough nodes already report it as down.
     if (!before && !this.#span.has(node) && this.#deps.missedBy(node) >= sufficientReports) return
     if (!before && this.#observed.size >= recordLimits.observed) return
     const detour = this.#reportBackoffs.get(node)

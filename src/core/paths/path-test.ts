@@ -72,7 +72,7 @@ export class PathTest {
   dial: 'pending' | 'silent' | undefined
   rttMs: Millis | undefined
   readonly #tools: PathTestDeps
-  /** When the other agent was asked to join. Undefined unless its reply is outstanding. */
+  /** When the remote agent was asked to join the test. Set only while we wait for its reply. */
   #requestedAt: Millis | undefined
   #progressAt: Millis
   #isHeld = false

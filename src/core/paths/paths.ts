@@ -416,8 +416,8 @@ const admittedBy = ({ current, trial, former }: Path): Address[] =>
   [current, trial, former].flatMap((one) => (one?.kind === 'vxlan' ? one.far : []))
 
 /**
- * Returns the remote tunnel endpoint, or undefined if no route uses it. A prefix that contains the endpoint itself is
- * never routed into the tunnel.
+ * Returns the path's remote tunnel endpoint, or undefined if no route goes through the tunnel. Prefixes that contain
+ * the endpoint itself do not count, because they are never routed into the tunnel.
  */
 function remoteEndpointOf({ current, prefixes }: Path): Address | undefined {
   if (!current || current.kind === 'direct') return undefined

@@ -59,7 +59,8 @@ export interface PathTestMessage {
   /** The receiver's address, as the sender sees it on their connection. */
   readonly seenAt?: Address | undefined
   /**
-   * True if the sender probes between the subnets' network addresses, because one gateway address exists on both hosts.
+   * True if both hosts have the same gateway address. In that case, the sender probes between the two subnets' network
+   * addresses instead.
    */
   readonly sharesGateway?: boolean
   /** The original sender and the final receiver, if a relay forwards the message. */

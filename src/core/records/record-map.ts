@@ -226,7 +226,7 @@ export class RecordMap {
     return { isNews: true, isFencing, isTwin }
   }
 
-  /** Removes and returns a node's entry. Prefixes that the entry has freed stay marked as freed. */
+  /** Removes and returns a node's record or tombstone. Prefixes that a tombstone has freed stay marked as freed. */
   forget(node: NodeId): Entry | undefined {
     const before = this.#entries.get(node)
     if (!before) return undefined

@@ -138,7 +138,10 @@ export interface AdvertisedWireguardSettings extends PublicKeyWithProof {
 export interface ProofsOfKeyPossession {
   /** The serial number of the node's last cluster key rotation, or 0. */
   readonly serial: number
-  /** One MAC of the node's id for each key that the node accepts, newest first. */
+  /**
+   * One proof for each cluster key that the node accepts, newest key first. A proof is a message authentication code
+   * of the node's id.
+   */
   readonly proofs: readonly string[]
 }
 
@@ -198,8 +201,8 @@ export interface NodeRecord {
   /** How many times the node's addresses have changed. Absent in records of older agents. */
   readonly moves?: number
   /**
-   * The host's previous addresses, listed for a while after they have changed. If a host with the same identity still
-   * answers there, this host is its clone.
+   * The host's previous addresses, listed for a while after an address change. If a host with the same identity still
+   * answers at one of them, this host has not moved but is a clone of that host.
    */
   readonly formerly?: readonly Address[]
   /** Addresses of other hosts that use this node's identity. Usually absent. */
@@ -216,8 +219,8 @@ export interface NodeRecord {
   /** The host's WireGuard key and settings. Absent if the host does not encrypt. */
   readonly wireguard?: AdvertisedWireguardSettings
   /**
-   * Proofs of which cluster keys the node has. Absent without a cluster key, and in records of agents that cannot
-   * rotate it.
+   * Proofs of which cluster keys the node has. Absent if the node has no cluster key, or if its agent does not support
+   * key rotation.
    */
   readonly keys?: ProofsOfKeyPossession
   /** The settings that are waiting for other nodes before they take full effect, if any. */

@@ -129,9 +129,9 @@ export class NatSites {
   }
 
   /**
-   * Returns the addresses and NAT state of both nodes. Hosts behind one NAT share a site number, which can change. If
-   * `node` still lists a former number of `from`, it is replaced with the current one, so that the two compare as the
-   * same site.
+   * Returns the addresses and NAT state of both nodes. Hosts behind the same NAT share a site number, which can
+   * change. If `node` still has one of `from`'s old site numbers, the result gives it `from`'s current number, so that
+   * both count as the same site.
    */
   #places(...nodes: readonly [node: NodeId, from: NodeId]): [Place, Place] {
     const [there = unknown, here = unknown] = nodes.map((node) => this.#records.record(node))

@@ -20,8 +20,8 @@ export function parseMissingModules(text: string): MissingModules | undefined {
 }
 
 /**
- * Returns advice for missing modules. It suggests running modprobe, because modprobe prints why a module fails to
- * load, which the agent cannot find out.
+ * Returns advice for missing kernel modules. The agent cannot tell why a module fails to load, so the advice is to run
+ * modprobe, which prints the reason.
  */
 export const missingModulesAdvice = ({ release, modules }: MissingModules): string =>
   `on the host, run modprobe -a ${modules.join(' ')}; if that fails, reboot after a kernel upgrade, or ${moduleInstallAdvice(release)}`

@@ -27,7 +27,9 @@ export const codes = {
     check: '`ls -l /etc/cni/net.d /opt/cni/bin`',
     fix: 'Mount the directories writable; with systemd, [allow them](../guides/install.md#what-the-service-may-do). Install `containernetworking-plugins`, or set `cniBinDir`.',
   }),
-  /** `reason`: the network files that sort before starling's, and which runtimes therefore use instead. */
+  /**
+   * `reason` lists the network files whose names sort before starling's file. Runtimes use the file that sorts first.
+   */
   'network-preceded': defineProblem<ReportedProblemFields>({
     meaning:
       "Another file in `cniConfDir` comes before the agent's by name, so most runtimes use that. No route leads to their containers.",

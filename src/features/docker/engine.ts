@@ -167,8 +167,8 @@ function changeOf(event: unknown): DockerEvent | undefined {
   if (action === 'kill')
     return { type: 'signalled', id: textOf(ID), signal: Number(objectOrEmpty(Attributes).signal) }
   if (action === 'health_status') return { type: 'state', id: textOf(ID), state: { health } }
-  // Set the health here, because Docker marks a paused container as unhealthy without sending a health event. It sends
-  // one only when a check passes again.
+  // Report a paused container as unhealthy. Docker marks it unhealthy too, but sends no health event until a check
+  // passes again.
   if (action === 'pause')
     return { type: 'state', id: textOf(ID), state: { isPaused: true, health: 'unhealthy' } }
   if (action === 'unpause') return { type: 'state', id: textOf(ID), state: { isPaused: false } }

@@ -248,7 +248,10 @@ function stepAfter(step: Step, thrown: unknown): Step | undefined {
   return step === 'watch' || step === 'verify' ? 'list' : 'start-over'
 }
 
-/** The query for a list from the server's cache. It has no `limit`, which would make the server read from etcd. */
+/**
+ * Builds the query string for a list request that the API server answers from its cache. It omits `limit`, because a
+ * limit would make the server read from etcd.
+ */
 const notOlderThan = (version: string): string =>
   `resourceVersion=${version}&resourceVersionMatch=NotOlderThan`
 

@@ -53,8 +53,8 @@ export class ConntrackCleaner {
   }
 
   /**
-   * Checks whether the kernel supports conntrack over netlink. If the module is missing, returns a message that names
-   * it. Other errors are ignored.
+   * Returns an error message if the kernel module for conntrack over netlink is missing. Returns undefined if the
+   * check succeeds, or fails for any other reason.
    */
   async lack(): Promise<string | undefined> {
     const code = await this.#check().catch(errorCodeOf)

@@ -17,7 +17,7 @@ interface Target {
 }
 
 interface Result {
-  /** Undefined after a local error, which proves nothing about the container. */
+  /** The result of the connection attempt. Undefined after a local error, which proves nothing about the container. */
   readonly answer: 'accepted' | 'refused' | 'none' | undefined
   /**
    * The local port if the connection was accepted, otherwise 0. Reusing the port avoids a new conntrack entry for each

@@ -24,7 +24,7 @@ export function patchToOpenStreamsConcurrently(gossipsub: GossipSub): void {
     const key = peer.toString()
     const opened = (pending.get(key) ?? Promise.resolve()).then(() => open(peer, connection))
     pending.set(key, opened)
-    // `opened` never rejects, because gossipsub catches and logs its own errors.
+    // No `catch` is needed: gossipsub catches and logs its own errors, so `opened` never rejects.
     void opened.then(() => pending.get(key) === opened && pending.delete(key))
   }
 }

@@ -21,7 +21,7 @@ export const selfConnectionErrorMessage = 'this process has reached itself'
  * is fresh, because a clone made from a snapshot of the running machine would share a fixed one.
  */
 export function noiseWithSelfDialDetection(copyMet: (address: Address) => void): Encrypter {
-  // The nonces that we sent recently. There is room for as many as there can be concurrent handshakes.
+  // The nonces that we sent recently. The cache is large enough for the maximum number of concurrent handshakes.
   const sent = new QuickLRU<string, true>({ maxSize: 1_024 })
   const nonces: Uint8Array[] = []
   const shake = async (secure: () => Promise<SecuredConnection<NoiseExtensions>>, self: PeerId) => {

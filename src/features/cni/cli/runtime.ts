@@ -34,8 +34,8 @@ async function find({
   if (typeof found === 'string') return { skipped: found }
   const [first] = found.files
   if (found.lack !== undefined) return { skipped: found.lack }
-  // Do not install if another CNI network exists. Runtimes use the file that sorts first, so adding ours could move new
-  // containers off that network.
+  // Do not install if another CNI network exists. Runtimes use the configuration file whose name sorts first, so
+  // adding ours could make them put new containers on our network instead.
   if (found.ours.length === 0 && first)
     return {
       skipped: `${first} is another network; to add starling's, run starling cni install`,

@@ -17,8 +17,8 @@ export interface HostClockReadings extends UptimeTimestamp {
 }
 
 /**
- * True if the call cannot refer to this lease, because the lease was granted later or the call dates from an earlier
- * boot. The comparison allows for 20 ms of clock granularity.
+ * True if the lease is newer than the CNI call, so the call cannot refer to it. Always true for a call made before the
+ * last reboot. The comparison allows for 20 ms of clock granularity.
  */
 export function isLeaseNewerThanCall(
   lease: Lease,

@@ -28,7 +28,7 @@ export function parseCall(body: Uint8Array): CniCall | undefined {
     const equals = entry.indexOf('=')
     if (equals <= 0) return undefined
     const key = entry.slice(0, equals)
-    // Like getenv(), uses the first of several variables with the same name.
+    // If a variable appears more than once, keep its first value, as getenv() does.
     if (!entries.has(key)) entries.set(key, entry.slice(equals + 1))
     from = end + 1
   }

@@ -131,8 +131,8 @@ function parse(command: string, call: CniCall): CniRequest | CniFailure {
 }
 
 /**
- * Returns the addresses in a DEL's `prevResult`. Returns none if the namespace is gone, because they may belong to
- * another container by now. Invalid data is ignored, so that DEL never fails on it.
+ * Returns the addresses in a DEL's `prevResult`. Returns none if the container's network namespace is gone, because
+ * the addresses may belong to another container by now. Invalid data is ignored, so that it cannot make a DEL fail.
  */
 function addressesOf({ entries }: CniCall, { json }: Netconf): readonly Address[] {
   if (!entries.get('STARLING_NETNS')) return []

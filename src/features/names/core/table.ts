@@ -170,8 +170,8 @@ const portChains: readonly NftTableChain[] = [
         (v) =>
           `udp sport ${dnsListenPort} udp dport ${dnsListenPort} ${nftFamilyKeyword[v]} daddr @gateways${v} update @alive { meta nfproto } drop`,
       ),
-      // Drop "connection refused" resets, so that clients retry while the agent restarts. They are recognized by
-      // sequence number 0, which only a reset in reply to a SYN has.
+      // Drop "connection refused" resets, so that clients retry while the agent restarts. The rule matches sequence
+      // number 0, because a reset has that number only when it answers a SYN.
       ...families.map((v) =>
         silencing(`tcp sport ${dnsListenPort} tcp flags & rst == rst tcp sequence 0`, v),
       ),

@@ -17,8 +17,8 @@ export interface PolicyRuleInputs {
   readonly containers: readonly ContainerWithPolicy[]
   readonly groups: readonly AddressGroup[]
   /**
-   * Other hosts' bridge addresses, each with the host's main address. Empty unless a container admits peers by IP
-   * block.
+   * The bridge addresses of other hosts, each paired with its host's main address. Empty unless some container's
+   * policy allows peers by IP block.
    */
   readonly gateways: readonly GatewayAndNodeAddress[]
   /** Ports of the bridge that lead to no container. */

@@ -29,7 +29,7 @@ import { decodeNameForAllowLabel, formatProject, isExactNameMatch } from './memb
 
 /** Tracks whether any container is named exactly as a `starling.allow` label spells it, including case. */
 interface Spelling {
-  /** The member list pages that contain a container with exactly this name. */
+  /** The pages of the nodes' published container lists on which some container has exactly this name. */
   readonly places: Set<PageId>
   /**
    * True if some container has exactly the name in the `starling.allow` label. The label then admits only exact

@@ -38,7 +38,7 @@ import { unknownContainerIdentity } from './reuse.ts'
 
 declare module '../../../core/event.ts' {
   interface FeatureEvents {
-    pods: /** First delivered once Pods, namespaces and NetworkPolicies have all been listed. */
+    pods: /** This event is not delivered until Pods, namespaces and NetworkPolicies have all been listed. */
       | { readonly type: 'objects-changed'; readonly changes: readonly KubernetesObjectChange[] }
       | { readonly type: 'lists-late'; readonly kinds: readonly string[] }
   }

@@ -182,8 +182,9 @@ export class LocalServicePublisher {
   }
 
   /**
-   * Drops the oldest services without containers, so that they do not accumulate. The limit is `rememberedMax` plus
-   * the recent peak number of running services. Stopping all containers at once therefore drops no service.
+   * Drops the oldest services that have no containers, once there are too many services in total. The limit is
+   * `rememberedMax` plus the recent peak number of running services. Adding the peak ensures that no service is
+   * dropped when all containers stop at once.
    */
   #forgetOldest(served: number): void {
     const { now } = this.#context
@@ -251,9 +252,10 @@ export class LocalServicePublisher {
   }
 
   /**
-   * True if the service must wait because another service owns the requested address. If the owner has no containers,
-   * a newcomer may take the address at once, since it is probably the owner under a new name. A service that was
-   * refused earlier keeps waiting while the owner may be restarting.
+   * True if `service` must wait because another service owns the requested address. If the owner has no containers,
+   * there are two cases:
+   * - A new service may take the address at once, because it is probably the owner under a new name.
+   * - A service that was refused the address earlier keeps waiting for as long as the owner may just be restarting.
    */
   #mustWait(service: string, address: Address): boolean {
     const { directory } = this.#deps

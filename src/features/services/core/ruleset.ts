@@ -19,8 +19,8 @@ interface Written {
    */
   readonly removals: number
   /**
-   * A counter that increases when the NAT rules cover different addresses. Existing connections to a newly covered
-   * address bypass NAT, so their conntrack entries must be removed.
+   * A counter that increases whenever the set of addresses covered by the NAT rules changes. Existing connections to a
+   * newly covered address bypass NAT, so their conntrack entries must be removed.
    */
   readonly coverage: number
   readonly lan: readonly Address[]

@@ -26,7 +26,8 @@ const connectionProtocols = [6, 132]
 
 /**
  * True if a conntrack entry must be deleted. An established TCP or SCTP connection is kept while its backend container
- * exists. Any other flow is deleted once its backend is not ready, so that its next packet picks another.
+ * exists. Any other flow is deleted when its backend stops being ready, so that the flow's next packet goes to another
+ * backend.
  */
 export function isFlowStale(
   flow: FamilyFlow,

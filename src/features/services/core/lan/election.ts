@@ -28,8 +28,8 @@ export interface LanAddressCandidacy {
   readonly rank: number
   readonly rivals: readonly RivalForLanAddress[]
   /**
-   * True if this host should hand the address over. Several services can share an address, and another node could
-   * serve more of them.
+   * True if this host should hand the address over, because another node could serve more of the services that share
+   * the address.
    */
   readonly hasSuccessor: boolean
   /**
@@ -214,8 +214,8 @@ export class LanAddressElection {
     if (claims.length > 0) this.#silentSince = undefined
     if (claims.length > 0 || isBarred) this.#burstProbes = 0
     const state = this.#stateOf(candidacy, now)
-    // Probe more often just after another host has released the address. One last answer from that host restarts our
-    // wait for silence, and the new wait begins only with the next probe.
+    // Probe more often just after another host has released the address, to take it over sooner. A late answer from
+    // that host resets our wait for silence, and the wait does not start again until our next probe.
     const pauseMs = state === 'vacated' && !isBarred ? probeMs.vacated : probeMs.answered
     // Hosts further back in line probe less often, to reduce LAN traffic.
     if (this.#silentSince === undefined || isBarred)

@@ -87,8 +87,9 @@ function arpInput(probed: ProbedLanAddress): string[] {
 }
 
 /**
- * Rewrites ARP requests into probes and announcements. Probes use the host's address as sender, because 0.0.0.0 would
- * look like a conflict to a machine that is probing the address too (RFC 5227).
+ * Returns rules that rewrite outgoing ARP requests into probes and announcements. A probe's sender is the host's
+ * address rather than the usual 0.0.0.0. Otherwise, another machine probing the same address would take our probe for
+ * a conflict (RFC 5227).
  */
 function arpOutput(probed: ProbedLanAddress): string[] {
   const { address, host } = probed
@@ -122,8 +123,8 @@ function discoveryOutput(probed: ProbedLanAddress): string[] {
 }
 
 /**
- * Matches the interface by name if possible. A saved ruleset that uses an index cannot be loaded before the interface
- * exists.
+ * Matches the interface by name if possible, and otherwise by index. The name is safer, because a saved ruleset that
+ * uses an index fails to load until the interface exists.
  */
 const on = (side: 'iif' | 'oif', { link, ifindex }: ProbedLanAddress): string =>
   isInterfaceNameUsableInRules(link) ? `${side}name "${link}"` : `${side} ${ifindex}`

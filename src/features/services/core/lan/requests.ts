@@ -107,8 +107,9 @@ export class RequestsForLanAddresses {
 }
 
 /**
- * Builds a LAN address request on behalf of a version 0.2.0 agent, which publishes none. The request covers all ports,
- * because that version never shares an address. It has top priority if that agent holds the address.
+ * Builds a LAN address request on behalf of a version 0.2.0 agent, because that version publishes no requests. Version
+ * 0.2.0 never shares an address, so the request covers all ports. If the agent already holds the address, the request
+ * gets top priority.
  */
 const impliedRequest = ({ address, tenure }: OfferToHoldLanAddress): LanAddressRequest => ({
   address,
