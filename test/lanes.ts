@@ -9,7 +9,10 @@ const lanesMin = 2
  * same moment. With more than three files, their agents would then miss deadlines for lack of CPU.
  */
 const lanesMax = 3
-/** How many cores must be idle before a third file starts. A slow or busy machine therefore stays at two. */
+/**
+ * How many cores must be idle before a third test file starts. A slow or busy machine therefore runs only two files at
+ * a time.
+ */
 const spareCoresMin = 0.6
 const windowMs = 2_000
 

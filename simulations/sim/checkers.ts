@@ -99,8 +99,8 @@ export function checkRouteConvergence(island: ConnectedHostGroup): Violation[] {
 }
 
 /**
- * Checks that WireGuard delivers packets to the right host for each subnet. A route into the device does not prove
- * that.
+ * Checks that WireGuard delivers each subnet's packets to the right host. Checking the routes is not enough, because
+ * they only lead into the WireGuard device.
  */
 export const checkEncryptedDelivery = ({ hosts }: ConnectedHostGroup): Violation[] =>
   hosts.flatMap((host) =>

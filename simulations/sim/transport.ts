@@ -302,8 +302,8 @@ export class SimulatedTransport {
     const target = this.#targets.get(address)
     if (target?.state !== 'idle') return
     if (this.#isConnectedAt(address)) return this.dialled(address, 'connected')
-    // Skip a seed that is a known cluster member, and check again later. Like any member, it is dialled by its
-    // neighbours in the overlay ring, so this node need not dial it.
+    // Do not dial a seed that is a known cluster member, because its neighbours in the overlay ring will dial it.
+    // Check again later.
     if (this.#isLooseSeed(address)) {
       if (this.#closed.delete(address)) this.#reportClosed(address, '')
       return this.#dialLater(address)

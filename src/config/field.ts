@@ -139,8 +139,8 @@ export function defineOptionalSetting<T>(
   parser: SettingParser<T>,
   spec: Spec,
 ): Ungrouped<T | undefined> {
-  // Parse the value as a list and take its first item. The list needs no length limit, because a second value is
-  // already rejected when the settings are read.
+  // Reuse the list parser and take the first item. No length limit is needed here, because the code that reads the
+  // settings rejects a second value.
   const list = defineListSetting(parser, Number.POSITIVE_INFINITY, spec)
   return {
     ...list,

@@ -132,8 +132,8 @@ function joined(tokens: readonly Token[], flags: Flags): readonly Token[] {
 }
 
 /**
- * True if the token before an argument is a faulty flag, such as an unknown one. The flag has its own error, so the
- * argument needs none: `--typo 5` is reported once, not twice.
+ * True if `before`, the token that precedes an argument, is an invalid flag. The argument then gets no error of its
+ * own, so that `--typo 5` is reported once rather than twice.
  */
 const belongsToMistake = (before: Token | undefined, known: readonly string[]): boolean =>
   before?.kind === 'option' &&

@@ -47,7 +47,7 @@ import { ReportedProblems } from './step/reported-problems.ts'
 export interface AgentConfig extends CoreConfig {
   /** Factories for the components of the enabled features. */
   readonly parts?: readonly FeaturePartFactory[]
-  /** Checks that run for disabled features. Each reports a problem if having its feature disabled causes one. */
+  /** Checks for the disabled features. Each detects a problem caused by its feature being off. */
   readonly offChecks?: readonly ProblemCheckWhileFeatureIsOff[]
 }
 

@@ -12,8 +12,8 @@ const scalars: Readonly<Record<string, string>> = {
 }
 
 /**
- * Generates the TypeScript source for a .proto file. Set `isPart` for a feature's file, which extends the base API's
- * calls and status.
+ * Generates TypeScript types from a .proto file. Set `isPart` if the file belongs to a feature, and so adds calls and
+ * status fields to the base API.
  */
 export function generateMessageTypes(
   path: string,

@@ -64,8 +64,8 @@ export const containerIpv4Address = (machine: IsolatedMachine, exec: string): Pr
   eventually(machine, `${exec} ip -4 address show eth0 | grep -oP 'inet \\K[0-9.]+'`)
 
 /**
- * Runs the shell command `line`, whose output suggests a `starling agent` command. Then starts that agent, as a user
- * would on a host without systemd.
+ * Runs the setup command `line`, which prints a `starling agent` command for the user to run. Then runs the printed
+ * command, as a user would on a host without systemd.
  */
 export async function runSetupAndStartAgent(
   machine: IsolatedMachine,

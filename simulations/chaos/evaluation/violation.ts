@@ -12,8 +12,8 @@ export type CheckerName =
   // `leak`: packets for pool addresses reached the LAN's gateway. `plaintext`: the switch saw a packet that should have
   // been encrypted.
   | ('leak' | 'plaintext')
-  // `right`: the cluster recovered too late. `observed`: it did not recover at all. `quiet`: routes changed without a
-  // fault.
+  // `right`: the cluster took too long to reach the correct state. `observed`: the cluster never reached the correct
+  // state. `quiet`: routes changed although no fault was injected.
   | ('right' | 'observed' | 'quiet')
   // The fault had no observable effect.
   | 'witness'

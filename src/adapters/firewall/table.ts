@@ -88,7 +88,8 @@ export class ManagedTable {
     const intact = (this.#isInDoubt ? undefined : before)?.map((objects) =>
       flattenTableParts(objects).sets.filter(({ name }) => !altered?.has(name)),
     )
-    // Reset before writing, so that a foreign change during the write triggers another repair.
+    // Clear these fields before the write, not after it. If another program changes the tables during the write, that
+    // change must trigger another repair.
     this.#isInDoubt = false
     this.#altered = undefined
     await this.#writeWhole(wanted, intact ?? [], contents.marker).catch((thrown) => {

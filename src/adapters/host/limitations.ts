@@ -24,8 +24,8 @@ const firstPidNamespace = 'pid:[4026531836]'
 let seesAll = false
 
 /**
- * The agent needs privileges to notice when a container that holds one of these address leases exits. Returns the
- * privileges that it lacks. Leases without a namespace path, such as those from the Docker driver, need none.
+ * Returns the privileges that the agent lacks for detecting when these leases' containers exit. A lease without a
+ * namespace path, such as one from the Docker driver, needs no privileges.
  */
 export async function readMissingPrivileges(
   leases: Iterable<Pick<Lease, 'witness'>>,

@@ -46,8 +46,8 @@ const factors = {
    */
   alarm: 4,
   /**
-   * How long to suppress alarms (close monitoring of all peers) after a false alarm. Otherwise, among overloaded
-   * hosts, each alarm would cause the next.
+   * After a false alarm, no new alarm starts for this long. An alarm makes this host monitor all peers closely.
+   * Without the pause, each alarm among overloaded hosts would trigger the next.
    */
   alarmPause: 15,
   /** If the timer fires later than this, our own event loop counts as having stalled. */

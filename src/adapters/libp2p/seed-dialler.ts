@@ -106,7 +106,8 @@ export class SeedDialler implements RedialTask {
   #seek(ip: string): Promise<DialOutcome> | DialOutcome {
     const { port, peer } = this.#seed
     const met = this.#identities.get(ip)
-    // Try this cheap check first. `isOwn` lists all interfaces, which blocks the agent on a host with many containers.
+    // Do this cheap check before calling `isOwn`. `isOwn` lists all interfaces, which blocks the event loop on a host
+    // with many containers.
     if (met && !this.#deps.needs(met)) return { type: 'connected', peer: met }
     if (this.#deps.isOwn(ip, port)) return { type: 'self' }
     const known = met ?? peer ?? this.#deps.memberAt?.(`${tcpMultiaddr(ip, port)}`)

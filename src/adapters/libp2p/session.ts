@@ -190,8 +190,8 @@ export async function openTransportSession(
   node.addEventListener('connection:open', ({ detail }) => links.opened(detail))
   node.addEventListener('connection:close', ({ detail }) => links.closed(detail))
   await node.handle(syncProtocol, (stream, connection) => links.read(stream, connection), {
-    // Only one stream is in use. The second allows the peer to replace a broken stream before this node notices the
-    // failure.
+    // Allow two streams, although only one is used at a time. This lets the peer replace a broken stream before this
+    // node notices the failure.
     maxInboundStreams: 2,
     maxOutboundStreams: 2,
   })
@@ -255,9 +255,9 @@ export async function openTransportSession(
         // be slow. Also keep a connection that was opened during the probe, perhaps to another address.
         const isGone = ['refused', 'silent', 'displaced'].includes(answer.type)
         if (isGone && links.connection(peer) === before) links.disconnect(peer)
-        // The probe opened a connection. Treat it as a duplicate only if the peer was connected before the probe
-        // began. If it was not, both nodes may have dialled at once, and closing one connection could make the peer
-        // drop both.
+        // The probe opened a new connection. Treat it as a duplicate only if the peer was connected before the probe
+        // began. Otherwise the two nodes may have dialled each other at the same time, and closing one of the
+        // connections could make the peer drop both.
         else if (answer.type === 'connected' && hadLink) links.refreshed(peer)
         deliver({ type: 'peer-probed', peer, answer })
       })

@@ -253,7 +253,8 @@ function obsoleteAddresses(
     const link = held.links.find(({ ifindex }) => ifindex === one.ifindex)?.name
     if (link === name && addresses.some((wanted) => isSameAddress(wanted, one))) return false
     const isFormer = former.some((gone) => gone.link === link && isSameAddress(gone, one))
-    // An address with protocol 0 may be ours too, because kernels before 5.18 do not report who added an address.
+    // Treat an address with protocol 0 as possibly ours. Kernels before 5.18 do not report the protocol, which
+    // identifies who added the address.
     const mayBeOurs = one.protocol === ours || one.protocol === 0
     return (link === name && one.owned) || (isFormer && mayBeOurs)
   })

@@ -18,7 +18,10 @@ import type {
 /** The worker's script. It has this file's extension: `.ts` in the sources, `.js` when compiled. */
 const program = new URL(`./lease-worker${extname(import.meta.url)}`, import.meta.url)
 
-/** The worker's heap must fit all leases at startup, and after that only one batch of changes at a time. */
+/**
+ * The worker's heap limits. The heap must be large enough to load all leases at startup. Later it holds only one batch
+ * of changes at a time.
+ */
 const resourceLimits = { maxOldGenerationSizeMb: 256, maxYoungGenerationSizeMb: 2 }
 
 const closeMs = 2_000

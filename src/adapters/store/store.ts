@@ -79,9 +79,9 @@ export function readStoredPools(directory: string): readonly Pool[] {
     const bytes = readFileSync(pathOf({ directory, name: 'own' }))
     const unframed = decodeStateFile(bytes, { kind: 'own', owner: 'any' })
     const record = unframed.ok ? recordOfEntry(decodeOwnState(unframed.contents).entry) : undefined
-    // Work out whether the node never had containers. The subnets' `used` flags show that only if the agent managed
-    // the bridge, because containers otherwise get their addresses elsewhere. So also require a non-zero `probePort`,
-    // which shows that the agent had a bridge.
+    // The node never had containers if none of its subnets is marked `used`. That flag is reliable only if the agent
+    // managed the bridge, because containers otherwise get their addresses elsewhere. A non-zero `probePort` shows
+    // that the agent did manage the bridge.
     const isUnused = record?.paths?.probePort && !record.claims.some(({ used }) => used)
     return !record || (isUnused && !knowsOthers(directory)) ? [] : record.pools
   } catch {

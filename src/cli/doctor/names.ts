@@ -74,7 +74,8 @@ function namesOfEvent({ code, fields }: api.EventMessage): string[] {
   const facts = JSON.parse(fields) as Record<string, unknown>
   const textsAt = (...keys: string[]): string[] =>
     keys.flatMap((key) => [facts[key] ?? []].flat()).filter((each) => typeof each === 'string')
-  // In bridge and uplink events, `name` is an interface name, which is handled separately.
+  // Skip the name fields of bridge and uplink events. In those events `name` is an interface name, and interface names
+  // are handled separately.
   const names =
     code.startsWith('bridge-') || code.startsWith('uplink-') ? [] : textsAt(...nameFields)
   const lists = Array.isArray(facts.by) ? textsAt('by') : []

@@ -39,8 +39,8 @@ export class UnleasedAddressScanner {
   readonly #ipam: Ipam
   readonly #timer: Timer
   /**
-   * At startup the bridge's ports are compared with the leases. The subnets are searched only if some port has no
-   * lease.
+   * The progress of the startup search for addresses that are in use without a lease. `comparing` matches the bridge's
+   * ports with the leases. `searching` scans the subnets, and runs only if some port has no lease.
    */
   #stage: 'unread' | 'comparing' | 'searching' | 'done' = 'unread'
   #open: NeighbourQuery[] = []

@@ -199,8 +199,8 @@ export class KeyRotation {
   /** Retires the old keys once no node needs them. */
   review(): void {
     if (!this.#keyring || this.#unfinished.length === 0 || this.#unswitched.size > 0) return
-    // Any node left in `#awaited` has no record here, so this node cannot see it switch keys. Rely on the other nodes
-    // instead: if one of them has finished the rotation, nobody needs the old key.
+    // We have no records of the nodes left in `#awaited`, so we cannot see whether they have switched keys. Rely on
+    // the rest of the cluster instead: once any node has finished the rotation, nobody needs the old key.
     const isVouchedFor = this.#finished.size > 0 && this.#context.isInSync
     if (this.#awaited.size > 0 && !isVouchedFor) return
     this.#sharedKeyId = this.#keyring.key.id

@@ -45,7 +45,10 @@ export interface KeyRotationProgress {
 
 export interface NodeAwaitingNewKey {
   readonly tag: string
-  /** The argument for `starling evict`: the node's id, or `unseen-TAG` if this node never had its record. */
+  /**
+   * The argument to pass to `starling evict`. It is the node's id, or `unseen-` followed by `tag` if the local agent
+   * has never seen the node's record.
+   */
   readonly id: string
   readonly name: string
 }

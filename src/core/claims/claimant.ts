@@ -332,8 +332,8 @@ export class SubnetClaimant {
   }
 
   /**
-   * Handles a search that found no subnet for this node. The search skipped the first `rank` free subnets, leaving
-   * them to other nodes. If any such subnet exists, retries soon. Otherwise marks the pool as full.
+   * Called when this node found no subnet to claim. Its search left the first `rank` free subnets to other nodes, so
+   * the pool may not be full. Retries soon if any subnet is free, and otherwise marks the pool as full.
    */
   #wait(pool: Pool, rank: number): void {
     const { family } = pool.prefix

@@ -19,8 +19,9 @@ interface Assignments {
 }
 
 /**
- * Limit on how many nodes can keep addresses in subnets that they have lost. Only the nodes with the lowest ids count.
- * The limit is cluster-wide, so a host cannot get around it by creating many identities.
+ * When a node loses a subnet, its containers can keep their addresses. This limits how many nodes may keep addresses
+ * in that way; the nodes with the lowest ids win. The limit is cluster-wide, so a host cannot get around it by
+ * creating many identities.
  */
 const keepersMax = 256
 

@@ -201,8 +201,8 @@ export type ClaimPrecedenceRule =
 export interface ClaimRankingRules {
   fenceOf(prefix: Prefix): number
   /**
-   * True for a subnet of this node's pools. Claims to other prefixes rank lower, so that a node cannot take over our
-   * subnets by declaring a different pool and claiming a prefix that overlaps them.
+   * True if `prefix` is a subnet of one of this node's pools. Claims to any other prefix rank lower. Otherwise a node
+   * could take over our subnets by declaring a different pool and claiming an overlapping prefix.
    */
   isOurs(prefix: Prefix): boolean
   /** True if the operator assigned the prefix to the claiming node. */

@@ -96,8 +96,8 @@ export class PrefixHolderTracker {
       this.#holdings.set(each.prefix.text, { holder: each.holder, since, isRestored: true })
     }
     for (const [text, { holder }] of this.#holdings) {
-      // Treat the holder as long-standing only if it is the sole claimant. With several claimants, only this node's
-      // stored vote (restored above) can show who held the prefix before the restart.
+      // Assume that the holder has had the prefix for a long time, but only if no other node claims it. If several do,
+      // the only evidence of who held it before the restart is this node's stored vote, which was restored above.
       if (this.#ownReports.has(text) || !this.#isAlone(text, holder)) continue
       this.#holdings.set(text, { holder, since, isRestored: true })
     }

@@ -174,8 +174,8 @@ export class AntiEntropy {
     this.#context.emit({ type: 'digest', root })
     if (peers.size === 0) return
     const at = now + agreementMs * (0.75 + rng() / 2)
-    // Most changes restart the timer for comparing records with peers. Changes to container lists do not, because they
-    // can be continuous and would postpone the comparison forever.
+    // Restart the timer for comparing records with peers, unless only container lists have changed. Those lists may
+    // change constantly, which would postpone the comparison forever.
     if (hasNews) this.#agreementTimer.dueAt(at)
     else this.#agreementTimer.dueBy(at)
   }

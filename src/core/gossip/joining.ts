@@ -169,8 +169,8 @@ export class ClusterJoiner {
   }
 
   /**
-   * Restarts the join timeout. Called when this node may just have been admitted to the cluster. Peers ignore it until
-   * then, so they need time to answer.
+   * Restarts the join timeout when this node may just have been admitted to the cluster. Peers ignore a node until it
+   * is admitted, so they have had no time to answer yet.
    */
   waitAgain(): void {
     const { config, now, isInSync } = this.#context

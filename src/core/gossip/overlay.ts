@@ -229,7 +229,10 @@ export class PeerOverlay {
     )
   }
 
-  /** Closes connections to members that are not neighbours, once most neighbours are connected. */
+  /**
+   * Closes unneeded connections to nodes that are not our overlay neighbours (`wanted`). Waits until most of the
+   * neighbours are connected.
+   */
   #release(wanted: ReadonlySet<NodeId>, living: number): void {
     const { now } = this.#context
     const unneeded = this.#deps.peers.ids().filter((id) => !wanted.has(id) && this.#isUnneeded(id))
@@ -260,8 +263,9 @@ export class PeerOverlay {
     // it.
     if (!sites.canDial(node)) return false
     if (!record || watched.has(node) || this.#deps.liveness.of(node) !== 'alive') return false
-    // Keep the connection if the peer may be monitoring this node. Each node monitors its nearest live neighbours on
-    // the ring of node ids, so find the peer's neighbours, skipping the nodes that it reports as down.
+    // Keep the connection if the peer may be monitoring this node. The peer monitors its nearest neighbours on the
+    // ring of node ids, skipping any that it reports as down. Check whether that makes this node one of its
+    // neighbours.
     const misses = new Set(record.observed.map((each) => each.node))
     if (misses.size === 0) return true
     const span = ringNeighbours(node, this.#deps.records.members, (each) => !misses.has(each))

@@ -66,8 +66,8 @@ export function killSwitchResource(context: Context, deps: KillSwitchDeps): Kern
       return { prefix, links: [...new Set(names)].sort() }
     })
     const { port } = encryption.offer
-    // Behind NAT, keep connection tracking on. Such a host usually has no open inbound port, so its firewall accepts
-    // only tracked replies.
+    // Do not exempt the WireGuard port from connection tracking if this host is behind NAT. The firewall of a host
+    // behind NAT usually has no open inbound port, and accepts only replies on tracked connections.
     const untrackedPort = !here?.nat && survey.untracked(port).length === 2 ? port : 0
     const compute = (): DesiredKillSwitchState => {
       const secret = router.announced.all().flatMap((selected) => {

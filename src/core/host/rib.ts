@@ -388,8 +388,8 @@ export class WantedFib {
   }
 
   /**
-   * If the prefix is unreachable because its next hop is behind a router, returns that next hop and the reason why no
-   * tunnel reaches it.
+   * Explains why a prefix is unreachable when its next hop is behind a router. Returns the next hop and the reason
+   * that no tunnel reaches it, or undefined in any other case.
    */
   offLink = (prefix: Prefix): OffLinkNextHop | undefined => {
     const { rib, paths } = this.#sources

@@ -144,8 +144,8 @@ export class EffectiveRouteCache {
   }
 
   /**
-   * Describes the route that captures `destination`. If that route rejects packets, the kernel's reply is only an error
-   * code, so the route is looked up in our cache.
+   * Describes the route that the kernel uses for `destination` instead of ours. For a route that rejects packets, the
+   * kernel's lookup returns only an error code, so we find the route in our cache.
    */
   #describeOverridingRoute(
     prefix: Prefix,

@@ -1,4 +1,7 @@
-/** A path-compressed binary trie: a map keyed by prefix that finds the prefixes around and inside a given one. */
+/**
+ * A map keyed by IP prefix, implemented as a path-compressed binary trie. Given a prefix, it finds the keys that
+ * contain it and the keys that it contains.
+ */
 
 import { addressBits, type Family } from './address.ts'
 import { contains, type Prefix, type PrefixRange, prefixRange } from './prefix.ts'

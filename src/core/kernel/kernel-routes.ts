@@ -236,7 +236,10 @@ export class FibView {
     return this.#owned.values()
   }
 
-  /** Returns another program's route with exactly this key, in the table that the agent writes to. */
+  /**
+   * Looks for a route that another program installed with exactly this prefix and metric. Searches only the routing
+   * table that the agent writes to.
+   */
   alien({ prefix, metric }: RouteKey): KernelRoute | undefined {
     return this.#aliens.get(prefix)?.get(alienText({ metric }))
   }

@@ -13,10 +13,7 @@ import type { Timer } from '../step/timer.ts'
 const ownDelayMs = 1_000
 /** Delay before other nodes' lists are stored again. It is long because they change constantly in a large cluster. */
 const othersDelayMs = 60_000
-/**
- * The rate limit on disk writes, measured in characters written. A smaller file still counts as `charactersMin`
- * characters.
- */
+/** The rate limit on disk writes, in characters. Each file counts as at least `charactersMin` characters. */
 const pace = { charactersPerMs: 256, charactersMin: 8_192 }
 /**
  * Delay before a failed write is retried. A timer is needed, because nothing signals that the disk is writable again.

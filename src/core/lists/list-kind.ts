@@ -28,8 +28,8 @@ export interface LegacyListText {
 }
 
 /**
- * Defines a list whose legacy form is its lines joined by line feeds. Older agents read that form. Lines beyond
- * `bytesMax` are left out.
+ * Defines a list that is sent to older agents as one string, with its lines joined by line feeds. Lines that do not
+ * fit in `bytesMax` are left out of the string.
  */
 export const defineLineBasedList = (field: LegacyListField): ReplicatedListDefinition => ({
   ...field,

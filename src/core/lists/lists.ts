@@ -92,7 +92,10 @@ export class ListReplicator {
   readonly #timer: Timer
   /** When this node began to fetch other nodes' container lists. */
   #startedAt: Millis | undefined
-  /** Tracks the container lists that had yet to be fetched when this node finished its initial exchange of records. */
+  /**
+   * The progress of fetching container lists while this node joins. `awaited` holds the lists that were missing after
+   * the initial exchange of node records.
+   */
   #joining: { readonly at: Millis; progressAt: Millis; awaited: ListAwaitingFetch[] } | undefined
   #isInSync = false
 

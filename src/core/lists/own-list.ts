@@ -1,6 +1,6 @@
 /**
- * One container list that this node publishes. Holds both the lines that a feature has set and the version that was
- * last published.
+ * One container list that this node publishes. It holds two versions: the latest lines from the feature that owns the
+ * list, and the lines that were last published.
  */
 
 import type { LegacyListValue, ListVersionHeader } from '../records/record.ts'

@@ -29,8 +29,8 @@ import {
 } from './pages.ts'
 
 /**
- * The total size of all nodes' lists is limited. A node's lists are accepted even beyond that limit if they add up to
- * at most this many characters, so that large lists cannot crowd out small ones.
+ * If a node's lists total at most this many characters, they are exempt from the limit on the combined size of all
+ * lists. This stops large lists from crowding out small ones.
  */
 const smallSize = 36_864
 /** Rate limit on the characters fetched for a single node's lists. */
@@ -50,8 +50,8 @@ const draftsMax = 32
 export interface ListReplica {
   readonly list: PagedList
   /**
-   * A record may embed a list as a single string for older agents. If `list` was parsed from such a string, this is
-   * that string.
+   * The string that `list` was parsed from, if it arrived in the legacy format. That format embeds the whole list in
+   * the node's record, for older agents.
    */
   readonly text?: string
 }
@@ -135,7 +135,7 @@ export class ListReplicas {
     this.#replace(node, name, { list })
   }
 
-  /** Updates the node's replicas to match its current record, or removes them if the node has no record. */
+  /** Updates our copies of `node`'s lists to match its current record. Removes the copies if `node` has no record. */
   review(node: NodeId, source?: NodeId): void {
     const record = this.#deps.records.record(node)
     const withText = [...this.#deps.kinds.values()].filter(

@@ -96,8 +96,8 @@ export class EvictionTracker {
     // The host was reinstalled, so its old node cannot return to contest the eviction. Use the minimum delay.
     if (this.#isReplaced(node)) return answerMs
     const missedAt = isNodeDown(liveness.of(node)) ? liveness.missed.get(node)?.since : undefined
-    // Find out when contact with the node was lost. In a full mesh, that is when its connection closed. Larger
-    // clusters also close connections to healthy nodes, so there use the time at which the node was marked as down.
+    // Find out when contact with the node was lost. In a full mesh, use the time its connection closed. In a larger
+    // cluster, use the time it was marked as down, because connections to healthy nodes get closed too.
     const lostAt = records.size <= fullMeshNodeLimit ? peers.lostAt(node) : missedAt
     return Math.max(answerMs, (lostAt ?? now) + tenureMs - now)
   }

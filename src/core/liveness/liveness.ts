@@ -95,7 +95,10 @@ export class LivenessTracker {
   /** Nodes that are reported as down although they recently sent this node a message. */
   readonly #suspects = new Set<NodeId>()
   readonly #staleReports: PossiblyStaleFailureReports
-  /** Nodes whose failure reports may be outdated. They keep their routes while this node checks them by dialling. */
+  /**
+   * Nodes that are reported as down, but may have recovered since. This node keeps its routes to them while it dials
+   * them to check.
+   */
   readonly #doubted = new Set<NodeId>()
   /** When this node last refuted failure reports about itself. */
   #refutedAt: Millis = Number.NEGATIVE_INFINITY

@@ -20,8 +20,8 @@ export class PossiblyStaleFailureReports {
   readonly #reevaluate: (node: NodeId) => void
   readonly #timer: Timer
   /**
-   * The nodes whose failure reports may be outdated: those that were known when this node reconnected. A node is
-   * removed once a dial to it fails.
+   * The nodes that this node knew when it reconnected. Reports that they are down may be outdated. A node leaves the
+   * set once a dial to it fails.
    */
   #known = new Set<NodeId>()
   /** For each node in `#known`, the incarnation that was reported as down. */

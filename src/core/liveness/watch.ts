@@ -62,7 +62,7 @@ interface Target {
   dueAt: Millis
   probing: boolean
   failures: number
-  /** The failure that the latest probes showed. `evidence` counts how many in a row showed it. */
+  /** The kind of failure that the latest probe found. `evidence` counts the consecutive probes with that result. */
   failing: NodeFailureState | undefined
   evidence: number
   /** True if an existing connection fell silent, which counts as one failed probe towards `host-down`. */
@@ -80,15 +80,15 @@ const evidenceMin = 2
 /** How long to wait for a monitored node to connect. After that, this node dials it to check whether it is alive. */
 const graceMs = 5_000
 /**
- * How long a node gets to connect before it is probed, if its ring neighbour has just failed. This is shorter than
- * `graceMs`, since both may have failed together. These early probes are rate-limited, so that fake nodes cannot
+ * Replaces `graceMs` for a node whose neighbour on the ring of node ids has just failed. The node is probed sooner,
+ * because it may have failed along with its neighbour. `earlyProbeRate` limits these probes, so that fake nodes cannot
  * trigger a burst of dials.
  */
 const gapGraceMs = 500
 const earlyProbeRate = { burst: 8, perMinute: 12 }
 /**
- * Delay before a second probe confirms that an agent is down. It gives a restarting agent time to return, and affects
- * no routes.
+ * How long to wait before the second probe that confirms an agent is down. The delay gives a restarting agent time to
+ * come back. It does not hold up any route change.
  */
 const restartMs = 1_000
 /**

@@ -61,13 +61,13 @@ export class PathTestSender {
     const isRoutine = !test.isJoint && occasion === 'sample'
     if (isRoutine && path.isSilent) return 'declined'
     const isOfRelay = candidate.kind === 'relay' || path.current?.kind === 'relay'
-    // Send the request through a relay only if we cannot dial the other agent. A relay is the last resort, because the
-    // other agent may not be connected to it.
+    // Send the request through a relay only if the current or tested path uses one, or if we cannot dial the remote
+    // agent. A relay is the last resort, because the remote agent may not be connected to it.
     const mayRelay = isOfRelay || test.dial === 'silent' || !sites.canDial(path.node)
     const isAsked = peers.has(path.node) || (mayRelay && !!this.#firstHop(path.node))
     if (isAsked) this.sendStep(test, purpose === 'try' ? 'try' : 'check')
-    // An existing connection is normally enough. But if traffic on the path gets no replies, dial anyway: the
-    // connection may have broken along with the path, which would take 25 s to detect.
+    // There is normally no need to dial an agent that is connected. The exception is when traffic on the path gets no
+    // replies. The connection may then be broken too, and that would take 25 s to detect without a dial.
     if (peers.has(path.node) && occasion !== 'unanswered') return 'requested'
     const isWorthIt = isRoutine ? now >= this.#mayDialAt : occasion !== 'traffic'
     const mayDial = !isOfRelay && sites.mayDial(path.node) && isWorthIt

@@ -121,7 +121,8 @@ export class PathTest {
     else if (!isReady) {
       const isLate = this.#waitedMs >= progressTimeoutMs
       this.#waitedMs += this.#pauseMs
-      // Retry quickly: traffic is being lost, and the other host's tunnel firewall should be ready soon.
+      // The path is losing traffic, so shorten the pause before the next attempt. The remote host should soon have its
+      // firewall rules for the tunnel in place.
       if (path.isSilent && this.#waitedMs < guardMs)
         this.#pauseMs = Math.min(this.#pauseMs, askAgainMs)
       if (!isLate) return

@@ -68,7 +68,10 @@ export class Path {
   sharesGateway = false
   /** The MTU measured by probes, if it is lower than the candidate's MTU. */
   measuredMtu: number | undefined
-  /** `searching` means that probes fail, but no problem is reported yet while other candidates are tried. */
+  /**
+   * `searching` means that probes fail and other ways to reach the host are being tried. No problem is reported during
+   * the search.
+   */
   state: 'untested' | 'works' | 'searching' | 'silent' = 'untested'
   silence: ProbeFailureReason = 'dropped'
   rttMs: Millis | undefined

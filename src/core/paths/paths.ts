@@ -87,7 +87,7 @@ export class PathTable {
 
   readonly #detours: Map<string, StoredRelayChoice>
 
-  /** `detours` lists the fallback relays that paths were using before the agent restarted. */
+  /** `detours` lists the relays that were in use as fallbacks before the agent restarted. */
   constructor(
     context: Context,
     surroundings: PathTableDeps,
@@ -169,8 +169,8 @@ export class PathTable {
   }
 
   /**
-   * The MTU of the tunnel device. Probed paths override it in their routes, so it applies only to paths that cannot be
-   * probed.
+   * The MTU of the tunnel device. It matters only for paths that cannot be probed, because a probed path sets its own
+   * MTU on its routes.
    */
   get deviceMtu(): number {
     const isOverIpv6 = [...this.#tunnelled].some(

@@ -113,8 +113,8 @@ export class PathTestResponder {
     if (sharesGateway !== path.sharesGateway) return 'unable'
     const leads = this.#tester.tests.get(path)?.test.plan.purpose === 'try'
     if (step === 'check' && path.trial && !leads) {
-      // We missed the message that ended the other agent's test of an alternative path. This request names the
-      // candidate path that it now uses, so follow its choice.
+      // The remote agent has finished testing an alternative path (`path.trial`), but we missed the result. `id` names
+      // the path that the agent uses now. Switch to the alternative if the agent did, and otherwise discard it.
       if (id === path.trial.id) this.#tester.use(path, path.trial)
       else this.#tester.change(path, { trial: undefined })
     }

@@ -40,8 +40,8 @@ const silentBackoff: Backoff = { minMs: 2_000, maxMs: 15_000 }
  */
 const similarMax = 4
 /**
- * Path changes that are found within this interval of each other count as one incident. This avoids testing all similar
- * paths again for each change.
+ * Path changes found within this interval of each other count as one incident. Similar paths are retested once per
+ * incident, rather than after every change.
  */
 const incidentMs = 10_000
 

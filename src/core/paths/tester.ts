@@ -273,8 +273,8 @@ export class PathTester {
     this.change(path, { blockedBy: this.refusal(path) })
     if (result === 'unknown') return
     if (result === 'unable') return this.change(path, { state: 'untested' })
-    // The other agent cannot be reached over TCP either, so its host may be down. Test once more before blaming the
-    // path, which gives failure detection time to report a dead host.
+    // The probes failed and the remote agent is unreachable over TCP, so its whole host may be down. Repeat the test
+    // once before blaming the path. That gives the failure detector time to report a dead host.
     if (result === 'unreached' && occasion !== 'unanswered' && !this.#unreached.has(path)) {
       this.#unreached.add(path)
       return this.#schedule.add(path, 'news')

@@ -146,8 +146,8 @@ function isAtOtherSite(
 }
 
 /**
- * True if the path may keep using a fallback instead of its best candidate. This requires that the path can be probed,
- * because only a successful probe can move the traffic back.
+ * True if traffic to this host may stay on a fallback path instead of the preferred one. This is allowed only if the
+ * host can be probed. Without a successful probe, the traffic would never move back.
  */
 const mayStay = ({ record, family }: Path, { bridge }: CoreConfig): boolean =>
   record.claims.some(({ prefix }) => prefix.family === family) &&

@@ -178,8 +178,8 @@ export class RecordMap {
   }
 
   /**
-   * Returns the prefix's fence: the number of times that this exact prefix has been freed. A claim made before the
-   * prefix was last freed has a lower fence, and ranks below newer claims.
+   * Returns the prefix's fence, a counter of how often this exact prefix has been freed. Each claim carries the
+   * counter's value from when it was made. A claim with an outdated value ranks below newer claims.
    */
   fenceOf(prefix: Prefix): number {
     return this.#fences.get(prefix.text)?.fence ?? 0
@@ -257,7 +257,10 @@ export class RecordMap {
     return entry && stampOf(entry)
   }
 
-  /** Returns the entry with this id, ready to send. If the id is a prefix, returns the tombstone that last freed it. */
+  /**
+   * Returns an entry with its remaining lifetime, ready to send to a peer. `id` is a node id or a prefix. For a
+   * prefix, the entry is the tombstone that last freed the prefix.
+   */
   carried(id: string, now: Millis): EntryWithTtl | undefined {
     const fence = this.#fences.get(id)
     if (fence) return { entry: fence.proof, remainMs: this.#remainOf(fence.proof, now) }

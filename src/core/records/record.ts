@@ -192,8 +192,8 @@ export interface NodeRecord {
    */
   readonly kept: readonly PackedAddressList[]
   /**
-   * If containers on other nodes still use addresses in this node's subnet, says which node gets each address. At most
-   * one list per prefix and node; usually empty.
+   * This node's decisions on who gets each address in its subnet that a container on another node still uses. There is
+   * at most one list per prefix and node, and usually none.
    */
   readonly awarded: readonly AddressOwnershipDecision[]
   readonly draining: boolean
@@ -300,8 +300,9 @@ export interface LegacyListField {
 export type LegacyListValue = readonly [name: string, text: string]
 
 /**
- * Returns the copy of a container list that the record embeds for older agents. An oversized copy is treated as absent.
- * The size is checked here, because older versions forward values unchecked.
+ * Reads a container list in the legacy format: a single string that the record carries for older agents. Returns
+ * undefined if the string is missing or exceeds `bytesMax`. The size must be checked here, because older agents
+ * forward the string without checking it.
  */
 export function readLegacyListField(
   record: NodeRecord | undefined,

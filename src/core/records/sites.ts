@@ -1,4 +1,7 @@
-/** Derives from the records which hosts can dial each other. A host is hidden if it is behind NAT, otherwise open. */
+/**
+ * Works out from the node records which hosts can dial each other. A host behind NAT is called "hidden", and any other
+ * host "open".
+ */
 
 import {
   type Address,

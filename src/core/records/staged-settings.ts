@@ -22,7 +22,7 @@ export interface StagedSettingRules {
   readonly value: string
   /** True if this host is ready for the setting to take full effect. */
   isReadyHere(): boolean
-  /** True if the record's node would keep working once the setting takes full effect here. */
+  /** True if the node that published `record` would keep working after the setting takes full effect on this host. */
   canFollow(record: NodeRecord): boolean
   takeEffect(): void
 }

@@ -239,8 +239,8 @@ export class CniCallHandler {
   }
 
   /**
-   * Executes a DEL that the plugin queued on disk. If it must be retried later, resolves with the key of its container
-   * interface.
+   * Executes a DEL that the plugin queued on disk. Resolves with the container interface's `attachmentKey` if the DEL
+   * must be retried later, and otherwise with undefined.
    */
   async #runQueuedDel(body: Buffer): Promise<string | undefined> {
     const call = parseCall(body)
@@ -250,7 +250,8 @@ export class CniCallHandler {
     const { attachment } = request
     const key = attachmentKey(attachment)
     const moment = timestampOfCall(call)
-    // Cancel the ADDs that started before this DEL. Subtract 1, because an ADD in the same millisecond counts as later.
+    // Cancel the ADDs that started before this DEL. Subtract 1 to spare an ADD that started in the same millisecond,
+    // which counts as coming after the DEL.
     this.#cancelAddsUntil(key, moment.uptimeMs - 1)
     const ready = [...(this.#adding.get(key) ?? [])].filter(({ isReady }) => isReady)
     // Drop the DEL if a later ADD for the same container is in progress, because that ADD now owns the leases.

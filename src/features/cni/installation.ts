@@ -148,7 +148,7 @@ export async function uninstallCniPluginAndNetworks(
   return ours
 }
 
-/** Lists the files that starling has installed. Networks written by others are excluded. */
+/** Lists the files that starling has installed. Leaves out network configuration files that starling did not write. */
 export async function installedFiles({
   binDir,
   confDir,

@@ -69,7 +69,8 @@ export class PluginConnection {
     frame.writeUInt32BE(length, 1)
     frame.write(text, answerHeadBytes)
     this.#socket.write(frame)
-    // The plugin exits right after acknowledging, so its exit means failure only if no acknowledgement came first.
+    // Wait until the plugin acknowledges the response or exits. An exit counts as a failure only if it comes first,
+    // because the plugin normally exits right after acknowledging.
     return Promise.race([this.#receipt.promise, this.#gone.promise])
   }
 }

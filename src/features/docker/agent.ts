@@ -26,7 +26,7 @@ export async function start(context: DaemonContext<DockerSettings>): Promise<Run
           driver: basename(dockerPlugin, '.sock'),
         })
   if (watch) context.offers.docker = watch
-  // A failure to open the plugin socket is reported and retried, and does not stop the agent.
+  // If the plugin socket cannot be opened, the listener reports the failure and retries. The agent keeps running.
   const listener = await serveDockerIpamPlugin({
     ...context,
     silent,

@@ -204,8 +204,8 @@ export class ContainerMetadataSync {
   }
 
   /**
-   * Separates a container's own labels from those inherited from its image. That requires the image, which Docker can
-   * delete while it is still in use. If the image is gone, uses the result stored earlier for this container.
+   * Separates a container's own labels from those inherited from its image, by comparing the two. Docker can delete an
+   * image while a container uses it. In that case, returns the result stored earlier for this container.
    */
   async #labelled(container: InspectedContainer): Promise<WorkloadLabels> {
     const keys = [...container.labels.keys()]

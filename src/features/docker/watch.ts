@@ -151,8 +151,8 @@ export class DockerEventWatcher implements ClosableListener, DockerContainers {
   }
 
   /**
-   * Delays DNS queries from a lease's address until Docker has reported its container. Skips leases without a MAC
-   * address, which may not belong to a container.
+   * Holds back DNS queries from a leased address until Docker reports which container has the address. Skips a lease
+   * without a MAC address, because it may not belong to a container.
    */
   #expect({ address, mac }: Lease): void {
     if (mac !== '') this.#unnamed.set(address.text, this.#deps.clock.now() + describeTimeoutMs)

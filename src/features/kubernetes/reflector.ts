@@ -240,7 +240,10 @@ async function list<T extends ApiObject, Facts>(
 const unlessEqual = <Facts>(known: Facts | undefined, fresh: Facts): Facts =>
   known !== undefined && isEqual(known, fresh) ? known : fresh
 
-/** Returns the step to try after the server rejected our resource version, or undefined for any other error. */
+/**
+ * Decides how to recover when the API server rejects our resource version: list again or start over. Returns undefined
+ * for any other error.
+ */
 function stepAfter(step: Step, thrown: unknown): Step | undefined {
   if (!(thrown instanceof KubernetesStatusError)) return undefined
   if (thrown.isVersionTooLarge) return 'start-over'

@@ -36,7 +36,7 @@ export async function start(
     code: 'dns-failed',
     subject: `port ${dnsListenPort}`,
   })
-  /** For each gateway address, its listener or the error code of the failed bind. */
+  /** Maps each gateway address to its DNS listener, or to an error code if binding failed. */
   const listeners = new Map<string, DnsListener | string>()
 
   // Returns the addresses to listen on: the gateway of each local subnet. This includes subnets that the node no longer

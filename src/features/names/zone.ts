@@ -24,7 +24,8 @@ export interface DnsClientContext {
   /** Resolves a name among the containers on the client's other networks, which starling does not manage. */
   onOwnNetworks(name: string): readonly Address[]
   /**
-   * Takes a container's address on another network, and returns true if that container is also on starling's network.
+   * True if the container at `address` is also attached to starling's network. `address` itself is on a network that
+   * starling does not manage.
    */
   isLeased(address: Address): boolean
   /** True if Docker's embedded resolver would answer this name with a container outside the client's project. */

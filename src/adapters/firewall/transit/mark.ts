@@ -31,8 +31,8 @@ export function readRecordedForwardingChange(family: Family): ForwardingChangeBy
 }
 
 /**
- * Stores the marker of one address family. Both families share one sysctl, so this is synchronous to keep their updates
- * from overwriting each other.
+ * Records how the agent changed forwarding for one address family. The IPv4 and IPv6 values share one sysctl. The
+ * function is synchronous so that concurrent updates cannot overwrite each other.
  */
 export function recordForwardingChange(family: Family, mark: ForwardingChangeByAgent): void {
   const digitOf = (each: Family) =>

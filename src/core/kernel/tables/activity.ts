@@ -11,8 +11,8 @@ import {
 
 export interface TrafficActivityTableConfig {
   /**
-   * The address ranges to track. Traffic inside `within` is recorded per prefix of `length` bits. Each group has a
-   * single address family.
+   * The address ranges to track. Each range in `within` is divided into prefixes of `length` bits, such as /24s, and
+   * traffic is recorded per prefix. A group never mixes IPv4 and IPv6.
    */
   readonly groups: readonly { readonly within: readonly Prefix[]; readonly length: number }[]
   readonly bridge: string

@@ -85,7 +85,8 @@ export class DialBackProber {
     dials.answeredAt = this.#context.now
     this.#timer.dueBy(this.#next(peer, dials).at)
     if (answer.type === 'unknown' || answer.type === 'hung') return
-    // A single failed dial must not mark a previously reachable peer as behind NAT.
+    // Ignore a single failed dial to a peer that we have reached before. One failure is not enough to conclude that
+    // the peer is behind NAT.
     if (dials.passes > 0 && dials.misses === 1) return
     const outside = isReached ? undefined : outsideOf(from)
     this.#context.send(peer, { type: 'nat', dialled: addresses[0] ?? '', outside })

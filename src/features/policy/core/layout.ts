@@ -23,7 +23,7 @@ export interface PolicyRuleInputs {
   readonly gateways: readonly GatewayAndNodeAddress[]
   /** Ports of the bridge that lead to no container. */
   readonly trusted: readonly string[]
-  /** The subnets of other hosts. Empty unless a container also has addresses on other networks. */
+  /** The subnets of other hosts. Filled in only if some container has an address outside starling's network. */
   readonly remote: readonly Prefix[]
   /** The ranges of service addresses. Empty unless a container also has addresses on other networks. */
   readonly reserved: readonly Prefix[]

@@ -53,7 +53,10 @@ export const decodeNameForAllowLabel = (word: string): string =>
  */
 const isPlain = (word: string): boolean => !/^@|%/.test(word) || /^@[\w-]{1,200}$/.test(word)
 
-/** True if `name`, from a `starling.allow` label, matches a member list word exactly, including case. */
+/**
+ * Compares `name`, from a `starling.allow` label, with `word`, a project or container name as nodes publish it. The
+ * comparison is case-sensitive.
+ */
 export const isExactNameMatch = (word: string, name: string): boolean =>
   word.replace(/^@/, '').replace('/', '.') === name
 

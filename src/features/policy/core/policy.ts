@@ -70,7 +70,10 @@ declare module '../../../core/view.ts' {
 export interface PolicySource extends Pick<FeaturePart, 'touched'> {
   readonly mode: 'projects' | 'policies'
   readonly groups: AddressGroups
-  /** True once the source has enough data to generate rules. Until then, the previous run's rules remain. */
+  /**
+   * True once this source has enough data to generate rules. Until then, the kernel keeps the rules from the agent's
+   * previous run.
+   */
   readonly isKnown: boolean
   /** True while the source is loading. Becomes false early if loading is so slow that it is reported as a problem. */
   readonly isAwaited?: boolean
@@ -90,8 +93,8 @@ export interface PolicySource extends Pick<FeaturePart, 'touched'> {
   problems(): Problem[]
   find?(name: string): { readonly name: string; readonly addresses: readonly string[] }[]
   /**
-   * Returns when other hosts' rules are expected to admit the new container at this address. Implemented only if
-   * delaying the container's start is worthwhile.
+   * Estimates when other hosts will have updated their rules to admit the new container at `address`. A policy source
+   * implements this only if it is worth delaying the container's start until that time.
    */
   admittedAt?(address: string): Millis
 }

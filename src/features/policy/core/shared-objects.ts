@@ -25,7 +25,7 @@ export class SharedNftObjects implements NftTableObjects {
   readonly #names = new Set<string>()
   readonly #suffix: string
 
-  /** `suffix` is included in each name, to keep the names of different collections apart. */
+  /** `suffix` goes into every generated nftables name, so that two instances of this class produce different names. */
   constructor(suffix: string) {
     this.#suffix = suffix
   }

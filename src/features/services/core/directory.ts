@@ -238,8 +238,9 @@ export class ServiceDirectory {
 }
 
 /**
- * Returns the service that gets a contested address. Normally the oldest claim wins. However, a service whose label
- * requests the address beats a service without containers, so that a renamed service can keep its address.
+ * Decides which service gets an address that several claim. Normally the oldest claim wins. But if one service
+ * explicitly requests the address in a label, rivals without containers are ignored. This lets a renamed service take
+ * over the address from its old name.
  */
 function winnerOf(rivals: readonly Rival[]): string | undefined {
   const pinning = new Set(rivals.filter(({ isPinned }) => isPinned).map(({ service }) => service))

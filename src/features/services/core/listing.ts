@@ -18,7 +18,10 @@ export interface ServiceListing {
   readonly containers: readonly ServiceContainer[]
   readonly lan: readonly OfferToHoldLanAddress[]
   readonly requests: readonly LanAddressRequest[]
-  /** When this listing expires, or 0 while the service has containers on the node. */
+  /**
+   * The time at which this listing expires. 0 means no expiry, and is used while the service has containers on the
+   * node.
+   */
   readonly until: number
   /**
    * A cutoff time set by `starling services --forget`. All nodes ignore any listing of this service that has no
@@ -79,7 +82,10 @@ export interface LanAddressOwnership {
   readonly since: number
   /** The holder's own address on that LAN. */
   readonly host: Address
-  /** True if the holder lost contact with most nodes, which suggests that LAN clients could not reach it either. */
+  /**
+   * True if the node that holds the LAN address lost contact with most other nodes. In that case, LAN clients probably
+   * could not reach it either.
+   */
   readonly wasCutOff: boolean
 }
 
@@ -144,7 +150,10 @@ const serviceLine = ({ service, claims, lan, requests, until, forgets }: Service
     ...(forgets > 0 ? [`!${forgets}`] : []),
   ].join(' ')
 
-/** Parses a service's line into a listing without containers. Skips unknown fields, which later versions may add. */
+/**
+ * Parses the line that a node publishes about a service. The line does not include the service's containers. Unknown
+ * fields are skipped, so that later versions can add some.
+ */
 export function parseServiceLine(line: string): ServiceListing | undefined {
   const [service = '', ...words] = line.split(' ')
   if (service.length > serviceIdLengthMax || !/^[\w%/.!~*'()-]+$/.test(service)) return undefined

@@ -18,7 +18,10 @@ import type { Millis } from '../../../../core/step/rng.ts'
 import { isOwnershipConfirmed, type LanAddressOwnership } from '../listing.ts'
 import { type ForeignMachine, ForeignMachineTracker } from './foreign-machines.ts'
 
-/** This host's candidacy for a LAN address. It exists while the host is on that LAN and has a ready container. */
+/**
+ * Describes this host as a candidate to hold a service's LAN address. The host is a candidate while it is on that LAN
+ * and has a ready container.
+ */
 export interface LanAddressCandidacy {
   readonly ifindex: number
   /** This host's own IP address on that LAN. `mac` is its MAC address there. */

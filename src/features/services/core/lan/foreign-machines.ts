@@ -44,7 +44,9 @@ export class ForeignMachineTracker {
   #last: { readonly mac: string; readonly since: Millis; readonly heardAt: Millis } | undefined
   #wasHeld = false
 
-  /** `mac` identifies the outside machine that was using the address before the agent restarted, if any. */
+  /**
+   * If a machine outside the cluster was using the LAN address before the agent restarted, `mac` is its MAC address.
+   */
   constructor(mac: string | undefined, now: Millis) {
     this.#last = mac ? { mac, since: now - unreportedMs, heardAt: now } : undefined
   }

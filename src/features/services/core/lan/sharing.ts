@@ -22,9 +22,11 @@ export interface LanPortAllocation {
 }
 
 /**
- * Assigns a LAN address's ports to services, oldest request first. A service that has just lost its containers may be
- * restarting, so its existing competitors do not get its ports. A newcomer may take them, since it is probably the
- * stopped service under a new name.
+ * Divides a LAN address's ports among services, oldest request first.
+ *
+ * A service that has just lost its containers may be restarting, so services that were already waiting for its ports
+ * do not get them. A service that appears later may take the ports, because it is probably the stopped service under a
+ * new name.
  */
 export function allocateLanPorts(requests: readonly LanAddressRequester[]): LanPortAllocation {
   const all = byAge(requests)
