@@ -41,7 +41,7 @@ export interface AttackCase {
   readonly signed?: 'member' | 'stranger'
   /** The attack to run, by default `name`. Set it if several cases use the same attack. */
   readonly attack?: string
-  /** The last victim's agent is stopped before the attack and restarted afterwards. */
+  /** If set, the agent on the last victim host is stopped before the attack and restarted afterwards. */
   readonly absent?: true
   /**
    * Delays the attack until every host's subnet is protected against rival claims. A host gains that protection by

@@ -181,7 +181,7 @@ function leasesOutlive(swarm: SimulatedCluster): void {
   swarm.start(swarm.hosts, 500)
   swarm.settle('apart', 180_000)
   for (const host of swarm.hosts) swarm.allocate(host, random.below(40))
-  // Both halves grant this address, so that it is in conflict after the merge.
+  // Lease the same address on both sides of the partition, to cause a conflict when the partition heals.
   const doubled = addressOf('172.16.3.254')
   const holders = swarm.hosts.filter((host) => swarm.subnetOf(host) === '172.16.0.0/22')
   for (const host of holders) swarm.allocateAt(host, doubled)

@@ -90,8 +90,8 @@ export function checkContainerNames({ hosts, records, isGone }: ConnectedHostGro
 }
 
 /**
- * A DNS answer with fewer addresses than this must list every container that has the name. Longer answers may be
- * incomplete.
+ * A DNS answer with fewer addresses than this must include every container with the queried name. Longer answers may
+ * be incomplete.
  */
 const answersMin = 128
 

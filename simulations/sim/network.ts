@@ -411,7 +411,7 @@ export class SimulatedNetwork {
     return [...new Set(this.#stations.values())].filter(({ isRunning }) => isRunning)
   }
 
-  /** Silences both ends of every connection whose hosts cannot reach each other. */
+  /** Simulates missing heartbeats at both ends of every connection whose hosts cannot reach each other. */
   #cut(): void {
     for (const station of this.#running()) {
       for (const connection of station.connections()) {

@@ -113,8 +113,8 @@ export const faultsThatMoveHosts = {
 } as const satisfies Record<string, Fault>
 
 /**
- * Picks one host that is behind NAT, and moves it to the location that `destination` returns. The repair usually
- * restores its previous location and addresses.
+ * Picks one host that is behind NAT, and moves it to the location that `destination` returns. Returns a repair
+ * function, which usually restores the host's previous location and addresses.
  */
 function visit(
   swarm: SimulatedCluster,

@@ -43,8 +43,8 @@ export interface HealthCodec {
 }
 
 /**
- * Size limits of a report. A UTF-16 code unit takes at most three bytes in UTF-8, so the problems always fit into
- * `reportBytes`.
+ * Size limits of a health report. `textLength` counts UTF-16 code units, which take at most three bytes each in UTF-8,
+ * so a report's problems always fit into `reportBytes`.
  */
 export const healthReportLimits = { problems: 3, textLength: 400, reportBytes: 8_192 } as const
 

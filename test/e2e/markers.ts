@@ -58,8 +58,8 @@ export interface CanaryTraffic extends AsyncDisposable {
 }
 
 /**
- * Sends the marker continuously over IPv4 and IPv6. It uses a TCP connection per family, and also UDP, which keeps
- * sending without replies.
+ * Continuously sends a recognizable payload (the marker) over TCP and UDP, on both IPv4 and IPv6. Unlike TCP, UDP
+ * keeps sending even when no replies arrive.
  */
 export async function startCanaryTraffic(
   from: HostWithContainer,

@@ -14,7 +14,7 @@ import { ManagedTable, type TableWriteOutcome } from './table.ts'
 export interface ManagedTablesDeps {
   readonly clock: Clock
   readonly write: FirewallCommandRunner
-  /** Waits until all finished transactions have been reported. See `NftListener`. */
+  /** Waits until the notifications for all committed nftables transactions have been delivered. See `NftListener`. */
   catchUp(): Promise<boolean>
   /** Called when a table needs repair. */
   changed(): void
@@ -44,7 +44,7 @@ const pacing = { repairsFree: 3, calmMs: 10_000, restMsMin: 1_000, restPerWork: 
 
 export class ManagedTables {
   readonly #deps: ManagedTablesDeps
-  /** The maintained tables. A table may consist of several kernel tables, and is keyed by the name of the first. */
+  /** The managed tables. One entry may cover several kernel tables, and is keyed by the first one's name. */
   readonly #entries = new Map<string | undefined, Entry>()
   /** The number of transactions whose notifications were lost, and that have not been attributed to our own writes. */
   #unexplained = 0

@@ -24,7 +24,7 @@ export interface FirewallFlow {
   readonly oif?: string
   readonly isReply: boolean
   readonly isUntracked?: boolean
-  /** Where the packets go. If absent, they are forwarded between other machines. */
+  /** Where the packets go. If absent, this host only forwards them from one machine to another. */
   readonly way?: 'to this host' | 'any'
   /** TCP if absent. */
   readonly protocol?: 'tcp' | 'udp'

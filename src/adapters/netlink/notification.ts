@@ -13,7 +13,7 @@ import type { RouteScopeFilter } from './scope.ts'
 
 interface Notified {
   readonly change: KernelChange
-  /** The netlink sequence number of the last route write that the agent made before this change. */
+  /** The netlink sequence number of the agent's last route write before this change. */
   readonly seq: number
 }
 

@@ -155,8 +155,8 @@ export interface RouterAdvertisedRoute {
 }
 
 /**
- * Decodes a route if it came from a router advertisement. Any IPv6 route with an expiry time is assumed to have come
- * from one, because other routes expire only if configured to by hand.
+ * Decodes a route that was learned from a router advertisement, and returns undefined for any other route. Every IPv6
+ * route with an expiry time counts as advertised, because other routes have one only if it was set by hand.
  */
 export function decodeRouterAdvertisedRoute(
   message: NetlinkMessage,

@@ -58,7 +58,9 @@ async function commit(changes: readonly LeaseChange[], anew: boolean): Promise<v
   }
 }
 
-/** Returns the number of the last batch in the file. Retries until it can be read. */
+/**
+ * Reopens the database, retrying until that succeeds. Returns the number of the last batch of writes that it contains.
+ */
 async function readBatch(cause: unknown): Promise<number> {
   for (let isFirst = true; ; isFirst = false) {
     try {

@@ -60,8 +60,8 @@ export async function leaveCluster({ config }: Installation, steps: StepReporter
         return !isUnconfirmed
       }
       await pollUntil(systemClock, hasPeer, polling)
-      // `force` leaves even if addresses are still leased. That is safe if the bridge is starling's own: an earlier
-      // check found no containers on it, so any remaining leases are stale.
+      // With `force`, the node leaves even if addresses are still leased. That is safe if the bridge is starling's
+      // own: an earlier check found no containers on it, so any remaining leases are stale.
       const left = await agent.call(
         'Leave',
         { force: usesStarlingBridge(config) },

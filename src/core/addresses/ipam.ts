@@ -273,7 +273,7 @@ export class Ipam {
     const lease = before && { ...before, ...details }
     if (!lease || isEqual(before, lease)) return
     this.#leaseIndex.replace(before, lease)
-    // If the write fails, the agent rediscovers the details after its next start.
+    // Do not wait for this write. If it fails, the agent rediscovers the lease's details after its next start.
     this.#writes.add([{ type: 'details', lease }])
   }
 

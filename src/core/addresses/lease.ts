@@ -39,8 +39,8 @@ export interface Lease {
   readonly address: Address
   readonly subnet: Prefix
   /**
-   * A name for getting the same address again: a later request with this name gets this address if it is free. May be
-   * empty.
+   * An optional name that makes the address sticky: a later request with the same name gets the same address, if it is
+   * free. May be empty.
    */
   readonly name: string
   /** When the lease was granted, in ms since 1970. */

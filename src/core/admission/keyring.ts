@@ -60,8 +60,8 @@ export interface NodeAwaitingNewKey {
 export const keyedHashLength = 8
 
 /**
- * Returns a short, keyed hash (tag) of the node's id. The operator passes a key rotation's member list on the command
- * line, and these hashes are short enough for a thousand nodes to fit.
+ * Returns a short, keyed hash (tag) of the node's id. During a key rotation, the operator passes the hashes of all
+ * members on the command line, so they must be short enough for a thousand to fit.
  */
 export const keyedHashOfNodeId = (key: ClusterKey, node: NodeId): string =>
   key.proofFor(node).slice(0, keyedHashLength)

@@ -89,7 +89,8 @@ export class TrustStore {
   }
 
   /**
-   * Indexes the subnets pinned by the certificate in a node's record. Returns the subnets whose owner may have changed.
+   * Indexes a node's pinned subnets, which the operator has assigned to it in its certificate (`bytes`). Returns the
+   * subnets whose owner may have changed.
    */
   updatePins(node: NodeId, bytes: Uint8Array | undefined): readonly Prefix[] {
     if (this.mode !== 'signed') return []

@@ -137,8 +137,9 @@ export class ClusterState implements PrefixOwnerLookup {
   }
 
   /**
-   * Re-evaluates prefixes that several nodes claim, because a long-standing holder is protected against rivals only for
-   * a limited time. Rate-limited, since many such deadlines may be close together.
+   * Re-evaluates the prefixes that several nodes claim. Time alone can change the winner, because a long-standing
+   * holder's protection against rival claims expires. Runs at most once per `pollMs`, since many protections may
+   * expire close together.
    */
   timePassed(): void {
     const { now } = this.#context
@@ -199,8 +200,10 @@ export class ClusterState implements PrefixOwnerLookup {
   }
 
   /**
-   * Processes all changes since the last call, and returns the prefixes whose routes may change. `isContested` is true
-   * if this node must publish a changed vote on who holds a prefix.
+   * Processes all changes since the last call, and returns the prefixes whose routes may change.
+   *
+   * When several nodes claim a prefix, nodes vote on who holds it. `isContested` is true if this node's votes have
+   * changed and must be published.
    */
   flush(): { readonly prefixes: readonly Prefix[]; readonly isContested: boolean } {
     const { now } = this.#context

@@ -29,7 +29,10 @@ const nothing: Assignments = { kept: [], awarded: [] }
 
 export class AddressOwnersInLostSubnets {
   readonly #isOurs: (prefix: Prefix) => boolean
-  /** The validated `kept` and `awarded` address lists of each node that publishes any. */
+  /**
+   * Each node's published address lists, after validation. `kept` has the addresses that the node still uses in
+   * subnets it has lost. `awarded` has the contested addresses to which it has assigned an owner.
+   */
   readonly #assignments = new Map<NodeId, Assignments>()
   /** The nodes whose addresses are indexed in `#kept`, at most `keepersMax`. */
   #counted: ReadonlySet<NodeId> = new Set()

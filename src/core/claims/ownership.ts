@@ -79,7 +79,10 @@ export class PrefixOwnership {
     return undefined
   }
 
-  /** Returns the nodes whose tentative claim inside `pool` lost, in ascending order. They are about to choose again. */
+  /**
+   * Returns the nodes whose tentative claim in `pool` was beaten by a rival claim, sorted by id. Each of them is about
+   * to choose another subnet.
+   */
   losers(pool: Prefix): NodeId[] {
     const losers: NodeId[] = []
     for (const [origin, claims] of this.#yielding) {
@@ -208,8 +211,8 @@ export interface ClaimRankingRules {
   /** True if the operator assigned the prefix to the claiming node. */
   isPinned(owned: ClaimWithOwner): boolean
   /**
-   * True if the claimant has held the prefix for a long time. This protects the claim until other nodes have voted on
-   * the conflict.
+   * True if the claimant has held the prefix for a long time. If so, its claim is protected against rivals until other
+   * nodes have voted on who holds the prefix.
    */
   isHeld(owned: ClaimWithOwner): boolean
   /**

@@ -303,7 +303,7 @@ export const nodeEventDefinitions = {
       ),
     check: '`starling status` on both hosts',
   }),
-  /** `node` is the first node that was ignored because the limit of `most` known nodes was reached. */
+  /** `most` is the limit on known nodes. `node` is the first node that was ignored because of that limit. */
   'nodes-full': defineProblem<{ most: number; node: NodeId; from: NodeId; via: string }>({
     meaning:
       'There are more nodes than `nodesMax`, or somebody invents some. This node has no routes to the excess.',

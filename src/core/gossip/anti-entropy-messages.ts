@@ -88,8 +88,8 @@ export function buildDeltaMessages(
   exchange: { give: readonly string[]; want: readonly string[]; last: boolean },
   now: Millis,
 ): DeltaMessage[] {
-  // Deduplicate by hash, because the same tombstone can be requested twice: by its node's id, and by a prefix that it
-  // freed.
+  // Deduplicate by hash, because `give` can name the same tombstone twice: once by node id, and once by a prefix that
+  // the tombstone freed.
   const byHash = new Map<string, EntryWithTtl>()
   for (const id of exchange.give) {
     const item = set.carried(id, now)

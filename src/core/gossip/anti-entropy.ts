@@ -257,7 +257,7 @@ export class AntiEntropy {
     }
   }
 
-  /** Reports wrong clocks: this node's, and those of peers whose names are known. */
+  /** Reports clock skew on this node and on its peers. Skips peers whose names are not known yet. */
   reportClocks(): void {
     const { records, peers, claimant } = this.#deps
     const own = this.#clocks.ownAheadMs

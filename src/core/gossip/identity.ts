@@ -16,8 +16,8 @@ import type { ClusterJoiner } from './joining.ts'
 import type { RecordPublisher } from './publisher.ts'
 
 /**
- * Intervals for probing another host that may be using this node's identity. `soonMs` applies at first. `laterMs`
- * applies once this host has gone offline in favour of that host.
+ * How often to probe a suspected clone: another host that may be using this node's identity. The interval starts at
+ * `soonMs`, and becomes `laterMs` once this host has yielded to the clone and gone offline.
  */
 const soonMs = 1_000
 const laterMs = 10_000

@@ -106,8 +106,8 @@ export class ClusterJoiner {
   isFormerSeed({ code, subject, heard }: ProblemReport): boolean {
     const { records, inventory, rotation } = this.#deps
     const isLockedOut = code === 'handshake-failed' && rotation.hasRotated
-    // A host that was discovered on the LAN (`heard`) or is listed by the orchestrator is known to exist. Failing to
-    // reach it does not mean that it has left the cluster.
+    // An unreachable seed does not count as having left if it is known to exist: it was discovered on the LAN
+    // (`heard`), or the orchestrator lists it.
     const isSilent = (code === 'seed-unreachable' || code === 'seed-unresolvable') && !heard
     if (!(isLockedOut || isSilent) || inventory.hasAddress(subject)) return false
     if (!this.#hasKnownOthers) return false

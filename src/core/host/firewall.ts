@@ -161,7 +161,7 @@ export function firewallResource<T>(
 
 interface Inputs {
   readonly own: readonly unknown[]
-  /** A counter that increases whenever the inputs that come from other nodes change. */
+  /** A counter that increases whenever an input from another node changes. */
   readonly revision: number
 }
 

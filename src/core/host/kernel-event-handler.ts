@@ -145,8 +145,8 @@ export class KernelEventHandler {
   }
 
   /**
-   * True if the prefix is that of a temporary /32 or /128 route for probing a path to another host. Such routes lead to
-   * one of the first two addresses of a claimed subnet, which no container has.
+   * True if the prefix belongs to a temporary route for probing the path to another host. A probe route is a /32 or
+   * /128 for one of the first two addresses of a claimed subnet. Containers never get those addresses.
    */
   #isForTests({ family, first, last }: Prefix): boolean {
     const around = first === last ? this.#router.rib.covering(address(family, first)) : []

@@ -177,7 +177,10 @@ export interface RoutePolicy {
   readonly self: NodeId
   readonly pools: readonly Pool[]
   readonly accept: readonly Prefix[]
-  /** True if a route to `prefix` would take over this host's networks, its containers' subnet, or a next hop. */
+  /**
+   * True if a route to `prefix` would divert traffic meant for this host's networks, its containers' subnet, or a next
+   * hop.
+   */
   guards(prefix: Prefix): boolean
   /** True if `prefix` is part of a larger local network inside the pool. */
   isLocal(prefix: Prefix): boolean

@@ -40,8 +40,8 @@ export type CacheInvalidationCause =
   | 'address-came'
   | 'address-went'
   /**
-   * Whatever kept one of our routes from being installed may be gone. The kernel does not always send a notification
-   * for that.
+   * One of our routes could not be installed, and the obstacle may now be gone. The kernel does not always send a
+   * notification when an obstacle disappears.
    */
   | 'obstacle-may-be-gone'
   /** This agent's own writes succeeded. */

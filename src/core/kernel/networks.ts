@@ -251,8 +251,8 @@ export class LocalNetworks {
   }
 
   /**
-   * True if `inner` lies strictly inside the network of an interface other than the bridge. Returns false for the
-   * network's own prefix, which is handled separately as a route conflict.
+   * True if `inner` lies strictly inside a directly connected network, not counting the bridge's. False if `inner`
+   * equals the network's prefix: that case is handled separately, as a route conflict.
    */
   isInNetwork(inner: Prefix): boolean {
     const bridge = this.#bridge()?.ifindex

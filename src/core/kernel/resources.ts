@@ -71,7 +71,7 @@ export interface WireguardPeerRxBytes {
 export interface DesiredBridgeState {
   readonly name: string
   readonly addresses: readonly Omit<HostAddress, 'ifindex'>[]
-  /** Addresses that this agent added to any link, and that must be removed. */
+  /** The addresses to remove. This agent added them earlier, to the bridge or to another link. */
   readonly former: readonly LinkAddress[]
   readonly answers: NeighbourProxyConfig
   /**

@@ -29,8 +29,8 @@ import {
 } from './pages.ts'
 
 /**
- * How long this node's records keep repeating a list change. A peer that missed one record can then catch up from the
- * next, without fetching the list's pages.
+ * For this long after a list changes, this node repeats the change in the records that it publishes. A peer that
+ * missed one record can then catch up from the next, without fetching the list's pages.
  */
 const repeatedMs = 2_000
 const repeatedBytesMax = 1_024

@@ -124,8 +124,8 @@ export class ListReplicas {
   }
 
   /**
-   * True if a fallback copy is in use until the list has been fetched. The fallback is the string that the node's
-   * record carries for older agents.
+   * True if we are using a fallback copy of the node's list while the real list is being fetched. The copy comes from
+   * the node's record, which embeds the list as a string for older agents.
    */
   isStandingIn({ node, name }: ListAwaitingFetch): boolean {
     return this.of(node).get(name)?.text !== undefined && this.#textOf(node, name) !== undefined

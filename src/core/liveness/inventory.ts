@@ -23,8 +23,8 @@ export class HostInventory {
   #addresses: ReadonlySet<string> = new Set()
   #subnets: ReadonlySet<string> = new Set()
   /**
-   * When each member was removed from the inventory. Members that were never listed are not included, because they may
-   * run outside the orchestrator.
+   * When each cluster member was removed from the orchestrator's list of hosts. A member that was never on the list
+   * does not count as removed, because it may run outside the orchestrator.
    */
   #deletedAt: ReadonlyMap<NodeId, Millis> = new Map()
 

@@ -49,7 +49,7 @@ export interface RingFailureDetectorDeps {
   incarnationOf(node: NodeId): number | undefined
   /** Returns the nodes whose eviction is pending. They are probed in addition to the ring neighbours. */
   ending(): Iterable<NodeId>
-  /** Counts the other nodes that report the node's current incarnation as down. */
+  /** Counts the other nodes that report `node` as down. Only reports about its current incarnation count. */
   missedBy(node: NodeId): number
   incarnation(): number
   /** Called once for a node that other nodes can reach but this node cannot. */
@@ -128,7 +128,7 @@ export class RingFailureDetector {
   readonly #targets = new Map<NodeId, Target>()
   readonly #observed = new Map<NodeId, FailureReport>()
   readonly #reportBackoffs = new Map<NodeId, ReportBackoff>()
-  /** When to withdraw the reports about nodes that have returned, left or been evicted. */
+  /** When to withdraw our failure report about each node that has since recovered, left or been evicted. */
   readonly #retractAt = new Map<NodeId, Millis>()
   #span: ReadonlySet<NodeId> = new Set()
   #nearest: ReadonlySet<NodeId> = new Set()
@@ -330,8 +330,8 @@ export class RingFailureDetector {
     target.dueAt = now + backoffMs(dialBackoff, target.failures, this.#rng)
     if (target.canDial && answer.type !== 'silent' && answer.type !== 'unknown')
       this.#hasReceivedNothing = false
-    // A node that has lost its uplink has no address to dial. Count that as a probe without an answer, because a
-    // healthy node would connect to us by itself.
+    // A node that has lost its uplink has no address to dial, so the probe returns `unknown`. Treat that result as
+    // `silent` (no answer), because a healthy node would have connected to us by itself.
     const { isDialable, isLost, hasNextHop } = this.#deps
     const isNowhere = answer.type === 'unknown' && !isDialable(node)
     const type = isNowhere && (isLost(node) || !hasNextHop(node)) ? 'silent' : answer.type

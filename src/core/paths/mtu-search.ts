@@ -23,8 +23,8 @@ export class MtuSearch {
   #isFirst = true
 
   /**
-   * `known` is the MTU that an earlier search found. It is confirmed after a single round in which no larger probe is
-   * answered.
+   * `known` is the MTU that an earlier search found. One round of probes is enough to confirm it, provided that no
+   * larger probe is answered.
    */
   constructor({ ceiling, known = 0 }: { readonly ceiling: number; readonly known?: number }) {
     this.#ceiling = ceiling

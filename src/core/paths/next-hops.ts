@@ -97,8 +97,8 @@ export class NextHopCache {
   }
 
   /**
-   * True if `prefix` contains a next hop that is directly connected to this host. Other next hops are not trusted,
-   * because a node can announce any address as its next hop.
+   * True if `prefix` contains a next hop that is directly connected to this host. Other next hops are ignored, because
+   * a node could announce any address as its next hop.
    */
   anyInUse(prefix: Prefix, isOnNetwork: (hop: Address) => boolean): boolean {
     for (const texts of this.#trie.covered(prefix)) {
@@ -144,7 +144,8 @@ export class NextHopCache {
       const hop = this.#hops.get(text)
       if (!hop) continue
       const ifindex = this.#scopeOf(hop)
-      // The node's IPv4 next hop is still being looked up. Its result will reschedule this lookup.
+      // Skip this link-local next hop for now, because its interface is unknown until the same node's IPv4 next hop
+      // has been looked up. It is queued again when that result arrives.
       if (ifindex === 'unknown') continue
       if (ifindex === 'off-link') {
         if (this.#settle(hop, undefined)) lost.push(hop.address)

@@ -164,7 +164,8 @@ export class PathTest {
       now + Math.max(askAgainMs, this.#pauseMs),
       this.#progressAt + progressTimeoutMs,
     )
-    // Keep probing while waiting for the connection. If a probe is answered after all, the connection is not needed.
+    // The peer cannot be asked to help with the test until it is connected. Keep probing meanwhile: if a probe is
+    // answered, the connection is no longer needed.
     if (asking === 'unconnected' && this.plan.purpose === 'check')
       this.#tools.probe(this, this.search.takeRound())
     return undefined

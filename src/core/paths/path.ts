@@ -96,8 +96,8 @@ export class Path {
   }
 
   /**
-   * The relay in use, if probing has moved the traffic to it as a fallback. Undefined for a first-choice relay, which
-   * can be derived from the nodes' records.
+   * The relay in use, if probing made the path fall back to it. Undefined if the relay was the first choice anyway,
+   * because that choice can be derived from the nodes' records.
    */
   get detour(): NodeId | undefined {
     const { current, candidates } = this

@@ -284,8 +284,8 @@ export class PathTester {
     this.fellSilent(path, result === 'differs' ? 'unrouted' : result)
     if (candidate.kind === 'wireguard') {
       this.change(path, { failures: path.failures + 1 })
-      // Do not try a relay after the first failure. A new WireGuard handshake may repair the path, and is preferable
-      // because a relay can read the traffic.
+      // If the path has only just failed, do not switch to a relay yet. A new WireGuard handshake may repair the
+      // direct path, which is preferable because a relay can read the traffic.
       if (!wasSilent && result !== 'differs') return
     }
     if (result === 'differs') this.#improve(path, path.candidates)

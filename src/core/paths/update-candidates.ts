@@ -140,8 +140,8 @@ function isAtOtherSite(
   if (state === 'works' && !isEncrypted(current)) return false
   const isTranslated = ({ nat, paths }: UnderlayInfo) => !!nat || !!paths?.publicAddresses.length
   if (isTranslated(here) && isTranslated(record)) return true
-  // Only one host is known to be behind NAT. The other may be on the same LAN and not have detected the NAT yet. So
-  // wait until the peer is connected before treating the two as separated.
+  // Only one of the two hosts is known to be behind NAT. They may still share a LAN, if the second host has not
+  // detected the NAT yet. So wait until the peer is connected before concluding that NAT separates them.
   return peers.has(record.origin) || lack === 'behind-nat'
 }
 

@@ -32,8 +32,8 @@ import {
 const incarnationsAhead = 16
 
 /**
- * If another agent uses this node's identity, this node overrides its records at most once in this interval. Otherwise
- * the two would keep raising their incarnations in a tight loop.
+ * When a clone (another agent with this node's identity) publishes records, this node overrides them at most once per
+ * this interval. Otherwise the two agents would keep raising their incarnation numbers in a tight loop.
  */
 const refuteMs = 10_000
 

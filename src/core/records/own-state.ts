@@ -30,7 +30,9 @@ export class OwnStateStore {
   #stored: OwnNodeState
   #storedRevision = 0
   #revision = 0
-  /** Only one write runs at a time. It covers all changes made before it started. */
+  /**
+   * The disk write in progress, if any. Only one runs at a time, and it includes all changes made before it started.
+   */
   #writing: { readonly revision: number; readonly own: OwnNodeState } | undefined
   #held: Held[] = []
 

@@ -49,7 +49,7 @@ export interface MergeResult {
   /** True if the incoming record or tombstone is new: we had no entry for that node, or only an older one. */
   readonly isNews: boolean
   readonly isFencing: boolean
-  /** A different entry with the same version exists, so two agents use one identity. */
+  /** True if we have a different entry with the same version, which means that two agents are using one identity. */
   readonly isTwin: boolean
 }
 

@@ -31,7 +31,7 @@ export interface SubnetClaim {
 /** A node's report about a prefix that several nodes claim. */
 export interface PrefixWitnessReport {
   readonly prefix: Prefix
-  /** The node that, in the author's view, held the prefix before the conflict began. */
+  /** The node that held the prefix before the conflict began, according to the reporting node. */
   readonly holder: NodeId
 }
 

@@ -27,7 +27,7 @@ export class ReportedProblems {
       this.#context.note({ code: 'trouble-over', was: code, subject })
   }
 
-  /** Re-evaluates which problems are shown. Called when the results of `matters` may have changed. */
+  /** Re-evaluates which active problems are shown. Call it when the `matters` filter may give different results. */
   review(): void {
     for (const [topic, report] of this.#active) this.#report(topic, report)
   }

@@ -86,8 +86,8 @@ const isAsWritten = async ({ binary, conflist, text }: Written): Promise<boolean
   existsSync(binary) && (await readFile(conflist, 'utf8').catch(() => undefined)) === text
 
 /**
- * The polling intervals before and after the network is written. `readinessPollMs` is short, because someone may be waiting for
- * the host to become ready.
+ * The polling intervals before (`readinessPollMs`) and after (`repairPollMs`) the CNI network configuration is
+ * written. The first is short, because someone may be waiting for the host to become ready.
  */
 const readinessPollMs = 500
 const repairPollMs = 30_000

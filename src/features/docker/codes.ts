@@ -24,7 +24,10 @@ export const codes = {
     check: "`docker inspect --format '{{.State.Error}}' NAME`",
     fix: 'Run the `docker start` command in the message, or remove the containers that you no longer need.',
   }),
-  /** `subject` is the network's name. `reason` is `removed`, or the network's outdated subnets. */
+  /**
+   * `subject` is the network's name. `reason` is the word `removed` if the network is gone, and otherwise lists the
+   * network's outdated subnets.
+   */
   'docker-network-missing': defineProblem<ReportedProblemFields>({
     meaning:
       "Docker no longer has a network with this host's subnet, so its containers cannot start. `docker system prune` removes the network while no container uses it.",

@@ -59,7 +59,10 @@ type Step =
    * etcd was restored from a backup.
    */
   | 'audit'
-  /** List from etcd, because the server does not recognize our resource version. */
+  /**
+   * List all objects directly from etcd, bypassing the server's cache. Used when the server does not recognize our
+   * resource version.
+   */
   | 'start-over'
 
 /**
@@ -180,8 +183,8 @@ export class Reflector<T extends ApiObject, Facts> {
     }
     const lastedMs = clock.now() - openedAt
     if (lastedMs < openMs) throw new Error('the server ends each watch at once')
-    // If the watch ended well before its timeout, treat it as interrupted, and leave the checks for an etcd restore
-    // scheduled. A server that shuts down ends its watches early, without an error.
+    // A watch that ends well before its timeout may mean that the server shut down, even if there was no error. Return
+    // early, so that we still check whether etcd was restored from a backup.
     if (lastedMs < seconds * 1_000 - requestTimeoutMs) return
     this.#auditAt = auditAt
     if (auditAt !== undefined && clock.now() >= auditAt) this.#next = 'audit'

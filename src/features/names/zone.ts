@@ -28,7 +28,7 @@ export interface DnsClientContext {
    * starling does not manage.
    */
   isLeased(address: Address): boolean
-  /** True if Docker's embedded resolver would answer this name with a container outside the client's project. */
+  /** True if Docker's embedded DNS server would resolve this name to a container outside the client's project. */
   isOthersInDocker(name: string): boolean
 }
 

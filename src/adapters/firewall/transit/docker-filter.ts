@@ -60,7 +60,7 @@ async function findDockersFilter(): Promise<FilterTable | undefined> {
 
 async function readFilter(family: Family, program: string): Promise<FilterTable> {
   const saved = await runProgram([`${program}-save`, '-t', 'filter'])
-  // Fail rather than treat the table as empty, which would add our rules again on every run.
+  // Fail if iptables cannot read the table. If we treated it as empty, every run would add another copy of our rules.
   if (/^# Table .* is incompatible/m.test(saved))
     throw new ProgramError(`${program} cannot read the table filter, which has rules made by nft`)
   return { family, program, ...parseIptablesTable(saved, 'filter') }

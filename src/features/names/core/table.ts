@@ -87,8 +87,8 @@ function contentsOf(redirect: DnsRedirectConfig): NftTableContents {
 }
 
 /**
- * A dead man's switch. If the agent stops sending its once-a-second heartbeat, these chains put queries in the
- * conntrack zone whose traffic goes to the fallback resolver.
+ * A dead man's switch for DNS. If the agent's once-a-second heartbeat stops, these chains put queries in a separate
+ * conntrack zone. Queries in that zone go to the fallback resolver.
  */
 const switchChains: readonly NftTableChain[] = [
   {

@@ -60,7 +60,7 @@ export function parseLabels(labels: readonly Label[]): PolicyLabels | LabelError
 /** Parses an entry and adds it to `allowed`. Returns an error message if it is invalid. */
 function addAllowed(allowed: AllowedClient[], entry: string): string | undefined {
   const last = allowed.at(-1)
-  // A bare port belongs to the previous caller: `web:80,443` allows `web` on both ports.
+  // An entry that is just a port extends the previous entry: `web:80,443` allows `web` on both ports.
   if (isPort(entry)) {
     const port = parsePortRange(entry)
     if (!last || last.ports === 'all') return `a port needs a caller, as in web.shop:${entry}`

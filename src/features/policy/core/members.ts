@@ -27,7 +27,7 @@ import {
 } from './member-list.ts'
 import { decodeNameForAllowLabel, formatProject, isExactNameMatch } from './member-tokens.ts'
 
-/** Tracks whether any container is named exactly as a `starling.allow` label spells it, including case. */
+/** Tracks whether a name in a `starling.allow` label matches any container's name exactly, including case. */
 interface Spelling {
   /** The pages of the nodes' published container lists on which some container has exactly this name. */
   readonly places: Set<PageId>

@@ -19,7 +19,7 @@ type Holding = readonly [word: string, project: string]
 export class NameCollisionDetector {
   readonly #index: ListPageSearchIndex
   readonly #stale = new Set<PageId>()
-  /** For each DNS name, the local projects that use it and their container counts. */
+  /** For each DNS name, maps the local projects that use the name to their number of containers. */
   readonly #own = new Map<string, Map<string, number>>()
   /**
    * Projects on other hosts whose DNS names collide with local names. Keyed by the page (one chunk of a host's

@@ -141,7 +141,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
   #needsFlags = true
   #failure: PolicyView['obstacle']
   #conntrackLack: string | undefined
-  /** The leases from which `containers` was computed. Undefined forces a new classification. */
+  /** The leases from which `containers` was computed. Set this to undefined to force a recomputation. */
   #classified: readonly ContainerLeases[] | undefined
   #state: { readonly value: PolicyTableState; readonly inputs: readonly unknown[] } | undefined
 

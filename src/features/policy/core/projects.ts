@@ -44,7 +44,10 @@ interface Classified {
   readonly uses: readonly AddressGroupReference[]
 }
 
-/** Creates the policy peer that matches all containers of a project, or all containers with a name. */
+/**
+ * Creates policy peers that each match a group of containers: all those in a given project, or all those with a given
+ * name.
+ */
 interface GroupPeers {
   project(word: string, dnsWord: string | undefined): PolicyPeer
   named(name: string): PolicyPeer
@@ -178,8 +181,8 @@ class Projects implements PolicySource {
     if (this.#firstLeases && this.#firstLeases !== leasesText(this.#base.ipam.view().leases()))
       this.#firstLeases = undefined
     const change = this.#list.set(fastFlatMap(containers, formatProjectMemberLines))
-    // Publish removals with the top priority, `stop`. Other hosts keep accepting traffic from a removed container's
-    // address until they receive the updated list.
+    // If a container was removed, publish with the highest priority (`stop`). Removals are urgent, because other hosts
+    // keep accepting traffic from the container's address until they receive the updated list.
     this.#list.publish(change.removed.length > 0 ? 'stop' : 'start')
     this.#update(this.#context.config.self, this.#list.current)
     this.#collisions.ownLinesChanged(change)

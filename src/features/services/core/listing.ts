@@ -24,8 +24,8 @@ export interface ServiceListing {
    */
   readonly until: number
   /**
-   * A cutoff time set by `starling services --forget`. All nodes ignore any listing of this service that has no
-   * containers and whose expiry time (`until`) is at or before the cutoff.
+   * A cutoff time set by `starling services --forget`. All nodes ignore this service's empty listings (those without
+   * containers) that expire at or before the cutoff.
    */
   readonly forgets: number
 }

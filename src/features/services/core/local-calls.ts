@@ -18,7 +18,10 @@ export interface LocalBackendRule {
   readonly caller: Address | 'host'
   /** The service's address. */
   readonly address: Address
-  /** Destination ports on which any backend may be used, because all backends admit the caller on them. */
+  /**
+   * The destination ports that are exempt from this rule. All backends accept the caller on these ports, so it need
+   * not be sent to a local one.
+   */
   readonly except: readonly PortRange[]
   readonly targets: readonly Address[]
 }

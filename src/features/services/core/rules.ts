@@ -140,8 +140,8 @@ function familyOf(layout: ServiceRuleInputs, v: Family): NftTableObjects & { rul
     ],
     refusal: [`${to} @ranges${v} goto refuse`],
     source: [
-      // Masquerade the host's connections to its own LAN address, because the kernel uses that same address as their
-      // source.
+      // Masquerade connections from this host to a service's LAN address that the host itself holds. Otherwise their
+      // source would be the service's address, because the kernel uses a local destination as the source too.
       ...ifLan(`iif 0 ${from} @lan${v} ct status dnat masquerade`),
       ...[`@ranges${v}`, ...ifLan(`@lan${v}`)].flatMap((called) => [
         `ct original ${to} ${called} ${from} . ${to} @hairpin${v} masquerade`,

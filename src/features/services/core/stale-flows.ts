@@ -60,8 +60,8 @@ function mustMove(
   const isCaller = isAt(family, original.from)
   const [, own] =
     (isAnswered ? undefined : otherAddresses.find(([otherAddress]) => isCaller(otherAddress))) ?? []
-  // The flow comes from a container's address on another network, but began before the SNAT rule for that address
-  // existed. Delete it so that its source gets translated.
+  // A container sent this flow from its address on a non-starling network, before the SNAT rule for that address
+  // existed. Delete the conntrack entry, so that the rule applies to the next packet.
   if (own && own.value !== reply.to && own.value !== reply.from) return true
   return !targets.some(isAt(family, reply.from))
 }

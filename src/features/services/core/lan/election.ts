@@ -81,8 +81,8 @@ const observeMs = 250
 const announceMs = { afterClaim: 1_000, second: 5_000, later: 30_000 }
 const probeMs = { holding: 2_000, answered: 500, silent: 250, vacated: 40 }
 /**
- * The burst of probes that is sent right before each announcement. It is a last check that no other host has the
- * address, in case our switch port was blocked until a moment ago.
+ * Right before announcing the address, this host sends a burst of probes as a last check that no other host has it.
+ * Earlier probes may have been lost because our switch port was blocked.
  */
 const burst = { probes: 3, pauseMs: 20, validMs: 1_000 }
 /**

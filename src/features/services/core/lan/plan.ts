@@ -86,8 +86,8 @@ export function planLanAddress(situation: LanAddressPlanInput, deps: PlanDeps): 
   const contenders = contendersIn(published, deps)
   const present = contenders.filter(({ isAway }) => !isAway)
   const holders = situation.outcome?.tenure ? [] : present.filter(({ tenure }) => tenure)
-  // Find the services that are reachable at this address, which are those served by the node that holds it. If no node
-  // holds the address, use the best candidate's services.
+  // Find the services that are reachable at this address. They are the services of the node that holds the address or,
+  // if no node does, of the best candidate to hold it.
   const [best = []] = (holders.length > 0 ? holders : [...present, { served }])
     .map((each) => each.served)
     .sort((a, b) => compareHostsByOldestService(sharing, { a, b }))

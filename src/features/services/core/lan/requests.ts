@@ -71,8 +71,8 @@ export class RequestsForLanAddresses {
   }
 
   /**
-   * True if the node cannot still hold a LAN address, whatever it last published: its host is gone, or its agent has
-   * been down long enough for the address to expire.
+   * True if the node must have lost its LAN addresses, regardless of what it last published. Either its host is gone,
+   * or its agent has been down long enough for the addresses to expire.
    */
   isAway(node: NodeId): boolean {
     return isHostGone(this.#base.liveness.of(node)) || this.#isDownFor(node, lanAddressLifetimeMs)
