@@ -34,7 +34,10 @@ export class ExpectedRoutes {
     }
   }
 
-  /** True if the host's routes are as expected. False is not conclusive, so the caller must then run the full check. */
+  /**
+   * A quick check of the host's routes. True means that they are as expected. False is inconclusive, so the caller
+   * must then run the full check.
+   */
   isMet({ id, routes, config, uplink, own }: HostSnapshot): boolean {
     if (!this.#isPlain) return false
     const held = own?.claims ?? []

@@ -186,8 +186,8 @@ function leasesOutlive(swarm: SimulatedCluster): void {
   const holders = swarm.hosts.filter((host) => swarm.subnetOf(host) === '172.16.0.0/22')
   for (const host of holders) swarm.allocateAt(host, doubled)
   swarm.heal()
-  // Crash hosts soon after the merge, before they have stored the records from the other half of the cluster. They
-  // then restart and grant addresses without knowing which ones that half uses.
+  // Crash hosts soon after the partition heals, before they have stored the records from the other side. They then
+  // restart and grant addresses without knowing which addresses the other side uses.
   swarm.world.runFor(random.between(300, 2_500))
   const killed = random.sample(swarm.hosts, swarm.hosts.length >> 1)
   for (const host of killed) swarm.crash(host)

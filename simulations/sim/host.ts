@@ -271,7 +271,7 @@ export class SimulatedHost {
     this.#isFrozen = false
     if (!this.#process) return
     this.#options.network.thaw(this.#process.station)
-    // The real transport sends this event when it notices that its timers fired late.
+    // Imitate the real transport, which sends `starved` when it notices that its timers fired late.
     this.#deliver({ type: 'starved' })
     for (const callback of this.#held.splice(0)) callback()
   }

@@ -195,8 +195,8 @@ export class SimulatedNetwork {
   }
 
   /**
-   * Schedules the next time that packet loss makes a healthy peer overdue. That happens when two heartbeats in a row go
-   * unanswered.
+   * Schedules the next false alarm: a healthy peer is reported as overdue, because packet loss left two heartbeats in
+   * a row unanswered.
    */
   #miss(strain: HeartbeatLossPeriod, watching: readonly Watching[]): void {
     const rate = (watching.length * lostTwice(strain.lossRate)) / watchMs

@@ -29,7 +29,7 @@ export interface HostSnapshot {
   /** The index of the tunnel interface, or 0 if there is none. */
   readonly tunnel: number
   readonly conditionsAt?: (address: Address) => UnderlayConditions | undefined
-  /** True if the route works, which makes it acceptable even if a better one exists. */
+  /** True if the route delivers packets. The checkers accept a working route even if it is a detour. */
   readonly isDetour?: (route: KernelRoute) => boolean
   /** Present if the host encrypts. Returns the node at which a packet to the address arrives. */
   readonly behindWireguard?: (to: Address) => NodeId | undefined

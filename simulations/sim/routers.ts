@@ -33,8 +33,8 @@ const lanOf = (swarm: SimulatedCluster, host: SimulatedHost): number =>
 function acrossRouters(swarm: SimulatedCluster): void {
   for (const host of swarm.hosts) {
     const lan = lanOf(swarm, host)
-    // Hosts on LAN 0 keep their addresses. The seed is one of them, and must not move because all other hosts are
-    // configured with its address.
+    // Leave the hosts on LAN 0 at their addresses. They include the seed host, whose address is in every other host's
+    // configuration.
     if (lan > 0) swarm.readdress(host, lan)
   }
   swarm.start(swarm.hosts, 500)

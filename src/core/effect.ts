@@ -166,7 +166,10 @@ export type Effect =
       readonly peer: NodeId
       readonly addresses: readonly string[]
     }
-  /** Checks that a connected peer can be dialled, and leaves its connection alone. Answered by `dialled-back`. */
+  /**
+   * Tests whether a connected peer accepts incoming connections, without disturbing the existing connection. Answered
+   * by `dialled-back`.
+   */
   | { readonly type: 'dial-back'; readonly peer: NodeId; readonly addresses: readonly string[] }
   /** Answered by `routes-applied`. */
   | { readonly type: 'apply-routes'; readonly changes: readonly RouteChange[] }

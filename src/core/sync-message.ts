@@ -9,10 +9,7 @@ import type { Entry, NodeId } from './records/record.ts'
 /** Identifies the version of one replicated item: a node's entry, or a prefix's fence (reclaim counter). */
 export interface VersionStamp {
   readonly id: string
-  /**
-   * For an entry, its incarnation and sequence number. For a prefix, the number of times that it was freed, followed by
-   * 0.
-   */
+  /** `[incarnation, seqno]` for a node's record or tombstone. `[n, 0]` for a prefix that has been freed n times. */
   readonly version: readonly [number, number]
   /** The first 16 hex digits of the entry's hash. Empty if the item is a freed prefix. */
   readonly hash: string

@@ -37,7 +37,7 @@ export const jsonOutputShapes = {
   doctor: shapeOfJsonPrintedBy('src/cli/doctor/doctor.ts', 'doctorCommand'),
   watch: {
     ...event,
-    // The API sends `fields` as a string, which the command parses into an object.
+    // The API sends an event's `fields` property as a string, but `starling watch` parses it and prints an object.
     fields: event.fields.map((field) =>
       field.name === 'fields' ? { ...field, type: 'object' } : field,
     ),

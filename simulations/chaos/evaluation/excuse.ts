@@ -43,7 +43,7 @@ export interface EchoStreamKey {
  * flight.
  */
 const underWayMs = 50
-/** Replaces `underWayMs` while another fault is delaying frames, which keeps echoes in flight for longer. */
+/** How long a test packet may be in flight while another fault is delaying traffic. Used instead of `underWayMs`. */
 const lateMs = 300
 /** Some faults only reroute frames. They may cause losses for this long when they start, and again when they end. */
 const edgeMs = 1_000
@@ -137,7 +137,7 @@ function without(span: TimeSpan, other: TimeSpan): TimeSpan[] {
 /** Echoes per second between two containers: 20 small echoes and one full-size echo. */
 const perSecond = 21
 
-/** Returns an upper bound on the number of lost echoes that these faults could explain. */
+/** Returns an upper bound on how many lost test packets (echoes) the faults in `played` could explain. */
 export function maxExcusedEchoLosses(
   played: readonly InjectedFault[],
   hosts: number,

@@ -146,8 +146,8 @@ export const limitAgentMemory: FaultInjector = async ({ site, host }) => {
   const before = await refused()
   const stat = await readFile(`${group}/memory.stat`, 'utf8')
   let least = Number(/^total_rss (\d+)$/m.exec(stat)?.[1])
-  // Search for the lowest limit that Docker accepts. RSS alone is too low, because a varying amount of kernel memory
-  // counts too.
+  // Search for the lowest memory limit that Docker accepts, starting at the RSS. The RSS itself is too low, because a
+  // varying amount of kernel memory also counts towards the limit.
   for (let tries = 0; tries < limitsMax && !(await limit(least)); tries += 1) least += stepBytes
   for (let tries = 0; tries < finerMax && (await limit(least - fineBytes)); tries += 1) {
     least -= fineBytes

@@ -11,7 +11,10 @@ export interface FaultDefinition {
   readonly lastsMs: readonly [Millis, Millis]
   readonly hits: FaultTargetScope
   readonly costs: AllowedPacketLoss
-  /** True if this fault removes its hosts' agents or namespaces. No later fault of the round is given those hosts. */
+  /**
+   * True if the fault needs its target hosts to itself, because it removes their agents or namespaces. Later faults in
+   * the same round must pick other hosts.
+   */
   readonly isAlone: boolean
   /** True if the fault destroys the test containers' network, so that they must be reattached. */
   readonly takesContainer: boolean

@@ -90,8 +90,8 @@ async function readDirectory(path: string): Promise<View> {
     const inodes = new Set<string>()
     let isWhole = true
     for (const { inode } of await inodesOf(await readdir(path), (name) => join(path, name))) {
-      // A named namespace is a mount point, so its device should differ from the directory's. If the devices are
-      // equal, the host's mounts do not propagate to the agent, and the list is incomplete.
+      // A named network namespace is a mount point, so its device number should differ from the directory's. Equal
+      // numbers mean that the agent cannot see the host's mounts, so the list of namespaces is incomplete.
       if (inode === undefined || inode.startsWith(`${own.dev}:`)) isWhole = false
       else inodes.add(inode)
     }

@@ -6,7 +6,7 @@
 import { readdir, readFile, readlink } from 'node:fs/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
 
-/** The longest wait. Some sessions, such as an interactive shell, never end by themselves. */
+/** How long to wait for `docker exec` sessions to end. Some, such as an interactive shell, never end by themselves. */
 const waitMsMax = 2_000
 const pollMs = 20
 

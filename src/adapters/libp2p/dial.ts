@@ -64,7 +64,9 @@ const slow = { handshakeMs: 1_000, forMs: 10_000, dialsMax: 2 }
 
 export class Dialler {
   readonly #deps: DiallerDeps
-  /** The peer found at each dialled address, known before the connection is complete. */
+  /**
+   * The id of the peer that answered at each dialled address. It is recorded before the connection is fully set up.
+   */
   readonly #identified = new Map<string, NodeId>()
   readonly #keyRefusals = new Map<string, string>()
   readonly #answers = new Map<string, () => void>()
@@ -291,8 +293,8 @@ export class Dialler {
       return connection.remotePeer.toString() as NodeId
     } catch (thrown) {
       const found = keys.map((key) => this.#identified.get(key)).find((id) => id !== undefined)
-      // Our own connection gater refuses a second connection to a peer. The peer was still reached, so that counts as
-      // success.
+      // If we are already connected to the peer, our own connection gater makes the dial fail. Count that as success,
+      // because the dial did reach the peer.
       const isDenied = !isSelf(thrown) && hasName(thrown, 'ConnectionInterceptedError')
       if (found && isDenied) return found
       const evidence = keys.map((key) => this.#keyRefusals.get(key)).find(Boolean)

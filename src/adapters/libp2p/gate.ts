@@ -138,7 +138,10 @@ export class ConnectionGate {
   ): boolean =>
     this.#deps.accounts.of(peer.toString() as NodeId, rateLimitKeyOf(remoteAddr)).isBanned
 
-  /** Releases the slots held by nodes that were unknown when they connected and have since become known. */
+  /**
+   * Connections from unknown nodes (strangers) share a limited number of slots. Frees the slots of the nodes that have
+   * become known since they connected.
+   */
   #forgetKnown(): void {
     if (this.#strangers.size < this.#limits.strangers.mostEach) return
     for (const visitor of [...this.#strangers.holders()]) {

@@ -115,7 +115,10 @@ export class HeartbeatMonitor {
     return true
   }
 
-  /** Sets the timer for the next deadline. Waking up too early is harmless, because the timer is just set again. */
+  /**
+   * Sets the timer for the next deadline, unless it is set to fire sooner. Firing early is harmless, because the
+   * callback sets the timer again.
+   */
   schedule(): void {
     const { clock, watchMs } = this.#deps
     const at = this.#nextDue(clock.now())
@@ -207,8 +210,8 @@ export class HeartbeatMonitor {
   }
 
   /**
-   * Called when a peer switches to the short heartbeat deadline. Caps its recorded idle time, or a peer that has long
-   * been idle could miss that deadline before it has even been pinged.
+   * Called when this node starts applying the short heartbeat deadline to a peer. Moves the peer's last-heard time
+   * forward if it is old. Otherwise a long-idle peer could miss the deadline before it has even been pinged.
    */
   #pingSoon(peer: NodeId, now: Millis): void {
     const idleMs = this.#deps.watchMs * factors.firstPing

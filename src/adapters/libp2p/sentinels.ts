@@ -10,7 +10,10 @@ import { dialBackoff } from '../../core/step/backoff.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 
-/** With TCP keepalive on, Node.js probes the remote kernel every second and gives up after ten misses. */
+/**
+ * The idle time before TCP keepalive starts. With Node.js's settings, a probe then goes out every second, and the
+ * connection fails after ten go unanswered.
+ */
 const keepAliveMs = 1_000
 /**
  * The idle TCP connection that monitors a hung peer is closed if no probe has checked it for this long. This is longer

@@ -158,8 +158,8 @@ export function walkMessages(data: Buffer, visit: (message: NetlinkMessage) => v
       seq: view.getUint32(start + 8, true),
       port: view.getUint32(start + 12, true),
       start,
-      // A truncated message is still visited. Long link notifications may be cut off, and only their beginning is
-      // needed.
+      // Pass on a truncated message instead of dropping it. Long link notifications may be cut off, but only their
+      // beginning is needed.
       end: Math.min(start + length, data.length),
     })
     start += (length + 3) & ~3

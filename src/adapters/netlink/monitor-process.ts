@@ -10,7 +10,7 @@ import { type NetlinkMessage, walkMessages } from './message.ts'
 import { headerBytes, messageType } from './rtnetlink.ts'
 
 export interface MonitorProcessHandlers {
-  /** Returns the current encoded configuration. Called just before it is sent. */
+  /** Returns the monitor's current configuration, encoded. Called just before each send to the monitor process. */
   readonly order: () => Buffer
   /** Called when the monitor's receive buffer overran and notifications were lost. */
   readonly overrun: () => void
@@ -31,7 +31,10 @@ type PendingAck = PromiseWithResolvers<number | undefined>
 
 type Subject = 'routes' | 'nftables'
 
-/** The path of the Node monitor. It has this file's extension: `.ts` in the sources, `.js` when compiled. */
+/**
+ * The path of the script that implements the netlink monitor in Node.js. It has this file's extension: `.ts` in the
+ * sources, `.js` when compiled.
+ */
 const child = fileURLToPath(new URL(`./monitor-child${extname(import.meta.url)}`, import.meta.url))
 const childFlags = [
   '--max-old-space-size=64',

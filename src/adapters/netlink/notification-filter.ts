@@ -7,8 +7,8 @@ import { headerBytes, messageType } from './rtnetlink.ts'
 import { RouteScopeFilter } from './scope.ts'
 
 /**
- * The maximum number of the agent's own route writes that one summary message covers. The monitor sends these short
- * summaries instead of a notification for each write.
+ * The monitor does not report the agent's own route writes one by one. It sends one short summary for up to this many
+ * writes.
  */
 const ownHeldMax = 64
 

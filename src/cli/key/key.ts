@@ -195,9 +195,9 @@ function refuseUntimely(
   const outdated: ProblemCode = 'key-outdated'
   const problem = status.problems.find(({ code }) => code === outdated)
   if (!problem) return
-  // This host has missed a key rotation (`key-outdated`), so refuse to start another. The exception is a rotation that
-  // removes nodes (`leaving`), which only gets a warning. Otherwise a compromised host could block its own removal by
-  // triggering `key-outdated`.
+  // This host has missed a key rotation (`key-outdated`), so refuse to start another. But if the new rotation removes
+  // nodes (`leaving`), only warn. A refusal would let a compromised host block its own removal by triggering
+  // `key-outdated`.
   if (leaving.length === 0) throw refuse(`${problem.message}: ${problem.mend}`)
   steps.print(
     'warning',

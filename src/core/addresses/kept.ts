@@ -36,7 +36,7 @@ import type { Ipam } from './ipam.ts'
 import type { Lease } from './lease.ts'
 
 /**
- * How long non-urgent changes to `awarded` wait before they are published. That field of this node's record says which
+ * The delay before publishing a non-urgent change to the `awarded` field of this node's record. The field says which
  * node owns each address when several hosts use one subnet. A change is non-urgent if other hosts need it only for
  * neighbour discovery.
  */
@@ -207,8 +207,8 @@ export class AddressesInLostSubnets {
   }
 
   /**
-   * Assigns an owner to each address in this node's subnets that another node still uses. Addresses assigned to other
-   * nodes are excluded from local allocation.
+   * Other nodes may still have containers in a subnet that this node now owns. Decides which node gets each address
+   * that those containers use, and keeps the local allocator from granting the addresses that go to other nodes.
    */
   #award(): void {
     const { cluster, ipam } = this.#deps
@@ -289,8 +289,8 @@ export class AddressesInLostSubnets {
     others.delete(self)
     let room = Math.floor(recordLimits.awardedBytes / this.#claimed.length)
     const awards: AddressOwnershipDecision[] = []
-    // The address lists must fit in this node's record. Nodes that were awarded addresses before get space first, and
-    // each new node gets only a share of the space that remains.
+    // Divide the limited space in this node's record among the nodes' address lists. Nodes that already owned
+    // addresses come first. Each new node gets only a share of the remaining space.
     const known = new Set(before.values())
     const inOrder = [...others].sort(
       (a, b) => Number(known.has(b)) - Number(known.has(a)) || (a < b ? -1 : 1),

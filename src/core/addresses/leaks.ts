@@ -51,7 +51,7 @@ export class LeaseLeakDetector {
     this.#ipam = ipam
     this.#leakMs = leakMs
     this.#neighbourCheck = new LeaseLivenessProber(leakMs, context.now)
-    // Delay the first check, so that the agent has observed the host for a full interval.
+    // Observe the host for a full interval before the first check for leaked addresses.
     this.#checkAt = context.now + leakMs
     this.#timer = context.timer('leaks', () => context.wake('leases'))
   }
@@ -118,8 +118,8 @@ export class LeaseLeakDetector {
     } else if (this.#checkAt <= now && !this.#isEvaluating) {
       this.#checkAt = now + this.#leakMs
       this.#checkAll({ type: 'evaluate' })
-      // Look for the containers of new leases immediately. A container counts as gone only after it has been seen
-      // alive, and a short-lived one could exit before the next periodic check.
+      // Between periodic checks, look for the containers of new leases immediately. A container can be declared gone
+      // only if it was once seen alive, and a short-lived container could exit before the next periodic check.
     } else this.#checkOn(this.#unseen, { type: 'meet' })
   }
 

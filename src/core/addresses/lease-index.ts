@@ -150,8 +150,8 @@ export class LeaseIndex {
 
   cancelRelease(lease: Lease): void {
     this.#leaving.delete(lease.address.text)
-    // Make the lease active again, unless the write that grants it is unfinished. In that case, `cancelGrant` cleans
-    // up the lease.
+    // Make the lease active again, unless its original grant has not been written to disk yet. In that case,
+    // `cancelGrant` cleans up the lease.
     if (!this.#granting.has(lease.address.text)) this.hold(lease)
   }
 

@@ -321,8 +321,9 @@ export class SubnetClaimant {
   }
 
   /**
-   * Returns how many free subnets to skip, leaving them to other nodes that lost a race and are about to choose again.
-   * After waiting for `settleMs`, assumes that those nodes are gone and returns 0.
+   * Returns how many free subnets to skip when choosing one. The skipped subnets are left for other nodes that have
+   * lost a subnet conflict and are about to choose again. Once this node has waited `settleMs`, it assumes that those
+   * nodes are gone and skips none.
    */
   #rank(pool: Pool): number {
     const { now, config } = this.#context
@@ -393,8 +394,9 @@ export class SubnetClaimant {
   }
 
   /**
-   * Renews a claim after its prefix was freed. The claim gets a new timestamp, so it loses to any node that confirmed
-   * the prefix in the meantime.
+   * Renews this node's claim after the cluster has freed its prefix, by copying the current fence (the count of how
+   * often the prefix was freed). The claim gets a new timestamp, so it loses to any node that confirmed the prefix in
+   * the meantime.
    */
   #raiseFence(own: OwnClaim): true {
     const fence = this.#deps.cluster.records.fenceOf(own.claim.prefix)

@@ -171,8 +171,8 @@ export class PrefixHolderTracker {
   }
 
   /**
-   * Returns the conflict over the prefix, if its long-standing holder is challenged and needs this node's vote to keep
-   * the prefix.
+   * Checks whether a rival has claimed the prefix from its long-standing holder. Returns the conflict if the holder
+   * needs this node's vote to keep the prefix.
    */
   #contest(prefix: Prefix, now: Millis): ContestedClaim | undefined {
     const standings = this.#deps.ownership.standings(prefix)
@@ -218,8 +218,8 @@ export class PrefixHolderTracker {
   }
 
   /**
-   * True if most established nodes vote for someone other than `holder`, so waiting for more votes is pointless. A
-   * node is established if this node has known it for a long time.
+   * True if most established nodes vote that one particular rival of `holder` held the prefix. Waiting for more votes
+   * is then pointless. A node is established if this node has known it for a long time.
    */
   #isOverruled(prefix: Prefix, holder: NodeId, now: Millis): boolean {
     for (const [other, published] of this.#deps.witnesses.holders(prefix)) {

@@ -30,8 +30,8 @@ export class PeerClockOffsets {
   #cachedMedian: number | undefined
 
   /**
-   * Records a peer's clock offset. Returns true if this node should send its own time, either to request a second
-   * reading or to answer such a request.
+   * Records a peer's clock offset. Returns true if this node should send its own time to the peer. That message either
+   * asks for a second reading, because the first looked too far behind, or answers the same request from the peer.
    */
   read(peer: NodeId, aheadMs: number, now: Millis): boolean {
     const before = this.#readings.get(peer)

@@ -22,13 +22,14 @@ import type { RecordPublisher } from './publisher.ts'
 const soonMs = 1_000
 const laterMs = 10_000
 /**
- * This node probes any host that may be using its identity. That host counts as absent after this many failed probes,
- * depending on how they fail. A few seconds of probing are enough to wait out a restart of its agent.
+ * How many probes must fail, by kind of failure, before a suspected clone counts as absent. A clone is another host
+ * with this node's identity. The probes take a few seconds, so a clone is not missed just because its agent is
+ * restarting.
  */
 const probesMin = { silent: 2, refused: 5, hung: 5, unknown: 1, displaced: 1 } as const
 /**
- * Replaces `probesMin` once another host has been seen running with this node's identity. More probes must then fail
- * before that host counts as absent, because it may just be rebooting.
+ * How many probes must fail before a confirmed clone (another host seen running with this node's identity) counts as
+ * absent. This is higher than `probesMin`, because the clone may just be rebooting.
  */
 const probesAfterwards = 6
 /**

@@ -274,8 +274,8 @@ export class ClusterJoiner {
    */
   #enterAlone(): void {
     const { config } = this.#context
-    // Ignore failed handshakes with discovered hosts. Any machine on the LAN can answer discovery, and could otherwise
-    // keep this node from starting.
+    // Ignore failed handshakes with hosts found by LAN discovery (`heard`). Any machine on the LAN can answer
+    // discovery, so counting them would let a stranger keep this node from starting.
     const failing = this.#deps.reports.of('handshake-failed', 'not-admitted')
     const answering = failing.flatMap((report) =>
       report.heard || this.isFormerSeed(report) ? [] : [report.subject],

@@ -176,9 +176,10 @@ export class EntryReceiver {
   }
 
   /**
-   * True if gossip should not forward this record, in which only the container lists changed. That is the case if the
-   * shared rate limit is exceeded. It is also the case if the record's author publishes too often, so that one node
-   * cannot use up the limit.
+   * Rate-limits the gossip of records in which only the container lists changed. Returns true, meaning "do not
+   * forward", in two cases:
+   * - The rate limit that all nodes' records share is exceeded.
+   * - The record's author publishes too often. This keeps one node from using up the shared limit.
    */
   #isBurstOfLists({ body, envelope }: Entry): boolean {
     if (!this.#deps.lists.isFlooding(body.origin))
@@ -313,8 +314,8 @@ export function decideEntryAdmission(
   // Admit an eviction that is older than the node's record. It cannot remove the node, but it carries a count of how
   // many times each prefix has been freed, and all nodes must agree on those counts.
   if (known && compareVersions(body.version, known.body.version) < 0) return admitted
-  // Ignore the eviction of a node that we know to be alive. `reject` would penalize the sender, which may simply be
-  // unable to reach that node.
+  // Refuse the eviction of a node that we know to be alive. Use `ignore`, because `reject` would penalize a sender
+  // that may simply be unable to reach that node.
   return context.isAlive(body.origin) ? refuse('ignore', 'evicts-the-living') : admitted
 }
 

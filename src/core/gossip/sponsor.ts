@@ -40,7 +40,9 @@ export class JoiningNodeSponsor {
   readonly #context: Context
   readonly #deps: JoiningNodeSponsorDeps
   readonly #timer: Timer
-  /** The peers that are joining through this node, and when relaying for each ends. */
+  /**
+   * The peers that are joining through this node, each with the time at which this node stops relaying updates for it.
+   */
   readonly #newcomers = new Map<NodeId, Millis>()
   /** The subnets offered to connected newcomers that have claimed none yet. */
   readonly #offers = new Map<NodeId, readonly Prefix[]>()

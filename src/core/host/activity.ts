@@ -36,10 +36,7 @@ const readMs = (activityWindowSeconds - 1) * 1_000
  * work.
  */
 const startMs = 10_000
-/**
- * Minimum interval between updates of the traffic-tracking nftables table when nodes change the prefixes that they
- * announce.
- */
+/** When nodes announce or withdraw prefixes, the nftables table that tracks traffic is updated at most this often. */
 const followMs = 30_000
 
 interface PathActivityDeps {

@@ -47,7 +47,7 @@ export type CacheInvalidationCause =
   /** This agent's own writes succeeded. */
   | 'written'
   | 'dumped'
-  /** A route must be checked although this agent did not write it, such as a route left by an earlier run. */
+  /** The agent found a route that it did not write, such as one left by an earlier run, and must check it. */
   | 'route-found'
   /** The set of interfaces that lead to next hops has changed. */
   | 'next-hop-moved'

@@ -113,7 +113,8 @@ export class EffectiveRouteChecker {
       if (this.#ownRoutes.take(given)) continue
       const answer = this.#asWanted(given)
       const key = routeKeyString(answer.question.key)
-      // The kernel may have silently removed our route. Request a dump, after which the lookup is repeated.
+      // If the lookup does not find our route, the kernel may have removed it without a notification. The first time
+      // that happens, request a route dump, after which the lookup is repeated.
       if (!isRouteMissing(answer)) this.#missed.delete(key)
       else if (!queried.has(key)) {
         this.#missed.add(key)

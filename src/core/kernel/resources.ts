@@ -196,7 +196,7 @@ export interface BlockingFirewallRule {
   readonly isOpenable: boolean
 }
 
-/** Lets packets to and from the bridge pass although other programs' rules would drop them. */
+/** Firewall rules that accept packets to and from the bridge, where other programs' rules would drop them. */
 export interface ForwardAcceptRules {
   /**
    * The name of the WireGuard device, set if this host relays traffic for other nodes. The rules then also accept

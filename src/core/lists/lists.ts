@@ -146,7 +146,10 @@ export class ListReplicator {
     return longestPublishIntervalMs(this.#deps.records.size)
   }
 
-  /** Returns this node's list of the given kind. A feature must first call this during the agent's construction. */
+  /**
+   * Returns this node's list of the given kind. A feature must make its first call while the agent is being
+   * constructed.
+   */
   own(kind: ReplicatedListDefinition): PublishedList {
     this.#kinds.set(kind.name, kind)
     return this.#own.open(kind)

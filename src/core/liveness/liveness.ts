@@ -102,7 +102,7 @@ export class LivenessTracker {
   readonly #doubted = new Set<NodeId>()
   /** When this node last refuted failure reports about itself. */
   #refutedAt: Millis = Number.NEGATIVE_INFINITY
-  /** The number of recent refutations. It is reset after a minute without any. */
+  /** How often this node has recently denied reports that it is down. Reset after a minute without a denial. */
   #recentRefutations = 0
 
   constructor(context: Context, deps: LivenessTrackerDeps) {

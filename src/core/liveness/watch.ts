@@ -370,8 +370,8 @@ export class RingFailureDetector {
 
   #seemsAlive(node: NodeId): boolean {
     if (this.#deps.isResponsive(node)) return true
-    // Treat a node that has missed a heartbeat as failed, so that the next nodes on the ring are probed in parallel.
-    // Otherwise the loss of a whole rack would be detected slowly.
+    // Treat a node that has missed a heartbeat as failed, so that probing of the next nodes on the ring starts at
+    // once. Otherwise, if a whole rack failed, its nodes would be detected slowly, one after another.
     if (this.#deps.isOverdue(node)) return false
     const failing = this.#targets.get(node)?.failing
     return (

@@ -6,8 +6,8 @@
 /** A probe size that is small enough for any working path. */
 export const probeBytesMin = 128
 /**
- * How many rounds must confirm the result. Even with 10 % packet loss in each direction, only one search in 16 million
- * then underestimates the MTU.
+ * How many rounds of probes must confirm the measured MTU. With this many, only one search in 16 million
+ * underestimates the MTU, even at 10 % packet loss in each direction.
  */
 const confirmationsMin = 10
 

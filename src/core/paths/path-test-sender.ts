@@ -27,8 +27,8 @@ export interface PathTestSenderDeps {
 /** Limits how often a routine test opens a connection, because a handshake costs as much as a hundred probes. */
 const dialMs = 120_000
 /**
- * How long a path test holds off dialling the other agent if the dial may prove unnecessary: a connection is already
- * being opened, or the reply may arrive through a relay.
+ * How long a path test waits before it dials the peer. It waits only if the dial may prove unnecessary: either a
+ * connection is already being opened, or the reply may arrive through a relay.
  */
 const waitMs = 3_000
 
@@ -51,8 +51,8 @@ export class PathTestSender {
   }
 
   /**
-   * Asks the other agent to join a round of probes, and dials it if necessary. Declines if a routine test does not
-   * justify the cost.
+   * Asks the agent at the other end of the path to join a round of probes, and dials it if necessary. Returns
+   * `declined` if the test is only routine and is not worth the cost.
    */
   ask(test: PathTest, occasion: PathTestReason | undefined): OutcomeOfRequestingPathTest {
     const { now } = this.#context

@@ -74,8 +74,8 @@ export class PathTestResponder {
     const last = this.#unready.get(path)
     const since = last?.test === message.test ? last.since : now
     this.#unready.set(path, { test: message.test, since })
-    // If this host is still busy or still has no probe address after `startMs`, decline the test. If we kept replying
-    // `unready`, the other agent would conclude that we have no route back to it.
+    // Decline the test if, after `startMs`, this host is still busy with setup or has no address to probe from. If we
+    // kept replying `unready`, the peer would conclude that we have no route back to it.
     const isExcused = this.#deps.isBusy() || path.sharesGateway
     return isExcused && now > since + startMs ? this.#putOff(path) : reply
   }

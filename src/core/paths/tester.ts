@@ -315,8 +315,8 @@ export class PathTester {
   }
 
   /**
-   * Gives up on the current candidate. If it is a fallback relay, the path returns to its best candidate, which the
-   * other agent may already be using. Otherwise the path is marked as failed.
+   * Gives up on the current way of reaching the peer. If that was a fallback relay, switches back to the top-ranked
+   * candidate path, which the peer may already be using. Otherwise marks the path as failed.
    */
   #giveUp(path: Path): void {
     if (path.detour) this.#deps.paths.change(path, () => path.choose(path.candidates[0]))

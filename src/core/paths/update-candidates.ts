@@ -60,8 +60,8 @@ function reviewEncrypted(path: Path, facts: PathCandidateContext): void {
   const { config, peers, here, reach, detour } = facts
   path.isUndecided = !here || reach === 'unknown'
   if (!here || path.isUndecided) return
-  // Remember the address at which we reached the peer even after the connection closes, because container traffic
-  // continues while an agent is stopped.
+  // If the connection to the peer has closed, keep the address at which we last reached it. Its agent may only be
+  // stopped, and container traffic still needs that address.
   path.dialledAt = peers.dialledAt(path.record) ?? path.dialledAt
   const found = encryptedOf(path, here, facts)
   const candidates = typeof found === 'string' ? [] : found
@@ -120,8 +120,9 @@ function reviewPlain(path: Path, facts: PathCandidateContext): void {
   path.lack = typeof found === 'string' ? found : undefined
   const rank = path.better.length
   path.candidates = prefersDirect || path.lack ? [...direct, ...tunnels] : tunnels
-  // Keep the current candidate if it still exists, because traffic may move only after a successful probe. After a
-  // restart, keep the candidate that matches the installed route.
+  // Keep using the current candidate path if it still exists, because traffic may switch to another only after that
+  // one has passed a probe. After a restart there is no current candidate, so use the one that matches the route in
+  // the kernel.
   const kept = (mayStay(path, config) ? [...direct, ...tunnels] : []).find((one) =>
     current ? one.id === current.id : matchesRouteTarget(one, installed),
   )

@@ -235,7 +235,7 @@ export class OwnRecord {
    */
   isYoungerThan(twin: NodeRecord): boolean {
     if (twin.bootedAtMs !== this.#bootedAtMs) return twin.bootedAtMs < this.#bootedAtMs
-    // Clones may start in the same millisecond. Any tie-break works as long as both sides agree on it.
+    // Both agents started in the same millisecond. Break the tie by address, so that both pick the same winner.
     return formatAddresses(twin.nextHops) < formatAddresses(this.#uplink.nextHops)
   }
 

@@ -69,8 +69,8 @@ export interface PrefixFencingToken {
 }
 
 /**
- * Advertises that the host accepts VXLAN packets at its routable addresses. Another kind of tunnel would get its own
- * field.
+ * Advertises that the host accepts VXLAN packets at its routable addresses. It covers only VXLAN: any other tunnel
+ * protocol would need a separate field in the node's record.
  */
 export interface AdvertisedTunnelSettings {
   readonly port: number
@@ -182,7 +182,7 @@ export interface NodeRecord {
   readonly extras: readonly Prefix[]
   /** Parts of the pools that the host cannot route. */
   readonly exclusions: readonly Prefix[]
-  /** For each contested prefix, the holder that this node saw before the conflict. Usually empty. */
+  /** For each prefix that several nodes claim, this node's vote on who held it before the conflict. Usually empty. */
   readonly witnessed: readonly PrefixWitnessReport[]
   /** Failure reports about the nodes that this node monitors, at most one per node. Usually empty. */
   readonly observed: readonly FailureReport[]
@@ -430,7 +430,10 @@ export function compareVersions(a: RecordVersion, b: RecordVersion): number {
   return a.incarnation - b.incarnation || a.seqno - b.seqno
 }
 
-/** Builds the tombstone of this exact record. It raises the fence (reclaim counter) of each confirmed subnet by one. */
+/**
+ * Builds the tombstone that ends this version of a node's record. For each of the node's confirmed subnets, the
+ * tombstone increments the fence, a count of how often the subnet was freed.
+ */
 export function createTombstoneFor(
   ended: Entry<NodeRecord>,
   by: {

@@ -34,9 +34,9 @@ export function inferExternalAddress(here: Place, all: readonly Place[]): Addres
   if (publicOf(here).length > 0 || here.nextHops.every(({ family }) => family === 6))
     return undefined
   const entrances = all.filter(({ nat }) => !nat).flatMap(publicOf)
-  // Look for a host behind NAT at another location. A host whose external address belongs to a public cluster node is
-  // normally taken to be local. But it counts as remote if a peer has confirmed its NAT, because it may be on a
-  // separate guest network.
+  // The cluster spans the internet if some host is behind NAT at another location. A host normally counts as local if
+  // its NAT's external address is that of a public node (`entrances`). The exception is a host whose NAT a peer has
+  // confirmed (`isSeen`), because it may be on a separate guest network.
   const isRemote = ({ nat }: Place) =>
     nat && !isPrivate(nat.outside) && (nat.isSeen || !includesAddress(entrances, nat.outside))
   return all.some(isRemote) ? entrances.sort(compareAddresses)[0] : undefined

@@ -181,7 +181,7 @@ export interface CniInstallationState {
   /** The files of starling's networks. */
   readonly ours: readonly string[]
   readonly unread: readonly Unread[]
-  /** Versions that all plugins support, ascending. If there are none, `lack` explains why. */
+  /** The CNI spec versions that all plugins support, in ascending order. If there are none, `lack` explains why. */
   readonly versions: readonly CniVersion[]
   readonly lack?: string
   /**

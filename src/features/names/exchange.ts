@@ -63,8 +63,8 @@ interface Call extends Server {
 }
 
 /**
- * Uses a connected socket, which receives only from the resolver and fails immediately if the resolver's port is
- * closed.
+ * Sends a DNS query over UDP. The socket is connected, so it receives only from the resolver, and fails immediately if
+ * the resolver's port is closed.
  */
 function overUdp({ host, port, query, receive, fail }: Call): () => void {
   const family = host.includes(':') ? 6 : 4

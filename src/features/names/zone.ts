@@ -42,9 +42,9 @@ export const soa: NonAddressRecordData = {
 }
 
 /**
- * Addresses that accept no connections. The agent returns them instead of NXDOMAIN to end a client's search. After
- * NXDOMAIN, the client would retry without the search domain, and Docker might answer with another project's
- * container.
+ * Addresses that accept no connections. The agent answers with them instead of NXDOMAIN to keep a DNS client from
+ * trying further names. After NXDOMAIN, the client would retry without the search domain, and Docker might answer with
+ * another project's container.
  */
 const deadEndAddresses = ['255.255.255.255', 'ff01::1'].flatMap((text) => parseAddress(text) ?? [])
 

@@ -48,8 +48,8 @@ export async function startServiceAdapters(context: DaemonContext): Promise<Runn
     const request = requested
     if (!request || request === swept) return
     conntrack ??= new RequestSocket(65_536, { protocol: netlinkNetfilterProtocol })
-    // Normally only flows with NAT need scanning. When the rules cover new addresses, scan all flows, because earlier
-    // flows to those addresses have no NAT.
+    // Normally, scan only the conntrack entries that have NAT. But if the service rules now cover new addresses, scan
+    // all entries: a flow that began before its address was covered has no NAT.
     const isTranslated = request.coverage === swept?.coverage
     const from = clock.now()
     for (const { family } of config.pools.map(({ prefix }) => prefix))

@@ -20,8 +20,9 @@ const marks = [
 export type ForwardingChangeByAgent = (typeof marks)[number]
 
 /**
- * The kernel ignores this sysctl, so it can store our marker. The value is 83 (starling's route protocol number),
- * followed by one digit for IPv4 and one for IPv6. Each digit is an index into `marks`.
+ * The sysctl in which starling records its changes to IP forwarding. This is safe because the kernel ignores the
+ * value. The value is 83 (starling's route protocol number), followed by one digit for IPv4 and one for IPv6. Each
+ * digit is an index into `marks`.
  */
 const tag = '/proc/sys/net/ipv4/conf/lo/tag'
 

@@ -95,9 +95,9 @@ export class NatSiteIdAllocator {
   }
 
   /**
-   * Called when `node` is unreachable. Hosts behind NAT may share a site number only if they reach each other
-   * directly, so if `node` has our number, this host picks a lower one. The neighbours that can reach this host then
-   * adopt the lower number.
+   * Moves this host to a new site if `node`, which it cannot reach, is in its current site. A site is a numbered group
+   * of hosts behind NAT that reach each other directly. This host picks a lower site number, which the neighbours that
+   * can reach it then adopt.
    */
   split(node: NodeId): void {
     const { own, records } = this.#deps

@@ -41,8 +41,8 @@ export interface ContainerWithPolicy extends ContainerIsolation {
    */
   readonly expectedMac?: string
   /**
-   * True while the container is cut off from other hosts' containers, because its address was only just reused. Those
-   * hosts may still mistake it for the previous holder.
+   * True while the container is cut off from other hosts' containers, because its address recently belonged to another
+   * container. The other hosts could still mistake it for that container.
    */
   readonly isHeld: boolean
   /** The container's addresses and ports on the host's other bridges. */

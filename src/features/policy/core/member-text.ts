@@ -23,7 +23,10 @@ import { prefixOfLinesFromOldAgents } from './member-list.ts'
  * addresses: one per family, plus four for subnets that the node used to own.
  */
 const basesMax = 6
-/** Limits the work that a malicious list can cause. No legitimate word is longer. */
+/**
+ * The length limit for one word in a published member list. It bounds the work that a malicious list can cause, and no
+ * legitimate word exceeds it.
+ */
 const wordLengthMax = 2_048
 
 type TextLine = readonly [word: string, addresses: readonly Address[]]

@@ -48,8 +48,8 @@ export const decodeNameForAllowLabel = (word: string): string =>
   isPlain(word) ? word.replace(/^@/, '') : replaceDisallowed(partsOf(word).join('.'))
 
 /**
- * Whether a word can skip decoding. Nearly all words can, and decoding them anyway would dominate the time to read a
- * member list.
+ * True if a published container or project name needs no decoding, which is nearly always the case. Without this
+ * shortcut, decoding would take most of the time spent reading a member list.
  */
 const isPlain = (word: string): boolean => !/^@|%/.test(word) || /^@[\w-]{1,200}$/.test(word)
 

@@ -48,8 +48,8 @@ function toText(lines: readonly string[]): LegacyListText {
     )
     return {
       line: own.find((line) => keyOfListLine(line) === name) ?? name,
-      // Put ready containers first, and otherwise keep the oldest first. The list may be truncated, and a container
-      // that is cut from it loses its connections.
+      // Put ready containers first, because the list may be truncated and a container that is cut from it loses its
+      // connections. The sort is stable, so older containers stay ahead of newer ones within each group.
       containers: containers.sort((a, b) => Number(isReady(b)) - Number(isReady(a))),
     }
   })

@@ -81,7 +81,10 @@ export class LocalServiceContainers {
     this.#settings = settings
   }
 
-  /** Evaluates this host's containers. Their readiness is recomputed only if `findings` is a new object. */
+  /**
+   * Finds which of this host's containers belong to services, and any problems with them. A container's readiness is
+   * cached until `findings` is a different object.
+   */
   evaluate(
     all: readonly ContainerLeases[],
     findings: ContainerCheckResults,

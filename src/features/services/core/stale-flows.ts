@@ -67,8 +67,8 @@ function mustMove(
 }
 
 /**
- * Returns this host's backends if the flow is unanswered and must use one of them. The flow may have begun before they
- * existed, and be stuck at a remote backend whose network policy rejects it.
+ * If a flow has had no reply and must be served on this host, returns the local backends that it may use. The flow may
+ * be older than those backends, and be stuck at a remote backend whose network policy rejects it.
  */
 function localTargets(
   { family, original, isAnswered }: FamilyFlow,

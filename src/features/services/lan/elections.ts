@@ -119,8 +119,8 @@ export function runLanAddressElections(
     },
     async close() {
       await stepping?.stop()
-      // If the node has left the cluster, run a final step to release its addresses. After an ordinary stop, the host
-      // keeps them.
+      // If the node has left the cluster, run the elections once more to release the LAN addresses that it holds for
+      // services. If the agent is only stopping, the host keeps those addresses.
       if (operator.view().phase === 'left') await step()
     },
   }

@@ -66,8 +66,8 @@ export class ForeignMachineTracker {
     const hasOldHolder = rivals.some((rival) => rival.tenure && rival.mac === '')
     for (const [each, at] of this.#nodes)
       if (!hasOldHolder && now > at + formerNodeMs) this.#nodes.delete(each)
-    // Believe that another node holds the address only if something answers on the LAN. The node's stored record may
-    // predate its release of the address.
+    // Believe that another node holds the address only if some machine on the LAN answers for it. Our copy of that
+    // node's record may be stale, and the node may have released the address since.
     const hasLivingHolder = holders.length > 0 && claims.length > 0
     if (hasLivingHolder || this.#nodes.has(this.#last?.mac ?? '')) this.#last = undefined
     const isHeld = this.#wasHeld || holders.length > 0
