@@ -78,7 +78,8 @@ export const slowestTests: readonly string[] = [
   'test/**/kubernetes-*.test.ts',
   'test/**/runtimes/{kubernetes,bystanders,changes,transit}.test.ts',
   'test/**/{hostile-words,failures,tunnel,nomad}.test.ts',
-  // Do not start this first: its emulated machine relies on Node's compile cache, which the earlier tests fill.
+  // Keep stock-kernel.test.ts away from the top of this list. Its emulated machine relies on Node's compile cache,
+  // which the earlier tests fill.
   'test/**/stock-kernel.test.ts',
   'test/**/e2e/{docker,encryption,released,leaks}.test.ts',
   'test/**/{image,debian,git,deletion}.test.ts',

@@ -148,8 +148,8 @@ export const faults = {
     startStoppedHosts(swarm, hit)
     return () => {
       for (const host of hit) host.crashAt = undefined
-      // Try the restart several times. An agent may still be waiting for a slow write that will crash it, so one
-      // immediate attempt could come too early.
+      // Restart the crashed agents at several later times. An agent may still be in the slow disk write that is set to
+      // crash it, so a single immediate restart could miss it.
       for (const laterMs of restartsMs)
         swarm.world.after(laterMs, () => startStoppedHosts(swarm, hit))
     }

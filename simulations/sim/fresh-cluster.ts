@@ -63,8 +63,8 @@ function placeLike(swarm: SimulatedCluster, host: SimulatedHost, model: Simulate
 }
 
 /**
- * Summarises an agent's view as comparable strings. Nodes are identified by name, because their ids differ between the
- * two clusters.
+ * Summarises an agent's view as strings, for comparing the tested cluster with a freshly started one. Nodes are
+ * identified by name, because their ids differ between the two clusters.
  */
 function beliefsOf({ own, nodes, problems }: AgentView): string[] {
   return [

@@ -45,7 +45,7 @@ export class CompromisedMember {
     const station = network.attach({
       id: this.keys.id,
       addresses: [`/ip4/${address}/tcp/${port}`],
-      // Using every host as a seed keeps the insider connected to all of them.
+      // List every host as a seed, so that this hostile member stays connected to all of them.
       seeds: addresses,
       hasMember: () => false,
       deliver: (event) => {

@@ -310,7 +310,8 @@ function insider(swarm: SimulatedCluster): void {
       swarm.world.runFor(5_000)
     }
     member.publish(publish, published)
-    // Keep the absence short, because any member may evict a node that has been absent for longer than `tenureMs`.
+    // Wait only briefly if a host was crashed above. Once it has been down for longer than `tenureMs`, any member may
+    // evict it.
     swarm.referee.endure(name, absent ? 8_000 : 45_000)
     if (!absent) continue
     swarm.start([absent], 0)

@@ -59,8 +59,8 @@ export function startWireguardKeepalives({ hosts, world }: SimulatedCluster): vo
 }
 
 /**
- * Starts checking that no host sends plaintext to any of the current subnets, whatever later happens to the nodes that
- * hold them.
+ * From now on, checks that no host sends plaintext to the subnets that are claimed at this moment. Those subnets stay
+ * in the check, whatever later happens to their owners.
  */
 export function startPlaintextLeakChecks(swarm: SimulatedCluster): void {
   const claims = swarm.hosts.flatMap((host) => swarm.ownEntryOf(host)?.body.claims ?? [])

@@ -28,7 +28,7 @@ export const randomUnderlayConditions = (random: Random): UnderlayConditions => 
 
 export const linkMtu = 1_500
 
-/** The largest packet that passes on this route between hosts with these conditions. */
+/** Returns the MTU of a route between hosts: the smallest MTU in `ends`, minus any tunnel headers. */
 export function pathMtu(target: RouteTarget, ends: readonly UnderlayConditions[]): number {
   const headers = target.type !== 'tunnel' ? 0 : target.far.family === 4 ? 36 : 56
   return Math.min(...ends.map(({ mtu = linkMtu }) => mtu)) - headers

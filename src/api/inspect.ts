@@ -78,8 +78,8 @@ async function inspectDirection(
   const sender = findAddressOwner(view, from)
   const owner = findAddressOwner(view, to)
   const ends = { from: sender?.origin === view.self, to: owner?.origin === view.self }
-  // To find the interface on which the packet arrives, look up the route to the sending host's own address. The route
-  // to the packet's source address is no guide, because it may itself be misconfigured.
+  // Find the interface on which the packet arrives, by looking up the route back to the sending host. Use that host's
+  // own address rather than the packet's source address, because the route to the source may be misconfigured.
   const isWrapped = isEncapsulating(longestMatchingRoute(view.routes, from)?.wanted)
   const hop =
     ends.from || isWrapped

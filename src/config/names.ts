@@ -25,7 +25,7 @@ export function findMostSimilarName(word: string, known: readonly string[]): str
     : undefined
 }
 
-/** Returns the fix for a mistyped name, or undefined if no known one is similar. */
+/** Returns a "did you mean" hint for a mistyped name, or undefined if no name in `known` is similar. */
 export function didYouMean(word: string, known: readonly string[]): string | undefined {
   const near = findMostSimilarName(word, known)
   return near && `did you mean ${near}?`

@@ -98,8 +98,8 @@ export function createAgentComponents(
   })
   const known = { records, cache, lists, peers, trust, own, store }
 
-  // Publish after a random delay. All nodes finish a key rotation, or put a cluster-wide setting into effect, at about
-  // the same time, and would otherwise publish at once.
+  // Publish after a random delay, so that the nodes do not all publish at once. Key rotations and cluster-wide setting
+  // changes complete on every node at about the same time.
   const publishLater = () => publisher.publishCalmlyIn(spreadMs * context.rng())
   const staged: StagedSettings = new StagedSettings(context, { ...known, publishLater })
 

@@ -11,7 +11,10 @@ export interface VersionStamp {
   readonly id: string
   /** `[incarnation, seqno]` for a node's record or tombstone. `[n, 0]` for a prefix that has been freed n times. */
   readonly version: readonly [number, number]
-  /** The first 16 hex digits of the entry's hash. Empty if the item is a freed prefix. */
+  /**
+   * The first 16 hex digits of the hash of the node's record or tombstone. Empty if this item describes a freed prefix
+   * instead of a node.
+   */
   readonly hash: string
 }
 
@@ -97,7 +100,10 @@ export type ListSyncMessage =
         readonly hashes: readonly string[]
       }[]
     }
-  /** Carries the pages of each list, in request order. `isCut` is true if the reply was truncated. */
+  /**
+   * Answers a request for pages (chunks of the nodes' container lists). `lists` is in the same order as the request.
+   * `isCut` is true if the reply was truncated.
+   */
   | {
       readonly type: 'pages'
       readonly id: number

@@ -11,8 +11,8 @@ import {
 import { requireRootAndIproute } from '../../simulations/lab/iproute.ts'
 
 /**
- * Registers a test for each attack against one part of the agent. `fixes` names the part: `core` or `transport`.
- * Attacks that share a test cluster stay together, under the part that the first of them targets.
+ * Registers a test for each attack on the part of the agent that `fixes` names: `core` or `transport`. Some attacks
+ * run as a group on one test cluster. The group's first attack decides which part the whole group belongs to.
  */
 export function registerAttackTests(fixes: AttackCase['fixes']): void {
   suite(`an attacker, and the ${fixes}`, () => {

@@ -69,8 +69,8 @@ function lossText(line: Lost, count: number): string {
 }
 
 /**
- * Reports TCP problems that no injected fault explains. A fault only has to cover the start of a problem, because
- * retransmission backoff can make a stall last twice as long as the fault.
+ * Reports TCP problems that no injected fault explains. A problem is excused if it starts during a fault, even if it
+ * ends later. With retransmission backoff, a stall can last twice as long as the fault.
  */
 export function checkTcpStreams(
   lines: readonly ChaosLogLine[],

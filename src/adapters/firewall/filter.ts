@@ -109,7 +109,10 @@ const precedesInForward = (rule: string): boolean => /-j (KUBE-|DOCKER-USER$)/.t
  */
 const isForeignRule = (rule: string): boolean => !/-j STARLING(-\d+)?$/.test(rule)
 
-/** Returns the earliest position allowed for our jump: just after the last reachable rule that must precede it. */
+/**
+ * Returns the earliest position in the chain for the rule that jumps to our chain. It must follow every rule that
+ * `precedes` selects. Rules after an unconditional verdict never run, so they are ignored.
+ */
 const firstPlaceAmong = (others: readonly string[], precedes: (rule: string) => boolean): number =>
   others.slice(0, lastPlaceAmong(others)).findLastIndex(precedes) + 1
 

@@ -29,8 +29,8 @@ import {
 export type TableWriteOutcome = 'as it was' | 'written' | 'restored'
 
 /**
- * Thrown after a failed write, if the kernel turns out to lack the table or the table's essential rule. The pattern
- * `NftTableContents.marker` identifies that rule.
+ * Thrown if a write fails and the kernel is left without the table. A table also counts as missing if it lacks its
+ * essential rule, the one that matches `NftTableContents.marker`.
  */
 export class TableMissingError extends Error {}
 

@@ -18,8 +18,8 @@ const named = '/run/netns'
 const firstPidNamespace = 'pid:[4026531836]'
 
 /**
- * Caches a successful inspection of all processes, because the check is slow. A failure is not cached, since it may be
- * caused by a process that is just exiting.
+ * True once a check has shown that the agent can inspect all processes. Success is cached because the check is slow.
+ * Failure is not, because it may come from a process that was just exiting.
  */
 let seesAll = false
 

@@ -22,7 +22,8 @@ export function createListenOnlyTransport(transport: Transport, self: NodeId): T
         if (answer) deliver(answer)
       }),
     publish(entry) {
-      // Other nodes' entries need no forwarding: the cluster's members do that.
+      // Ignore requests to forward other nodes' records, because the real cluster members forward them. If the record
+      // is our own, stop the transport so that no peer sees it.
       if (entry.body.origin !== self || isMute) return
       isMute = true
       void transport.stop()

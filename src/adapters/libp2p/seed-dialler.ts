@@ -145,7 +145,8 @@ export class SeedDialler implements RedialTask {
   #report(fault: Fault | undefined): void {
     const before = this.#reported
     const isSame = before?.code === fault?.code
-    // If the handshake was reported as slow, replace that report once the actual result is known.
+    // Report again if the details have changed, even if the problem code has not. For example, "has not answered the
+    // handshake yet" is replaced once the handshake's result is known.
     const isExplained =
       before === unanswered ? fault !== unanswered : before?.keysDiffer !== fault?.keysDiffer
     if (this.#ended || (isSame && !isExplained)) return

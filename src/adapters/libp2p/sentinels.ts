@@ -16,8 +16,8 @@ import type { Clock } from '../../ports/clock.ts'
  */
 const keepAliveMs = 1_000
 /**
- * The idle TCP connection that monitors a hung peer is closed if no probe has checked it for this long. This is longer
- * than the interval between probes.
+ * A hung peer is monitored through an idle TCP connection, which each probe of the peer checks. The connection is
+ * closed after this long without a check, so the value must exceed the interval between probes.
  */
 const unusedMs = 3 * dialBackoff.maxMs
 

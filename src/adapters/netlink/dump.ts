@@ -33,7 +33,10 @@ export async function dumpObjects<T>(
   }
 }
 
-/** Builds a request to dump all objects of a type. `rest` holds the header's 32-bit words after the family. */
+/**
+ * Builds a request to dump all objects of a type. The request's header consists of `family`, followed by the 32-bit
+ * words in `rest`.
+ */
 export const encoderForDumpRequest =
   (type: number, family: rt.NetlinkFamilyName, ...rest: readonly number[]): NetlinkRequestEncoder =>
   (writer) => {

@@ -44,8 +44,8 @@ const bytesPerNotification = 1_664
 /** A monitor that runs for this long resets the crash count. */
 const lastingMs = 10_000
 /**
- * How many consecutive crashes from receive buffer overruns are tolerated. One more raises a problem report, which
- * lasts until a monitor stays up.
+ * How many times in a row the monitor process may crash from a receive buffer overrun. The next crash is reported as a
+ * problem, which is cleared once a monitor stays up.
  */
 const crashesTolerated = 2
 const restartBackoff: Backoff = { minMs: 50, maxMs: 5_000 }
@@ -58,7 +58,10 @@ export class KernelMonitor {
   readonly #handlers: MonitorHandlers
   readonly #queue = new KernelNotificationQueue()
   #reader: MonitorProcess | undefined
-  /** The configuration update that is in flight. `ready` is called when the monitor acknowledges it. */
+  /**
+   * The pending or completed result of the latest configuration update sent to the monitor. It is kept so that
+   * `handlers.ready` is called only once per update.
+   */
   #beginning: Promise<unknown> | undefined
   #isAnnounced = false
   #readsRoutes = true

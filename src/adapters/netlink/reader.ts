@@ -168,7 +168,10 @@ export class KernelReader {
     }))
   }
 
-  /** Performs route lookups, and returns the results in order. Uses `none` where `read` cannot decode the response. */
+  /**
+   * Performs route lookups, and returns the results in order. `read` decodes each response. If it returns undefined,
+   * the result is the fallback value `none`.
+   */
   async #ask<T>(
     questions: readonly Omit<RouteQuery, 'answer'>[],
     answer: RouteQuery['answer'],

@@ -10,8 +10,8 @@ import type { Telemetry, TimestampedNote } from '../../ports/telemetry.ts'
 export type NoteFanOut = Telemetry & Pick<AgentControl, 'watch'>
 
 /**
- * Forwards each note to all sinks and listeners. If a listener throws, `lost` is called and the other listeners still
- * get the note.
+ * Forwards each log event (`Note`) to all sinks and listeners. If a listener throws, the error goes to `lost`, and the
+ * other listeners still get the event.
  */
 export function createNoteFanOut(
   sinks: readonly Telemetry[],

@@ -144,8 +144,8 @@ export class AddressesInLostSubnets {
   }
 
   /**
-   * Recomputes the addresses that this node still uses in subnets that it has lost. `isDue` is true if other nodes'
-   * records may have changed, and not just local leases.
+   * Recomputes the kept addresses: those that local containers still use after this node has lost their subnet.
+   * `isDue` is true if other nodes' records may have changed, and false if only local leases have.
    */
   #updateKeptAddresses(isDue: boolean): void {
     const { ipam } = this.#deps
@@ -310,7 +310,10 @@ export class AddressesInLostSubnets {
     return awards
   }
 
-  /** Logs each node that has newly been assigned addresses in this node's subnets. */
+  /**
+   * `left` lists the addresses in this node's subnets that are assigned to other nodes. Logs an event for each node
+   * that is new in the list.
+   */
   #reportLeft(left: readonly AssignedAddress[]): void {
     const before = this.#leftTo
     this.#leftTo = new Set(left.map(({ owner }) => owner))

@@ -16,7 +16,10 @@ export interface Certificate {
    * Subnets assigned to the node, at most one per address family. The node may claim no other subnet of that family.
    */
   readonly pinned: readonly Prefix[]
-  /** The ranges in which the node may announce extra prefixes. Its pinned subnets are always allowed. */
+  /**
+   * The ranges within which the node may announce routes besides its own subnets. The subnets in `pinned` are always
+   * allowed.
+   */
   readonly announce: readonly Prefix[]
   /** Expiry time in ms since 1970. Undefined if the certificate never expires. */
   readonly notAfterMs: number | undefined

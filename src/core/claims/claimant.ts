@@ -72,7 +72,10 @@ export class SubnetClaimant {
    * free subnets.
    */
   readonly #waitingSince = new Map<Family, Millis>()
-  /** When this node's claim began to lose a vote on who held the subnet first. */
+  /**
+   * When two nodes claim the same subnet, the others vote on which had it first. This is when this node fell behind in
+   * that vote, by address family.
+   */
   readonly #outvotedAt = new Map<Family, Millis>()
   /** Families in which the operator has withdrawn this node's claim. */
   readonly #withdrawnFamilies = new Set<Family>()
@@ -274,8 +277,8 @@ export class SubnetClaimant {
     if (claim.state === 'confirmed') return false
     if (isLost || this.#choice.isExcluded(pool, claim.prefix)) {
       if (isDue) return this.#choose(pool)
-      // Restart the claim's confirmation delay. The conflict may disappear before another subnet is chosen, and the
-      // claim must not then be confirmed immediately.
+      // Set the claim again to restart its confirmation delay. Otherwise, if the conflict disappeared before another
+      // subnet was chosen, the claim could be confirmed immediately.
       this.#set(claim)
       return this.#rechooseSoon()
     }

@@ -249,8 +249,8 @@ export function resolveClaims(
       winners.set(prefix, each)
       return { ...owned, standing: 'winner' }
     }
-    // `isOut` means that the prefix overlaps a claimed subnet of our pools. Claims to pool subnets are resolved in a
-    // separate call and beat all others, so report `pool` as the deciding rule.
+    // Record which rule this claim lost by. If it overlaps a claimed subnet of our pools (`isOut`), the rule is
+    // `pool`. Claims to pool subnets are resolved in a separate call, and beat all other claims.
     const lostBy = isOut || !before ? 'pool' : (firstDifference(before, each)?.step ?? 'prefix')
     return { ...owned, standing: isFenced ? 'fenced' : 'yielding', lostBy }
   })

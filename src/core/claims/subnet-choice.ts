@@ -59,9 +59,11 @@ export class SubnetChooser {
   }
 
   /**
-   * Returns a free subnet, skipping the first `rank` candidates unless a specific subnet was assigned or offered to
-   * this node. Never picks a subnet that a certificate assigns to another node. If possible, also avoids subnets that
-   * other nodes have excluded, or that overlap a claim from a different pool.
+   * Returns a free subnet. A subnet that was assigned or offered to this node comes first. Otherwise, the first `rank`
+   * free subnets are skipped.
+   *
+   * Never picks a subnet that a certificate assigns to another node. If possible, also avoids subnets that other nodes
+   * have excluded, or that overlap a claim from a different pool.
    */
   free(pool: Pool, rank: number): Prefix | undefined {
     for (const shareMax of respectedShares) {

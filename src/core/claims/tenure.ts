@@ -85,8 +85,9 @@ export class PrefixHolderTracker {
   }
 
   /**
-   * Restores this node's votes on who holds contested prefixes, as published before it restarted. Nodes known before
-   * the restart count as established members, and unchallenged holders as long-standing.
+   * Restores state after a restart. `published` holds this node's earlier votes on who holds each contested prefix.
+   * All nodes known before the restart are treated as long-time members. Unchallenged holders are treated as having
+   * always held their prefixes.
    */
   restored(published: readonly PrefixWitnessReport[], now: Millis): void {
     const since = Number.NEGATIVE_INFINITY

@@ -99,7 +99,8 @@ export const subnetEventDefinitions = {
       ),
   }),
   /**
-   * The message suggests a pool of twice the size (`wider`). `wider` is empty if doubling would add public addresses.
+   * `wider` is a pool of twice the size, which the message suggests as a fix. It is empty if doubling the pool would
+   * add public addresses.
    */
   'pool-full': defineProblem<FullPool>({
     meaning:

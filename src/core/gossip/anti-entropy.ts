@@ -74,7 +74,8 @@ export class AntiEntropy {
   /** The current delay before comparing again with peers whose digests still differ. It grows with each attempt. */
   #agreementMs = agreementMs
   /**
-   * When each peer's digest last matched ours. Cleared when a record changes, unless only its container lists changed.
+   * When each peer's digest last matched ours. The map is cleared whenever a node record changes. Changes that affect
+   * only a record's container lists do not count.
    */
   readonly #agreedAt = new Map<NodeId, Millis>()
   #listsChangedAt: Millis = Number.NEGATIVE_INFINITY
@@ -230,7 +231,8 @@ export class AntiEntropy {
         return
       }
       case 'match':
-        // The peer matched the digest that we sent, so this node has at least all of the peer's records.
+        // The peer's digest equals the one that we sent, so we have all of the peer's records. That completes our
+        // initial synchronization.
         return joining.enter('peer')
       case 'welcome':
         if (this.#context.isInSync) return

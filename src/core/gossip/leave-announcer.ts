@@ -9,7 +9,10 @@ import type { Context } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
 
 const recipientsMax = 8
-/** How often the tombstone is sent. All attempts fit well within the timeout of the `leave` command. */
+/**
+ * The retry schedule for sending the tombstone that announces this node's departure. All attempts fit well within the
+ * timeout of the `leave` command.
+ */
 const repeats = { everyMs: 500, timesMax: 4 }
 
 export class LeaveAnnouncer {
@@ -37,8 +40,8 @@ export class LeaveAnnouncer {
   }
 
   /**
-   * Sends the tombstone, and asks the peers to send it back as an acknowledgement. The message sets `last` to false,
-   * because a joining peer would otherwise believe that its initial synchronization is complete.
+   * Sends this node's tombstone, and asks the peers to send it back as an acknowledgement. `last` must be false in the
+   * message: a joining peer would take `last: true` as the end of its initial synchronization.
    */
   #send(): void {
     const { self, timing } = this.#context.config

@@ -104,8 +104,9 @@ export function tunnelGuardResource(
     const sources = subnets()
     const announced = extras()
     const untracked = survey.untracked(tunnel.port)
-    // Translate source addresses only if starling manages a bridge. Without a bridge, a container with a spoofed
-    // address cannot be told apart from a sender outside the cluster.
+    // The tunnel's source NAT uses these gateway addresses. Leave the list empty, which disables that NAT, if starling
+    // manages no bridge. Without a bridge, a container that spoofs its address looks the same as a sender outside the
+    // cluster.
     const gateways = bridge === '' ? [] : served().map(gatewayOf)
     const compute = (): TunnelGuardConfig => {
       const { senders } = paths

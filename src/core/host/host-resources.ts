@@ -141,8 +141,8 @@ export class HostResources {
   }
 
   /**
-   * Keeps the bridge working as the gateway for `subnets`, which this node has lost to another node but which its
-   * containers still use. `answers` configures proxy ARP and proxy NDP on the bridge.
+   * Keeps the bridge working as the gateway for `subnets`. This node has lost those subnets to another node, but local
+   * containers still use them. `answers` configures proxy ARP and proxy NDP on the bridge.
    */
   keep(subnets: readonly Prefix[], answers: NeighbourProxyConfig): void {
     this.#kept = subnets

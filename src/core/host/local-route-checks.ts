@@ -16,8 +16,8 @@ export interface LocalRouteCheckerDeps {
   /** Returns this host's subnets and announced prefixes. */
   prefixes(): readonly Prefix[]
   /**
-   * True if the address has a /32 or /128 route of its own, which makes it unsuitable for testing the route to its
-   * prefix.
+   * True if the address has its own /32 or /128 route. A lookup would return that route, so the address cannot be used
+   * to test the route to the enclosing prefix.
    */
   isApart(address: Address): boolean
   poolOf(prefix: Prefix): string | undefined

@@ -73,9 +73,9 @@ export class ListPublisher {
   }
 
   /**
-   * Tracks which nodes run older agents, which can only read lists that are embedded in the record. This node embeds
-   * its lists as soon as an older agent appears. Once all older agents are gone, its next record omits the embedded
-   * copies.
+   * Tracks which nodes run an older agent. Older agents cannot fetch container lists, and can only read a copy
+   * embedded in the node record. This node embeds its lists as soon as an older agent appears. Once all older agents
+   * are gone, its next record omits the copies.
    */
   recordChanged({ node, after }: RecordChange): void {
     if (node === this.#context.config.self) return

@@ -53,8 +53,8 @@ export class RateLimiterForPublishingLists {
   /** The token bucket's state at the last publication. One token is added every `spacingMs`. */
   #last = { at: Number.NEGATIVE_INFINITY, tokens: bursts.stop, spacingMs: spacingMsMin }
   /**
-   * The longest delay for announcing a stopped container. Network isolation quarantines a reused address only for a
-   * fixed time, so other hosts must learn of the stop within that time.
+   * The longest delay before publishing that a container has stopped. If its address is reused, network isolation
+   * blocks that address only for a fixed time. Other hosts must learn of the stop before the block ends.
    */
   #stopWaitMsMax: Millis = spacingMsMin
 

@@ -200,8 +200,8 @@ export class ListReplicas {
     const replica = this.of(node).get(name)
     const { missing: byName, applied } = this.#listsOf(node)
     const { now } = this.#context
-    // If the node changes its lists faster than the rate limit allows, do not apply the changes in its record. The
-    // replica catches up later by fetching pages.
+    // A node's record carries the latest changes to its lists. Ignore those changes if the node exceeds its rate
+    // limit. Our copy of the list catches up later, by fetching the pages that differ.
     const usable = applied.owe(0, now) > 0 ? withoutInlineDiff(head) : head
     const before = replica?.list ?? emptyList
     const list = this.#completed(before, usable)

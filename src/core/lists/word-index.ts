@@ -7,7 +7,10 @@ import type { NodeId } from '../records/record.ts'
 import { fnv1a } from '../text/fnv1a.ts'
 import { changedPageIndexes, emptyList, listLimits, type PagedList } from './pages.ts'
 
-/** Identifies a page. Packs the node's slot and the page index into one integer, which V8 stores unboxed. */
+/**
+ * Identifies one page (chunk) of a node's list. The node's number in this index and the page number are packed into
+ * one integer, which V8 stores without allocating.
+ */
 export type PageId = number
 
 export interface PublishedListPage {

@@ -42,7 +42,10 @@ const silenceFactorMin = 2
  * the change survives even if all agents are killed at once.
  */
 const rememberMs = 100
-/** Delay before a failure report is withdrawn. This is not urgent, because no route depends on it. */
+/**
+ * How long to wait before withdrawing a report that a node has failed. The withdrawal changes no route, so it is not
+ * urgent.
+ */
 const retractMs = 4_000
 /**
  * Delay before recomputing which peers to connect to. It batches changes that come in bursts, as when all hosts behind
@@ -312,8 +315,9 @@ export class LivenessTracker {
   }
 
   /**
-   * True if a probe of a node behind NAT reached an unrelated node. This happens when two LANs behind one public
-   * address use the same private addresses. The answering node counts as a replacement only if it has the same name.
+   * True if we probed a node behind NAT and an unrelated node answered. This happens when two LANs share a public
+   * address and use the same private addresses. If the answering node has the probed node's name, it counts as that
+   * node's replacement instead.
    */
   #isUnrelatedNode(node: NodeId, { type }: PeerProbeResult): boolean {
     const { records } = this.#deps

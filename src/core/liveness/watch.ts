@@ -151,7 +151,10 @@ export class RingFailureDetector {
     return [...this.#observed.values()].sort((a, b) => (a.node < b.node ? -1 : 1))
   }
 
-  /** The watched nodes: the nearest live nodes on the ring, and all failed nodes in between. */
+  /**
+   * The nodes that this node monitors: its nearest live neighbours on the ring of node ids, and any failed nodes
+   * between it and those neighbours.
+   */
   get span(): ReadonlySet<NodeId> {
     return this.#span
   }
@@ -209,8 +212,8 @@ export class RingFailureDetector {
   }
 
   /**
-   * Discards the collected evidence after this process was suspended or starved, because the silence may have been its
-   * own fault.
+   * Called after this process was suspended or starved of CPU. Discards the evidence that other nodes have failed,
+   * because they may have seemed silent only because we were not running.
    */
   paused(now: Millis): void {
     this.#hasReceivedNothing = true
@@ -285,8 +288,9 @@ export class RingFailureDetector {
   }
 
   /**
-   * Returns the nodes to monitor for failure. A public node (one not behind NAT) also monitors the nodes behind NAT
-   * that lie between it and its public neighbours on the ring of node ids.
+   * Returns the nodes to monitor for failure: this node's neighbours on the ring of node ids. If this node is public
+   * (not behind NAT), only public nodes count as its neighbours. It then also monitors the nodes behind NAT that it
+   * skipped to reach them.
    */
   #spanOf(stands: (node: NodeId) => boolean, reach?: number): Set<NodeId> {
     const { self, sites } = this.#deps

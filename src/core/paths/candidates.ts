@@ -20,7 +20,10 @@ import type { NoTunnelReason } from './findings.ts'
 export type PathCandidate = { readonly id: string; readonly mtu: number } & (
   | { readonly kind: 'direct'; readonly nextHop: Address; readonly ifindex: number }
   | { readonly kind: 'vxlan'; readonly near: Address; readonly far: Address }
-  /** `endpoints` is empty if the other host must send first. `ifindex` is 0 while the device is missing or down. */
+  /**
+   * `endpoints` is empty if we must wait for the remote host to contact us. `ifindex` is the WireGuard device's index,
+   * or 0 while that device is missing or down.
+   */
   | {
       readonly kind: 'wireguard'
       readonly far: Address
@@ -186,8 +189,8 @@ export function commonRelays(...hosts: readonly [UnderlayInfo, UnderlayInfo]): r
   )
   const [a = [], b = a] = lists
   const rank = (relay: NodeId) => a.indexOf(relay) + b.indexOf(relay)
-  // Break ties in favour of the relay with the higher node id. Both hosts start by listing the lower id first. In a
-  // tie they list the two relays in opposite orders, so one host has found the lower-id relay faulty.
+  // Break ties in favour of the relay with the higher node id. By default, each host lists the relay with the lower id
+  // first. A tie means that one host has reversed that order, because it found the lower-id relay faulty.
   return a
     .filter((relay) => b.includes(relay))
     .sort((x, y) => rank(x) - rank(y) || (x < y ? 1 : -1))

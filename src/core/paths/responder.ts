@@ -31,8 +31,8 @@ export class PathTestResponder {
   readonly #outbox: PathTestSender
   readonly #overload: OverloadTracker
   /**
-   * For each path, the id of the last test for which this host was not ready, and the time of its first `unready`
-   * reply in that test.
+   * For each path, the latest test that this host answered with `unready`. `test` is the test's id, and `since` is
+   * when this host first gave that answer.
    */
   readonly #unready = new WeakMap<Path, { readonly test: number; readonly since: Millis }>()
 
@@ -154,8 +154,9 @@ export class PathTestResponder {
       case 'works':
         if (path.state !== 'works') return this.#schedule.add(path, 'news')
         if (isCurrent || isEncrypted(path.current)) return
-        // The two hosts send over different paths. Each host's tunnel firewall will soon accept only the path that it
-        // uses itself, and drop the other's traffic. Keep testing until both use the same path.
+        // This host and the peer have chosen different paths to each other. Keep testing until they agree. Otherwise
+        // they would soon drop each other's traffic, because each host's tunnel firewall accepts only the path that
+        // the host chose.
         this.#tester.owed.add(path)
         return this.#tester.limit(path, 'doubted', startMs)
       case 'dropped':

@@ -29,8 +29,8 @@ const trafficMs = { 'one-way': 7_000, 'both-ways': 19_000 }
 const missedMs = 12_000
 const sampleMs = 4_000
 /**
- * When one path changes, similar paths are tested too. During a burst of changes, the path to a connected peer is
- * retested at most once in this interval.
+ * When one path changes, similar paths are retested. This is the minimum time between two such retests of the path to
+ * a connected peer, and limits the work during a burst of changes.
  */
 const restMs = 1_500
 const retryBackoff: Backoff = { minMs: 2_000, maxMs: 60_000 }
@@ -126,8 +126,8 @@ export class PathTestSchedule {
   }
 
   /**
-   * Returns the paths that probably have the same problem as `to`. These are all similar paths to connected peers, plus
-   * a few paths to unconnected hosts with nearby addresses.
+   * Returns the paths that probably have the same problem as the path `to`. Of the paths that `isAlike` accepts, it
+   * takes all that lead to connected peers, and a few that lead to unconnected hosts with nearby addresses.
    */
   takeSimilar(to: Path, isAlike: (path: Path) => boolean): Path[] {
     const { now } = this.#context

@@ -255,7 +255,8 @@ export class PathTester {
     if (mtu !== before) {
       this.#context.note(pathChangedNote(path, this.#deps.records))
       this.#testSimilarPaths(path, mtu > before ? 'retry' : 'news', (other) => other.mtu === before)
-      // The MTU has changed. Start a joint test, so that the other agent measures the opposite direction too.
+      // The path's MTU has changed. Start a test in which both agents probe, so that the MTU of the reverse direction
+      // is measured too.
       this.start({ path, candidate, purpose: 'check', isJoint: true }, 'news')
     } else if (occasion === 'retry' && purpose === 'check') {
       // Try just one of the better candidate paths, chosen at random, to keep each retry cheap.

@@ -131,7 +131,8 @@ function reviewPlain(path: Path, facts: PathCandidateContext): void {
 }
 
 /**
- * True if NAT separates the remote host from this host, so that its advertised address is private to another network.
+ * True if NAT separates the remote host from this host. The remote host's advertised address then belongs to a
+ * different private network.
  */
 function isAtOtherSite(
   { record, lack, state, current }: Path,

@@ -55,7 +55,10 @@ export class OwnRecord {
   readonly #bootedAtMs: number
   readonly #announced = new Map<string, Prefix>()
   #incarnation = 0
-  /** The highest incarnation number that is reserved on disk. After a restart, the node continues above it. */
+  /**
+   * Incarnation numbers are reserved on disk in advance, and this is the highest one reserved. After a restart, the
+   * node continues with a higher number.
+   */
   #incarnationsUntil = 0
   #seqno = 0
   #entry: Entry | undefined
@@ -222,8 +225,9 @@ export class OwnRecord {
   }
 
   /**
-   * Checks a record that has our node id but that we did not write. True if its incarnation is higher than the one we
-   * last used to override such an entry, which proves that its author is still running.
+   * Called with a record that another agent wrote under our node id. We override such records by raising our
+   * incarnation number. True if this record's incarnation exceeds our last override, which proves that the other agent
+   * is still running.
    */
   isOutbidBy({ version }: NodeRecord): boolean {
     return version.incarnation > this.#refutedWith

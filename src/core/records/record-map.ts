@@ -23,8 +23,8 @@ import {
 } from './record.ts'
 
 /**
- * How often a prefix has been freed (its fence), and the tombstone that last freed it. The tombstone is kept as proof
- * even after it expires.
+ * A prefix's fencing token, which counts how many times the prefix has been freed. `proof` is the tombstone that last
+ * freed the prefix, and is kept even after it expires.
  */
 interface FenceProof extends PrefixFencingToken {
   readonly proof: Entry
@@ -109,8 +109,8 @@ export class RecordMap {
   }
 
   /**
-   * True if an item that a peer offers during anti-entropy should be requested. `id` is a node id or a freed prefix.
-   * Unknown nodes are requested only while there is room for more records.
+   * Decides whether to request an item that a peer offers during anti-entropy. `id` is a node id or a freed prefix.
+   * The record of an unknown node is requested only if there is room to store it.
    */
   takes(id: string): boolean {
     const isFence = id.includes('/')

@@ -44,7 +44,10 @@ export type NodeFailureState = 'agent-down' | 'host-down' | 'displaced'
 /** A report that a monitored node has failed. */
 export interface FailureReport {
   readonly node: NodeId
-  /** The failed node's incarnation at the time of the report. A higher incarnation refutes the report. */
+  /**
+   * The failed node's incarnation number at the time of the report. The node can refute the report by publishing a
+   * higher number.
+   */
   readonly incarnation: number
   /**
    * The reporter's incarnation at the time of the report. The report expires when the reporter starts a new
@@ -413,8 +416,8 @@ export const recordLimits = {
 } as const
 
 /**
- * Limits on version numbers. They are far below the encoding's maximum, so that a node always has a higher number
- * available to override an entry.
+ * Limits on version numbers. A node overrides a record by publishing a higher version. The limits are far below the
+ * largest encodable number, so that a higher version always exists.
  */
 export const versionNumberLimits = {
   /** The maximum for both `incarnation` and `seqno`. */

@@ -25,8 +25,9 @@ export function areSeparatedByNat(a: Place, b: Place): boolean {
 }
 
 /**
- * Guesses whether this host is behind NAT, for when no peer has tested it. NAT is assumed if the host has only private
- * IPv4 addresses, but the cluster spans the internet. Returns the site's public address, or undefined.
+ * Guesses whether this host is behind NAT. Used when no peer has tested whether it can dial this host. NAT is assumed
+ * if the host has only private IPv4 addresses although the cluster spans the internet. Returns the NAT's presumed
+ * public address, or undefined.
  */
 export function inferExternalAddress(here: Place, all: readonly Place[]): Address | undefined {
   const publicOf = (host: Place) =>

@@ -285,7 +285,7 @@ export function parseBody(text: string): JsonObject {
   return checkedObject(parsed.value, 'the request')
 }
 
-/** Returns a string field, or an empty string if it is missing. Throws a `IpamDriverError` on invalid input. */
+/** Returns a string field, or an empty string if it is missing. Throws an `IpamDriverError` on invalid input. */
 function textIn(body: JsonObject, name: string): string {
   const value = body[name] ?? ''
   if (typeof value !== 'string') throw new IpamDriverError(`${name} is not text`)

@@ -203,8 +203,8 @@ function encode({ bytes, end, edns }: DnsQuery, contents: Contents): Buffer {
 }
 
 /**
- * Encodes an answer record. The library cannot compress names, so we give it the root name, and then replace that name
- * with a pointer to the question.
+ * Encodes an answer record, with its name compressed to a pointer to the question. The DNS library cannot compress
+ * names, so we encode the record with the one-byte name `.` and replace that byte with the pointer.
  */
 const answerOf = (data: DnsRecordData): Buffer =>
   'family' in data

@@ -138,8 +138,7 @@ export function createSnapshotBuilder(
           { phase, links: [...links] },
           {
             key: ({ prefix, origin = '', kind, wanted, kernel }) =>
-              // The kernel may have several routes for one prefix that the agent does not want. Use their metrics to
-              // give them distinct row keys.
+              // Unwanted kernel routes can share a prefix, so include their metric to keep the row keys unique.
               `${prefix.text} ${origin} ${wanted ? kind : kernel?.metric}`,
             row: (route) => toRouteMessage(route, phase, links),
           },

@@ -68,7 +68,10 @@ export function watchBridgeLinks(context: DaemonContext): { read(): void; close(
   }
 }
 
-/** Keeps the same object for an unchanged bridge port, because the policy code detects changes by object identity. */
+/**
+ * Caches the object built for each bridge port. The policy code detects changes by object identity, so an unchanged
+ * port must keep the same object.
+ */
 const lastSeen = new WeakMap<LinkDetails, ObservedBridgePort>()
 
 interface LinkSources {

@@ -20,8 +20,8 @@ interface Result {
   /** The result of the connection attempt. Undefined after a local error, which proves nothing about the container. */
   readonly answer: 'accepted' | 'refused' | 'none' | undefined
   /**
-   * The local port if the connection was accepted, otherwise 0. Reusing the port avoids a new conntrack entry for each
-   * check.
+   * The connection's source port if it was accepted, otherwise 0. The next check can reuse this port, so that it does
+   * not create another conntrack entry.
    */
   readonly localPort: number
 }

@@ -186,7 +186,8 @@ export const didAgentSetIpv6DropPolicy = (): boolean =>
 export async function removeForwardPolicyRules(name: string): Promise<void> {
   const chain = passThroughChainName(name)
   const filters = await readFilterTables(existingFamilies()).catch((thrown) => {
-    // If starling never set a policy, an unreadable table must not make `starling down` fail.
+    // Ignore the read error unless starling has set a FORWARD policy, so that `starling down` does not fail
+    // needlessly.
     if (isAnyLimited()) throw thrown
     return []
   })

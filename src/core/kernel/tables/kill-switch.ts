@@ -11,8 +11,10 @@ import {
 import { buildTunnelSnatChains, buildTunnelSnatSets, type TunnelSnatConfig } from './tunnel-snat.ts'
 
 /**
- * The inputs of the rules that block plaintext. Two kinds of traffic must use the WireGuard device: packets from or to
- * a `covered` prefix, and packets from the other `hosts` to this host's containers.
+ * The inputs of the kill switch: the firewall rules that block unencrypted traffic. These packets must use the
+ * WireGuard device:
+ * - packets from or to a prefix in `covered`;
+ * - packets from a remote host in `hosts` to this host's containers.
  */
 export interface DesiredKillSwitchState extends TunnelSnatConfig {
   readonly covered: readonly Prefix[]
@@ -128,8 +130,9 @@ const unlistedRules = (device: string): string[] => [
 ]
 
 /**
- * Drops containers' plaintext packets to pool addresses that no known node owns. The host's own packets and replies
- * from published ports are exempt, because the pool may overlap the operator's network.
+ * Drops plaintext packets that containers send to unclaimed addresses: pool addresses that belong to no known node.
+ * The pool may overlap the operator's network, so the host's own packets and replies from published ports are let
+ * through.
  */
 const unclaimedRules = (bridge: string): string[] => [
   'ct status dnat ct direction reply return',

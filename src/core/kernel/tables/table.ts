@@ -35,7 +35,10 @@ export interface NftTableContents extends NftTableObjects {
   readonly marker: RegExp
   /** The name of the bridge that the rules refer to. */
   readonly bridge?: string
-  /** The contents of the companion layer-2 table. Both tables are updated in one transaction. */
+  /**
+   * The contents of a second nftables table, in the `bridge` or `arp` family, which handles layer 2 frames. It is
+   * updated in the same transaction as the main table.
+   */
   readonly frames?: NftTableObjects
 }
 

@@ -40,7 +40,10 @@ export class NatDetector {
   readonly #context: Context
   readonly #deps: NatDetectorDeps
   readonly #timer: Timer
-  /** The dial-back result from each peer: our external address if the dial failed, or undefined if it succeeded. */
+  /**
+   * What each peer found when it tried to dial this node. If the dial failed, the value is our external address as the
+   * peer sees it. If the dial succeeded, the value is undefined.
+   */
   readonly #sightings = new Map<NodeId, Address | undefined>()
   #openSince: Millis | undefined
   #presumesAt = Number.POSITIVE_INFINITY
@@ -68,8 +71,8 @@ export class NatDetector {
   }
 
   /**
-   * Retests whether a node can be dialled when its addresses or incarnation change. The node may have raised its
-   * incarnation because others could not dial it and reported it as down.
+   * When a node's addresses or incarnation change, tests again whether it can be dialled. The incarnation matters
+   * because a node raises it after being reported as down, which may mean that others could not dial it.
    */
   changed({ node, before, after }: RecordChange): void {
     const [was, is] = [before, after]

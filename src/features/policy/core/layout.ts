@@ -25,7 +25,10 @@ export interface PolicyRuleInputs {
   readonly trusted: readonly string[]
   /** The subnets of other hosts. Filled in only if some container has an address outside starling's network. */
   readonly remote: readonly Prefix[]
-  /** The ranges of service addresses. Empty unless a container also has addresses on other networks. */
+  /**
+   * The address ranges reserved for services. Filled in only if some container has an address outside starling's
+   * network.
+   */
   readonly reserved: readonly Prefix[]
   /** This host's own addresses in the pools. */
   readonly hostAddresses: readonly Address[]

@@ -31,7 +31,10 @@ export class HostsRunningLegacyAgent {
     return wasUsed
   }
 
-  /** The rules that admit the project-less containers on hosts that run the legacy build. */
+  /**
+   * The rules that allow traffic from containers without a project on legacy hosts. The agent on those hosts omits a
+   * container's project if the project's name is not valid in DNS.
+   */
   get rules(): readonly AllowRule[] {
     if (this.#rules) return this.#rules
     const blocks = [...this.#records.values()].flatMap(blocksOf)

@@ -17,7 +17,10 @@ import {
   encodeProjectName,
 } from './member-tokens.ts'
 
-/** Marks a line from an older agent, which publishes names only in their DNS spelling. */
+/**
+ * Marks a line of the member list that came from an older agent. Older agents publish only the DNS form of project and
+ * container names, not the originals.
+ */
 export const prefixOfLinesFromOldAgents = '~'
 
 export interface ProjectMember {

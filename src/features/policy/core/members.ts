@@ -186,7 +186,8 @@ export class ProjectAddressGroups {
       else this.#added.delete(place)
     }
     this.#stale.clear()
-    // Add only after all removals, because an address may move from one page to another.
+    // Apply the additions last. An address may move between two pages of a member list, and its removal from the old
+    // page must not undo its addition from the new one.
     for (const [group, texts] of additions) for (const text of texts) group.add(text)
     return concerned
   }

@@ -153,8 +153,9 @@ export class PodPolicySource implements PolicySource {
   }
 
   /**
-   * Returns the "unknown" placeholder for a Pod's lease, and undefined for other leases. A Pod's real identity (the
-   * key shared by containers that all policies treat alike) depends on its labels, which the lease does not store.
+   * A container's identity is a key shared by all containers that the policies treat alike. A Pod's identity depends
+   * on its labels, which the lease does not store. So this returns `unknownContainerIdentity` for a Pod's lease, and
+   * undefined for any other lease.
    */
   identityOf(lease: Lease): string | undefined {
     return podKeyOf(lease) && unknownContainerIdentity

@@ -19,7 +19,10 @@ export interface ObservedBridgePort {
    * operator.
    */
   readonly isVeth: boolean
-  /** The MAC address of the veth's container end. It may be up to a minute old if the port has a lease. */
+  /**
+   * The MAC address of the veth's container end. If the container has a lease, this value may be up to a minute out of
+   * date.
+   */
   readonly mac?: string
   /**
    * The addresses of the machines behind this port, limited to this host's subnets. Set only if the port is not a

@@ -93,8 +93,9 @@ class Projects implements PolicySource {
   }
 
   /**
-   * True once the rules may be rewritten after a restart: either the other nodes' member lists have arrived, or a local
-   * lease has changed. Until then, the previous run's rules stay in place.
+   * True once the policy rules may be rewritten after a restart. That is when the other nodes' lists of project
+   * members have arrived, or when a local lease has changed. Until then, the rules from before the restart stay in
+   * place.
    */
   get isKnown(): boolean {
     return this.#base.lists.isInSync || !this.#firstLeases

@@ -27,7 +27,10 @@ interface Holder {
 /** How long other hosts may need to learn that an address was released. */
 const spreadMs = { fullMesh: 2_000, large: 10_000 }
 const recheckMs = 250
-/** A placeholder for a container whose policy identity is unknown. It differs from every real identity. */
+/**
+ * Used when a container's identity is unknown. (An identity is a key shared by all containers that the policies treat
+ * alike.) It never equals a real identity.
+ */
 export const unknownContainerIdentity = '?'
 
 export class AddressReuseGuard {

@@ -36,8 +36,8 @@ interface Contest {
 }
 
 /**
- * The parsed lines that one node publishes about one service: one for the service itself, and one per container. The
- * container lines are ignored without the service line.
+ * The parsed lines that one node publishes about one service: one for the service itself, and one per container. If
+ * the service's line is missing, the container lines are ignored.
  */
 interface Lines {
   service?: ServiceListing | undefined

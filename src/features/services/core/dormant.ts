@@ -24,7 +24,9 @@ declare module '../../../core/event.ts' {
 
 declare module '../../../core/effect.ts' {
   interface FeatureEffects {
-    /** Asks the agent to import the feature's code. It replies with the event `services-loaded`. */
+    /**
+     * Asks the agent to import the services feature's code. The agent emits `services-loaded` when the import is done.
+     */
     dormant: { readonly type: 'load-services' }
   }
 }

@@ -58,8 +58,8 @@ export class ServiceEffectEmitter {
 
   followContainers(containers: readonly LocalServiceContainer[]): void {
     const { isPending, written } = this.#ruleset
-    // Postpone TCP readiness checks until the nftables rules are written. One rule hides the checks from applications,
-    // by dropping the final ACK of each TCP handshake.
+    // Postpone TCP readiness checks until the nftables rules are written. Otherwise applications would see the checks
+    // as connections. One of the rules prevents that by dropping the final ACK of each check's handshake.
     const checks = (isPending ? [] : containers)
       .filter(({ labels }) => labels.check > 0)
       .flatMap(({ leases, labels }) =>

@@ -93,8 +93,8 @@ export function serviceDisplayName(service: string): string {
 }
 
 /**
- * Explains that the service `owner` still reserves an address after losing its containers. The text is worded to follow
- * "because" in a message.
+ * Returns the reason why an address is unavailable: the service `owner` has no containers left, but still reserves the
+ * address. Callers put this text after "because" in a message.
  */
 export const explainWhyAddressIsReserved = (owner: string): string =>
   `the service ${serviceDisplayName(owner)} keeps it for ${graceSecondsForEmptyService / 60} minutes after its last container, unless you run starling services ${quoteShellWord(serviceDisplayName(owner))} --forget`

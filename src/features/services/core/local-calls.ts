@@ -1,8 +1,8 @@
 /**
- * Finds the connections to services that must go to a backend on this host.
+ * Decides which connections to a service must be sent to a backend on this host.
  *
- * An isolated container accepts connections from its own host and from itself, but the service's other containers may
- * reject those callers. Using the local backend keeps such connections from failing at random.
+ * A container under network isolation accepts connections from itself and from its own host. The service's other
+ * backends may reject those two callers, so their connections would fail at random if balanced over all backends.
  */
 
 import type { PortRange } from '../../../core/addresses/label-text.ts'

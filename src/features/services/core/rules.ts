@@ -202,9 +202,9 @@ const hostCallMap = (v: Family, calls: readonly LocalBackendRule[]) => ({
 })
 
 /**
- * Builds the rules that send a service's connections to a backend on this host. Usually the caller is the host itself
- * and there is one local backend. That case uses a map element instead of a rule, so that the lookup takes constant
- * time.
+ * Builds the rules that send a service's connections to a backend on this host. In the usual case, the host itself
+ * connects and there is one local backend. That case gets an entry in an nftables map instead of a rule, because a map
+ * lookup takes constant time.
  */
 const blocksOfCalls = memoizeInShards(
   ({ address }: LocalBackendRule) => address.text,

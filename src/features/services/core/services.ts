@@ -203,8 +203,8 @@ class Services implements FeaturePart {
   conditionsChanged(): void {
     this.#ownDueAt = 0
     this.#reviewSoon('own')
-    // Run the elections immediately when the node leaves the cluster, so that it releases its LAN addresses. The agent
-    // may exit before the next scheduled review.
+    // If this node has left the cluster, release the services' LAN addresses by rerunning the elections for them now.
+    // The agent may exit before the review scheduled above runs.
     if (this.#base.kernel.isPurged) this.#runElections()
   }
 

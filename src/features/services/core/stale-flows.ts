@@ -42,8 +42,8 @@ export function isFlowStale(
       mustMove(flow, layout, localTargets(flow, layout) ?? served.backendSet.targets)
     )
   const held = layout.lan.find(({ address, isHeld }) => isHeld && isCalled(address))
-  // A flow without NAT is stale if this host holds its destination LAN address, because it must have begun before the
-  // host took that address.
+  // This flow was not translated by NAT. If its destination is a service's LAN address that this host holds, the flow
+  // must have begun before the host took the address. It is therefore stale.
   if (reply.from === original.to) return held !== undefined
   if (!held && !layout.formerlyHeld.some(isCalled)) return false
   const targets = held?.forwards.flatMap((forward) => forward.targets) ?? []

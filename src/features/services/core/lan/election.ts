@@ -24,7 +24,10 @@ import { type ForeignMachine, ForeignMachineTracker } from './foreign-machines.t
  */
 export interface LanAddressCandidacy {
   readonly ifindex: number
-  /** This host's own IP address on that LAN. `mac` is its MAC address there. */
+  /**
+   * This host's own IP address on the LAN that the service's address belongs to. `mac` is this host's MAC address on
+   * the same LAN.
+   */
   readonly host: Address
   readonly mac: string
   /** How many other hosts are ahead of this host in line to take the address. */
