@@ -32,8 +32,8 @@ export async function runJobsInParallel(
 ): Promise<void> {
   const running = new Map<Job, Promise<unknown>>()
   const oneEnds = (): Promise<undefined> => Promise.race(running.values()).then(() => undefined)
-  // The measurement of idle cores that is in progress. It carries on when a job ends, so it may span several short
-  // jobs.
+  // The pending measurement of how many CPU cores are idle. It is not restarted when a job ends, so it may span
+  // several short jobs.
   let measuring: Promise<number> | undefined
   const awaitRoom = async (job: Job): Promise<void> => {
     while (running.size >= lanesMin) {

@@ -1,4 +1,4 @@
-/** The attacker's knowledge at its start: its victims and the cluster's secrets. */
+/** What the attacker knows when it starts: its victims and the cluster's secrets. */
 
 export interface AttackerConfig {
   /** Name of the attack. */

@@ -85,8 +85,8 @@ export class ScenarioCluster {
       ip(`-n ${host.namespace} addr ${verb} ${which}/16 dev eth0`)
     await change('add', address)
     await change('del', seen.address)
-    // Add the new address a second time. When the kernel deletes a primary address, it may also delete the other
-    // addresses in the same subnet.
+    // Add the new address again, in case it was deleted along with the old one. When the kernel deletes a primary
+    // address, it may also delete the other addresses in the same subnet.
     await change('add', address).catch(() => undefined)
     this.#seen.set(host, { ...seen, address })
   }

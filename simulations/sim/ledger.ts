@@ -38,8 +38,8 @@ export class PublishedEntryLog {
       }
     }
     const before = this.#entries.get(body.origin)
-    // If the previous entry is excluded, for example by a revoked certificate, let a valid entry replace it regardless
-    // of version. Nodes do the same, because they have dropped the excluded entry.
+    // A valid entry replaces an untrusted one (for example, one with a revoked certificate), even if its version is
+    // lower. This mirrors the agents, which drop the untrusted entry and so have no version to compare with.
     const isReadmitted = before && this.#isOut(before.body) && !this.#isOut(body)
     if (before && !isReadmitted && !supersedes(entry, before)) return
     this.#entries.set(body.origin, entry)
@@ -65,8 +65,8 @@ export class PublishedEntryLog {
   }
 
   /**
-   * Replaces what the ledger holds for a node with the `entries` that survive on other hosts. Used when the node's disk
-   * is lost, because its latest record may never have reached another node.
+   * Forgets a node's latest entry, and replaces it with `entries`, the copies that other hosts hold. Used when the
+   * node's disk is lost, because its latest record may never have reached another node.
    */
   rewrite(origin: NodeId, entries: Iterable<Entry>): void {
     const before = this.#entries.get(origin)

@@ -76,7 +76,7 @@ class Rollout implements FaultStormHooks {
     this.#check()
   }
 
-  /** The operator finishes the rollout, and follows the advice of `starling status`. */
+  /** Acts as the operator: finishes the rollout, and follows the advice of `starling status`. */
   afterFaults(): void {
     const swarm = this.#swarm
     swarm.world.runFor(rolloutMs)

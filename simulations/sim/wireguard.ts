@@ -42,7 +42,10 @@ export class FakeWireguard {
   /** The external port that the NAT maps this device to. */
   outsidePort = 1
   isBlocked = false
-  /** The clock and the devices of all reachable hosts. The simulated host sets both. */
+  /**
+   * Gives this device the current time, and the WireGuard devices of the hosts that it can reach. The simulated host
+   * replaces these defaults.
+   */
   around = { now: (): Millis => 0, reached: (): readonly FakeWireguard[] => [] }
   readonly kernel: FakeKernel
   readonly #peers = new Map<string, Peer>()

@@ -3,7 +3,10 @@
 import { formatLabelledRows } from './layout.ts'
 
 interface Step {
-  /** `settings`, `cluster`, `service`, `firewall`, `network`, `routes`, `links`, `key`, `warning`, `runtimes`, or a runtime. */
+  /**
+   * What the step concerns: `settings`, `cluster`, `service`, `firewall`, `network`, `routes`, `links`, `key`,
+   * `warning`, `runtimes`, or the name of a container runtime.
+   */
   readonly subject: string
   /** The step's result. In a dry run, the planned action. */
   readonly text: string

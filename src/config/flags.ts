@@ -46,8 +46,8 @@ export function readFlags(
     if (token.kind !== 'option') continue
     const flag = token.rawName
     if (others.includes(flag)) {
-      // Reject a value on the command's own boolean flags. The command looks only for the exact word, so it would
-      // overlook `--dry-run=true` and make real changes.
+      // Reject `--flag=value` for the command's own boolean flags. The command looks for exactly `--dry-run`, for
+      // example, so it would overlook `--dry-run=true` and make real changes.
       if (token.value !== undefined)
         problems.push({ where: flag, message: 'takes no value here', mend: `write only ${flag}` })
       continue

@@ -55,7 +55,10 @@ export type Command =
    * the request gives the same answer.
    */
   | { readonly type: 'allocate'; readonly request: LeaseRequest }
-  /** Releases an attachment's leases. Once that is stored, the reply lists the released leases, if any. */
+  /**
+   * Releases the leases of a container interface (attachment). The reply is sent once the release is on disk, and
+   * lists the released leases, if any.
+   */
   | {
       readonly type: 'release'
       readonly attachment: ContainerAttachment

@@ -6,7 +6,10 @@ import type { ListPage } from './lists/pages.ts'
 import type { PathTestMessage } from './paths/probe.ts'
 import type { Entry, NodeId } from './records/record.ts'
 
-/** Identifies the version of one replicated item: a node's entry, or a prefix's fence (reclaim counter). */
+/**
+ * Identifies the version of one replicated item. An item is a node's record or tombstone, or the counter of how often
+ * a prefix has been freed (its "fence").
+ */
 export interface VersionStamp {
   readonly id: string
   /** `[incarnation, seqno]` for a node's record or tombstone. `[n, 0]` for a prefix that has been freed n times. */
@@ -32,7 +35,10 @@ export type SyncMessage =
   /** Carries the digest of all records. The answer is `match` or `buckets`. */
   | { readonly type: 'probe'; readonly root: string }
   | { readonly type: 'match'; readonly root: string }
-  /** The records differ. Carries a digest for each bucket. The answer is `summary`. */
+  /**
+   * Answers a `probe` whose digest did not match. The records are divided into buckets, and this message carries a
+   * digest of each. The receiver answers with `summary`.
+   */
   | { readonly type: 'buckets'; readonly root: string; readonly buckets: readonly string[] }
   /**
    * Lists the versions of the sender's items in the given digest buckets. The answer is `delta`. `last` is true if no

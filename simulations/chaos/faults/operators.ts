@@ -30,8 +30,9 @@ export const evictRunningNode: FaultInjector = async ({ site, host }) => {
     .ask('Peers', {}, callMs)
     .then(({ peers }) => peers.some((peer) => peer.node === node && peer.connected))
     .catch(() => false)
-  // Skip the fault if the two hosts are disconnected, because the agent would then be right to accept the eviction.
-  // The evicted node would undo it later by showing that it is alive.
+  // This fault expects `other` to refuse to evict a live node. Skip it if the two hosts are disconnected, because
+  // `other` would then be right to accept. (The evicted node would later undo the eviction by showing that it is
+  // alive.)
   if (!isReached) throw new FaultNotApplicable('the other host does not reach it')
   const isRefused = await other
     .ask('Evict', { node }, callMs)

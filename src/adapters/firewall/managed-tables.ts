@@ -99,8 +99,9 @@ export class ManagedTables {
         entry.presumedOwn = sets
         continue
       }
-      // We did not expect this transaction, so mark its sets as altered. If it is the second to arrive during our
-      // write, either could be ours, so also mark the sets of the first (`presumedOwn`).
+      // Another program has changed the table, so mark this transaction's sets as altered. Also mark `presumedOwn`,
+      // the sets of the transaction that we took for our own write. When two transactions arrive during a write, we
+      // cannot tell which is ours.
       entry.table.markAltered([...sets, ...entry.presumedOwn])
       this.#deps.changed()
     }

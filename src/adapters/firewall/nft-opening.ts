@@ -126,8 +126,8 @@ export class NftAcceptRuleInstaller {
   /**
    * Removes the chains that we added through nft. Rejects with a ProgramError on failure.
    *
-   * Also removes a chain that we added through iptables, if iptables can no longer read that chain's table. `shown`
-   * lists the tables that iptables can read.
+   * `shown` lists the tables that iptables can read. In all other tables, this method also removes the chain that we
+   * added through iptables.
    */
   async remove(shown: IptablesTableNames): Promise<void> {
     this.#opened.clear()

@@ -48,7 +48,8 @@ export async function runNftWithFallback(
   isNewer = undefined
   if (!(await isNewerNft(execute, 'nft-newer').catch(() => false)))
     return { ...outcome, stderr: nftCrashMessage.cause }
-  // Switch permanently, because each crash leaves a line in the kernel log and possibly a core dump.
+  // Use `nft-newer` for all later calls too. Each crash of the older nft leaves a line in the kernel log, and possibly
+  // a core dump.
   program = 'nft-newer'
   return runNftWithFallback(execute, args, input)
 }

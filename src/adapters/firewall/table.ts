@@ -204,8 +204,8 @@ function unlessRefused(thrown: unknown): false {
  */
 async function listObjects(table: string): Promise<string | undefined> {
   const commands = ['sets', 'maps', 'chains'].map((kind) => `list ${kind} ${table.split(' ')[0]}`)
-  // Fall back to listing only this table if the commands fail. They read all tables of the family, so nft can crash on
-  // an unrelated set that a newer nft version created.
+  // If the commands fail, fall back to listing only this table. The commands read every table of the family, and nft
+  // can crash if any of those has a set created by a newer nft version.
   const listed = await runProgram(['nft', '-t', commands.join('; ')]).catch(() => undefined)
   if (listed === undefined) return listTable(table)
   const parts = listed.split(/^table /m).filter((part) => part.startsWith(`${table} {`))

@@ -81,8 +81,7 @@ export class UdpProbeSender implements ProbeSender {
     const socket = createSocket(`udp${family}`)
     socket.on('error', (error) => {
       this.#close(text)
-      // EADDRNOTAVAIL is not recorded, because a newly added IPv6 address cannot be bound for a moment. The next probe
-      // tries again.
+      // Ignore EADDRNOTAVAIL, which occurs briefly after an IPv6 address is added. The next probe tries to bind again.
       if (errorCodeOf(error) !== 'EADDRNOTAVAIL') this.#errors.set(family, error)
     })
     socket.on('listening', () => this.#errors.delete(family))

@@ -40,8 +40,8 @@ export function seedDiallerFactory(
       clock,
       resolver,
       dialler,
-      // Skip a seed that is already connected. Also skip one that is a known cluster member, unless this node has no
-      // connections at all. Otherwise every node would stay connected to the seed.
+      // Dial a seed only if it is not connected yet. If the seed is a known cluster member, dial it only when this
+      // node has no connections at all. Without that limit, every node would stay connected to the seed.
       needs: (peer) => !links.has(peer) && !(hasMember(peer) && links.any),
       isOwn: (ip, at) =>
         at === port && (publicAddresses.includes(ip) || isOwnListenAddress(ip, listen)),

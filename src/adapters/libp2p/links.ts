@@ -97,8 +97,8 @@ export class PeerLinks {
   }
 
   /**
-   * Resolves with undefined once the peer has used a protocol of this cluster. If the peer disconnects first, resolves
-   * with the reason.
+   * Waits for the peer to prove that it belongs to this cluster, by using one of the cluster's protocols. Resolves
+   * with undefined on success. If the peer disconnects first, resolves with the reason.
    */
   async prove(peer: NodeId): Promise<string | undefined> {
     return this.#links.get(peer)?.proof.promise ?? 'the connection was closed at once'

@@ -139,8 +139,8 @@ export class NetlinkKernel implements Kernel {
   apply: Kernel['apply'] = (changes) => {
     if (changes.length === 0) return Promise.resolve([])
     return this.#turns.take(async () => {
-      // The monitor process gets a notification for each of our own writes, and reads more slowly than we write. Pause
-      // it if a bulk write would overrun its receive buffer.
+      // Pause the monitor process if this write is large enough to overrun its receive buffer. The monitor is notified
+      // of every route that we write, and it reads more slowly than we write.
       const bulk = changes.length + this.#ledger.unseen > this.#monitor.capacity
       const paused = bulk && (await this.#monitor.pause())
       const written = await this.#writer.write(changes)

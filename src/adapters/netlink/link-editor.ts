@@ -1,4 +1,4 @@
-/** Reads and changes links and their addresses. A dry run has an editor that only records the changes. */
+/** Reads and changes links and their addresses. In a dry run, the changes are recorded instead of applied. */
 
 import { release } from 'node:os'
 import type { Address } from '../../core/ip/address.ts'

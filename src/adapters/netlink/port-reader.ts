@@ -29,8 +29,8 @@ export interface BridgePortSnapshot {
 export interface BridgePortQuery {
   readonly bridge: string
   /**
-   * True if the bridge port belongs to a container with an address lease, so that its details can be cached. The
-   * container runtime may still be configuring any other port.
+   * True if the bridge port's details are safe to cache, which is the case once its container has an address lease.
+   * Until then, the container runtime may still be configuring the port.
    */
   isSettled(port: LinkDetails, mac: string): boolean
   /**

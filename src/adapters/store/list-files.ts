@@ -30,7 +30,7 @@ export async function writeContainerLists(
   const place = { directory: containerListsDirectory(stateDirectory), name: node }
   try {
     if (lists.length === 0) return await rm(pathOf(place), { force: true })
-    // Not recursive, because that would bring back a state directory that `starling down` has removed.
+    // Do not pass `recursive`, which would recreate the state directory after `starling down` has removed it.
     await mkdir(place.directory, { mode: 0o700 })
   } catch (thrown) {
     if (errorCodeOf(thrown) !== 'EEXIST') throw unwritableFileError(pathOf(place), thrown)

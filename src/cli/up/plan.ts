@@ -52,7 +52,10 @@ export interface UpCommandPlan extends LoadedConfig {
    * The path of the settings file. Undefined if the systemd service is configured only through environment variables.
    */
   readonly path: string | undefined
-  /** Contents of new files by path, in the order of writing. Empty if the host keeps its settings. */
+  /**
+   * The files to create, as a map from path to contents, in the order in which to write them. Empty if the host keeps
+   * its existing settings.
+   */
   readonly files: ReadonlyMap<string, string>
 }
 

@@ -254,8 +254,8 @@ export class AddressesInLostSubnets {
     const { records, keepers } = cluster
     const { self } = this.#context.config
     const keeping = new Map<string, { address: Address; nodes: NodeId[] }>()
-    // Keep the addresses assigned to a node even if its record has disappeared, because its containers may still be
-    // running.
+    // If a node's record has disappeared, let the node keep the addresses that we assigned to it. Its containers may
+    // still be running.
     for (const award of this.#awarded) {
       if (award.prefix.text !== prefix.text || records.get(award.node)) continue
       for (const address of addressesIn(award)) {

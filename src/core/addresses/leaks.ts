@@ -15,7 +15,10 @@ import { type ContainerLivenessResult, isPlaceholderLease, type Lease } from './
 const alwaysFreedMax = 8
 
 type Check =
-  /** Looks for the containers of new leases. A container must have been seen alive once before it can count as gone. */
+  /**
+   * The first check of whether the containers of new leases exist. A container can count as gone only after it has
+   * been seen alive once.
+   */
   | { readonly type: 'meet' }
   | { readonly type: 'evaluate' }
   /** Checks once more whether the containers exist, after they failed to answer ARP or NDP. */

@@ -9,8 +9,8 @@ export interface ClusterKey {
   /** Identifies the key without revealing it. */
   readonly id: string
   /**
-   * Returns a message authentication code of the node's id. It serves as proof, because only a holder of the key can
-   * compute it.
+   * Returns a proof that the node has this key: a message authentication code of the node's id, which only a holder of
+   * the key can compute.
    */
   proofFor(node: NodeId): string
 }

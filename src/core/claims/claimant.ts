@@ -56,8 +56,8 @@ const latenessMsMax = 50
  */
 const settleTimesMax = 5
 /**
- * How long this node waits before giving up a subnet when it is losing the vote on it. If two nodes claim one subnet,
- * the others vote on who held it first. The first votes to arrive may not reflect the majority.
+ * When two nodes claim one subnet, the other nodes vote on who held it first. If this node is losing the vote, it
+ * waits this long before giving up the subnet, because the first votes to arrive may not reflect the majority.
  */
 const reportWaitMs = 1_000
 
@@ -359,8 +359,9 @@ export class SubnetClaimant {
   }
 
   /**
-   * Postpones confirming the claim while nodes race for subnets or this host is starved of CPU. In both cases, a rival
-   * claim may arrive late and take the subnet away after confirmation. Returns true if confirmation was postponed.
+   * Postpones confirming the claim while nodes compete for subnets or this host is starved of CPU. In both cases, a
+   * rival claim may arrive late, and we could lose a subnet that we had already confirmed. Returns true if
+   * confirmation was postponed.
    */
   #postponeConfirmation(pool: Pool, own: OwnClaim): boolean {
     const { now, config } = this.#context

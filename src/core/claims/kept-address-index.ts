@@ -103,7 +103,7 @@ export class AddressOwnersInLostSubnets {
     return this.#awarded.get(text)?.get(holder)
   }
 
-  /** Returns the owner that a departed subnet holder chose for the address. */
+  /** Like `awardee`, but for an award made by a former holder of the subnet that is no longer in the cluster. */
   formerAwardee({ text }: Pick<Address, 'text'>): NodeId | undefined {
     const authors = [...(this.#awarded.get(text)?.keys() ?? [])]
     const last = authors.filter((author) => this.#ended.has(author)).sort()[0]

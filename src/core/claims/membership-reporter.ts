@@ -12,7 +12,7 @@ import { earliestValidClockMs } from './ownership.ts'
 import { excludedFractionOfPool } from './subnets.ts'
 
 /**
- * How long the report of a duplicate node id lasts after the duplicate was last seen. Letting it expire is safe: two
+ * A duplicate node id is reported for this long after it was last seen. The report can safely expire, because two
  * agents with the same id detect each other, and the younger one stops within seconds.
  */
 const duplicateReportMs = 60_000

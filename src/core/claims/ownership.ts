@@ -136,8 +136,9 @@ export class PrefixOwnership {
   }
 
   /**
-   * Re-evaluates claims that are not subnets of our pools. Prefixes are either nested or disjoint, so only claims
-   * inside the broadest claim that covers `prefix` can be affected.
+   * Re-evaluates the foreign claims around `prefix`. A claim is foreign if it is not for a subnet of our pools.
+   * Prefixes are either nested or disjoint, so it is enough to find the broadest claim that covers `prefix`, and
+   * re-evaluate everything inside it.
    */
   #evaluateForeign(prefix: Prefix, evaluated: Map<string, Prefix>): void {
     const [broadest] = this.#others.covering(prefix)

@@ -23,9 +23,9 @@ export interface SubnetChooserDeps {
 }
 
 /**
- * Nodes can ask others not to claim parts of the pool. Each value here is the largest fraction of the pool that one
- * node may exclude before its request is ignored. The search for a free subnet tries the values in order until it
- * succeeds, so the largest requests are ignored first.
+ * A node can ask the others not to claim parts of the pool. Its request is ignored if it covers more than a given
+ * fraction of the pool. The search for a free subnet tries these fractions in order until it succeeds, so the largest
+ * requests are ignored first.
  */
 const respectedShares = [1, 15 / 16, 1 / 2, 0] as const
 

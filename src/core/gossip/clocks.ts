@@ -48,8 +48,8 @@ export class PeerClockOffsets {
   }
 
   /**
-   * True if the peer's clock appears to be behind, which may only mean that its messages were delayed. Compares with
-   * the clock that is furthest ahead, because message delays could also pull the median back.
+   * True if the peer's clock appears to be behind. Delayed messages can give the same impression. The reference is the
+   * clock that is furthest ahead rather than the median, because delays can make the median appear behind as well.
    */
   seemsBehind(peer: NodeId): boolean {
     const fastest = Math.max(0, ...[...this.#readings.values()].map(({ aheadMs }) => aheadMs))

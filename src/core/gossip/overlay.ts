@@ -129,8 +129,8 @@ export class PeerOverlay {
   }
 
   /**
-   * Notes that `peer` is still relaying records for a joining node, which postpones dialling new neighbours. Called for
-   * each such message.
+   * Called for each message that `peer` sends to bring this newly joined node up to date. While those messages keep
+   * arriving, this node postpones dialling new neighbours.
    */
   sponsored(peer: NodeId): void {
     this.#sponsor = { peer, at: this.#context.now }

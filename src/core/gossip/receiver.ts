@@ -41,7 +41,8 @@ const rates = { news: { burst: 16, perMinute: 16 * 60 }, lists: { burst: 64, per
 /** Limit on the untrusted nodes that are reported, so that an attacker cannot flood the problem list. */
 const distrustedMax = 64
 /**
- * How long an untrusted node stays reported. If the node is still around, each anti-entropy round renews the report.
+ * How long the warning about an untrusted node lasts. While the node is still present, each anti-entropy round renews
+ * the warning.
  */
 const distrustedMs = 600_000
 
@@ -126,8 +127,8 @@ export class EntryReceiver {
       if (distrust === 'token-used') admission.reportTokenUsed(node, body.certificate)
       const known = records.get(node)
       if (!known || supersedes(entry, known)) this.#reportDistrusted(entry, distrust, from)
-      // Use `ignore`, because `reject` would penalize a sender that may not know yet that the entry comes from an
-      // untrusted node.
+      // Use `ignore`, because `reject` would penalize the peer that forwarded the entry. That peer may not know yet
+      // that the entry's author is untrusted.
       return { verdict: 'ignore', isNews: false }
     }
     const isRecord = body.kind === 'record'
@@ -144,8 +145,8 @@ export class EntryReceiver {
     if (isRecord && merged.isTwin && known) members.handleDuplicate(body, known)
     if (isRecord && merged.isNews && this.#context.isSigned) admission.tokenUsed(body)
     const isNews = merged.isNews || merged.isFencing
-    // Forward urgently if the node has just recovered. It has few connections yet, so gossip alone may not spread the
-    // news.
+    // Forward the entry urgently if it shows that a failed node is back. That node has few connections yet, so gossip
+    // alone may not spread the news.
     const isUrgent = merged.isNews && wasMissed && !isNodeDown(liveness.of(node))
     return { verdict: isNews ? 'accept' : 'ignore', isNews, isUrgent }
   }
@@ -311,8 +312,8 @@ export function decideEntryAdmission(
   const ended = admitRecord(body.ended.body)
   if (!ended.admitted) return ended
   if (body.reason === 'left') return admitted
-  // Admit an eviction that is older than the node's record. It cannot remove the node, but it carries a count of how
-  // many times each prefix has been freed, and all nodes must agree on those counts.
+  // Admit an eviction even if the node has published a newer record since. The eviction can no longer remove the node.
+  // But it carries counters of how often each prefix has been freed, and all nodes must agree on those.
   if (known && compareVersions(body.version, known.body.version) < 0) return admitted
   // Refuse the eviction of a node that we know to be alive. Use `ignore`, because `reject` would penalize a sender
   // that may simply be unable to reach that node.

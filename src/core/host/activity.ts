@@ -27,8 +27,8 @@ import type { Router } from './router.ts'
  */
 const nodesMin = 5
 /**
- * How often to read the addresses that nftables has recently seen traffic for. The kernel expires each address after
- * `activityWindowSeconds`, so reading slightly more often misses none.
+ * How often to read the nftables sets of addresses with recent traffic. The kernel expires each address after
+ * `activityWindowSeconds`, so the interval is slightly shorter in order not to miss any.
  */
 const readMs = (activityWindowSeconds - 1) * 1_000
 /**

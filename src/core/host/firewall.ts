@@ -55,8 +55,8 @@ export function masqueradeResource(
     const accepted = firewall.accepted.filter((prefix) => !router.locals.touches(prefix))
     const own = [...sources, ...extras(), ...accepted, ...firewall.inside]
     // Write the rules without waiting for peers, so that containers have outbound access right after a restart. Until
-    // this node is in sync, it may not know all nodes. The destinations of the previous run's routes therefore also
-    // count as inside the cluster.
+    // this node is in sync, it may not know all of the cluster's subnets. To fill the gap, treat the destinations of
+    // the previous run's routes as inside the cluster.
     const compute = () => ({
       sources,
       inside: outermostPrefixes([...own, ...router.reachable, ...(isInSync ? [] : router.routed)]),

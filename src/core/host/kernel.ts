@@ -206,7 +206,7 @@ export class HostKernel {
     }
   }
 
-  /** Writes pending routes, and requests the dumps and lookups that they need. */
+  /** Writes pending routes. Also requests any route dumps and lookups that are needed to write them. */
   flush(): void {
     // Routes cannot be reconciled until the kernel's state has been read, so request that first.
     if (!this.#isKnown) return this.router.askDump()

@@ -128,7 +128,10 @@ export class Rib {
   }
 }
 
-/** Returns the route's kind if it counts towards the route limit. Claimed subnets do not count. */
+/**
+ * Returns the route's kind, or undefined if the route does not count towards the limit on the number of routes. Routes
+ * to nodes' claimed subnets never count.
+ */
 const limitedKind = (selected: SelectedRoute | undefined): 'extra' | 'kept' | undefined =>
   selected && selected.kind !== 'claim' && 'hop' in selected.outcome ? selected.kind : undefined
 

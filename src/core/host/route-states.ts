@@ -149,8 +149,9 @@ export class RouteStateTracker {
   #problem(selected: SelectedRoute): Problem | undefined {
     const { prefix, origin, outcome } = selected
     const route = { prefix: prefix.text, origin }
-    // Do not report problems with `kept` routes, because there may be thousands. Each leads to one container whose
-    // node has lost its subnet. A next-hop problem is still reported for the route to that node's current subnet.
+    // A `kept` route leads to a single container whose node has lost its subnet. There may be thousands of these
+    // routes, so do not report their problems. If the node's next hop is at fault, that is reported for the route to
+    // its current subnet.
     const isOneOfMany = selected.kind === 'kept'
     switch (this.of(selected)) {
       case 'refused': {

@@ -87,8 +87,8 @@ export class RouteChangePlanner {
     const wanted = this.#wanted.of(route)
     if (!route.owned || !wanted) return
     if (type === 'route-removed') {
-      // Count the removal as drift even if our write of the route is still in flight. Another program may remove the
-      // route before the kernel's acknowledgement reaches us.
+      // The removal is drift (a change by another program) if our route was installed or is still being written. The
+      // second case arises when the route is removed before the kernel's acknowledgement of our write reaches us.
       if (!before && !this.#kernel.isInFlight(route)) return
       drifted.push({ prefix: route.prefix, by: 'removed' })
     } else if (before && !isSameRouteTarget(route.target, wanted.target)) {

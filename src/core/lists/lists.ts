@@ -166,7 +166,10 @@ export class ListReplicator {
     else this.#context.wake('lists')
   }
 
-  /** True if the node publishes the list, and its current version has been passed to the features. */
+  /**
+   * True if the node publishes this list, and we have fetched the list's current version and passed it to the
+   * features.
+   */
   has(record: NodeRecord, list: LegacyListField): boolean {
     const isShown = this.#followers.every(({ stale }) => !stale.has(record.origin))
     return (

@@ -29,7 +29,10 @@ const timeouts = { minMs: 1_000, maxMs: 8_000 }
  * usually fetching them itself and will soon have them.
  */
 const retries = { minMs: 25, maxMs: 30_000 }
-/** Per-peer byte rates. Both are below the connection's read limit, so that heartbeats are never delayed. */
+/**
+ * Per-peer rate limits, in bytes, on fetching and serving list pages. Both are below the connection's read limit, so
+ * that page transfers never delay heartbeats.
+ */
 const rates = {
   asking: { burst: 16 * 2 ** 20, perMinute: 15 * 2 ** 20 },
   answering: { burst: 20 * 2 ** 20, perMinute: 20 * 2 ** 20 },

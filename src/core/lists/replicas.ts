@@ -153,8 +153,8 @@ export class ListReplicas {
   }
 
   /**
-   * Returns the pages that we have so far. A request sends their hashes, so that the reply contains only differing
-   * pages.
+   * Returns the pages that we already have of a list that is being fetched. We send their hashes with each request, so
+   * that the peer returns only the pages that differ.
    */
   draftOf(missing: ListAwaitingFetch): PagedList {
     return this.#drafts.get(missing) ?? this.of(missing.node).get(missing.name)?.list ?? emptyList

@@ -65,7 +65,10 @@ interface Target {
   /** The kind of failure that the latest probe found. `evidence` counts the consecutive probes with that result. */
   failing: NodeFailureState | undefined
   evidence: number
-  /** True if an existing connection fell silent, which counts as one failed probe towards `host-down`. */
+  /**
+   * True if the node was connected and then fell silent. The silence counts as one of the failed probes needed to
+   * report `host-down`.
+   */
   readonly wasSilent: boolean
   readonly canDial: boolean
 }
@@ -160,8 +163,8 @@ export class RingFailureDetector {
   }
 
   /**
-   * The nodes that we monitor with frequent heartbeats. On each side of the ring, these are the nodes up to and
-   * including the first live node. Every node therefore has two such monitors.
+   * The nodes that we monitor with frequent heartbeats. They are found by walking the ring of node ids in both
+   * directions, up to and including the first live node. Every node is therefore monitored by two others.
    */
   get nearest(): ReadonlySet<NodeId> {
     return this.#nearest
@@ -440,8 +443,8 @@ export class RingFailureDetector {
   #backOffReporting(node: NodeId, now: Millis): void {
     const count = (this.#reportBackoffs.get(node)?.count ?? 0) + 1
     this.#reportBackoffs.set(node, { until: now + backoffMs(reportBackoff, count), count })
-    // If the node has refuted our failure report twice, other nodes can evidently reach it while we cannot. One
-    // refutation proves nothing, because it is normal for a node that has just recovered.
+    // Flag the node as unreachable from this host once it has refuted two of our failure reports: other nodes can
+    // evidently reach it. One refutation is not enough, because that is normal for a node that has just recovered.
     if (count === 2) this.#deps.unreachable(node)
     const target = this.#targets.get(node)
     if (!target) return

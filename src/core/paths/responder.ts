@@ -85,8 +85,8 @@ export class PathTestResponder {
    * prove nothing, for example while this agent is overloaded.
    */
   #putOff(path: Path): 'unable' | undefined {
-    // If the path is known to have failed, do not reply. Replying `unable` would make the other agent forget the
-    // failure and mark the path as untested.
+    // If the path is known to be broken, do not reply. An `unable` reply would make the other agent change the path's
+    // state from failed to untested.
     if (path.isSilent) return undefined
     this.#tester.owed.add(path)
     this.#schedule.add(path, 'retry')
@@ -127,7 +127,8 @@ export class PathTestResponder {
     if (!candidate) return 'differs'
     if (step === 'try') {
       if (leads && this.#context.config.self < path.node) return undefined
-      // Reschedule our own test, which is cancelled below and may have been measuring the MTU.
+      // The peer's request cancels our own running test. Schedule ours again, because it may have been measuring the
+      // MTU.
       if (this.#tester.tests.has(path) && !path.isSilent) this.#schedule.add(path, 'news')
       this.#tester.end(path)
       this.#tester.change(path, { trial: candidate })

@@ -25,7 +25,10 @@ export type TrafficDirectionality = 'one-way' | 'both-ways'
  * still drop large packets.
  */
 const trafficMs = { 'one-way': 7_000, 'both-ways': 19_000 }
-/** For this long after an unanswered path test, traffic that gets no replies triggers another test immediately. */
+/**
+ * If a path's last test went unanswered less than this long ago, one-way traffic on the path triggers another test
+ * immediately.
+ */
 const missedMs = 12_000
 const sampleMs = 4_000
 /**
@@ -157,7 +160,8 @@ export class PathTestSchedule {
         if (!this.#due.has(path)) this.add(path, 'sample')
     }
     if (this.#degraded.size === 0 || this.#retryAt > now) return
-    // Prefer paths to connected peers, which need no new connection. Every eighth retry may pick any path.
+    // Prefer paths to connected peers, because testing them needs no new connection. Drop that preference on every
+    // eighth retry, so that the other paths get a turn.
     const isCheap = ({ node }: Path) => this.#retries % 8 === 7 || this.#peers.has(node)
     // Failed paths have their own queue, so that they do not wait behind degraded paths that still work.
     const queues = Map.groupBy(this.#degraded, ({ isSilent }) => isSilent)

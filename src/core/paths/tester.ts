@@ -228,8 +228,8 @@ export class PathTester {
   }
 
   /**
-   * Schedules another check if a non-routine check was inconclusive. Otherwise the path would not be tested again for
-   * minutes.
+   * Repeats an inconclusive test after a backoff, if the test was a retry or was prompted by a change. Otherwise the
+   * path would not be tested again for minutes.
    */
   #repeatIfInconclusive(path: Path, result: PathTestResult, occasion: PathTestReason): void {
     const count = 1 + (this.#inconclusive.get(path) ?? 0)

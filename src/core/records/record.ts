@@ -62,7 +62,9 @@ export interface FailureReport {
  * hands, while the previous owner's containers still use addresses in it.
  */
 export interface AddressOwnershipDecision extends PackedAddressList {
-  /** The node that gets the addresses. This is the subnet's owner itself if its own containers use them. */
+  /**
+   * The node that gets the addresses. The subnet's owner names itself here if its own containers use the addresses.
+   */
   readonly node: NodeId
 }
 
@@ -113,8 +115,8 @@ export interface LocationBehindNat {
    */
   readonly isSeen?: true
   /**
-   * Earlier values of `site`. A dead neighbour cannot update its record when the number changes, so this list is
-   * needed to recognize it as part of the same site.
+   * Earlier values of `site`. A neighbour that is down still has an old site number in its record. This list shows
+   * that the neighbour belongs to the same site as this host.
    */
   readonly former?: readonly number[]
 }

@@ -82,7 +82,8 @@ export class StagedSettings {
   }
 
   /**
-   * Called once this node's state is on disk. Applies the waiting settings that the stored state marks as in effect.
+   * Called once this node's state is on disk. A waiting setting is first saved in `inEffect`, and only then applied,
+   * by this method.
    */
   persisted(): void {
     const { inEffect = [] } = this.#deps.store.stored

@@ -9,7 +9,7 @@ export interface MissingModules {
   readonly modules: readonly string[]
 }
 
-/** Formats the error message for missing modules. `parseMissingModules` parses it again. */
+/** Formats the error message for missing kernel modules. `parseMissingModules` depends on this format. */
 export const formatMissingModules = ({ release, modules }: MissingModules): string =>
   `Linux ${release} lacks the ${modules.length > 1 ? 'modules' : 'module'} ${modules.join(', ').replace(/, (?=[^,]+$)/, ' and ')}`
 

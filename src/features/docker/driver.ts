@@ -255,7 +255,7 @@ function notServed(pool: string, own: readonly Prefix[]): string {
 }
 
 function addressIn(body: JsonObject): Address | undefined {
-  // Docker requests an address without a prefix length, and releases it with or without one.
+  // Strip any prefix length. Docker omits it when requesting an address, but may include it when releasing one.
   const [text = ''] = textIn(body, 'Address').split('/')
   if (text === '') return undefined
   const address = parseAddress(text)

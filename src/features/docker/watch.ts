@@ -121,8 +121,9 @@ export class DockerEventWatcher implements ClosableListener, DockerContainers {
     const now = clock.now()
     const address = parseAddress(text)
     if (address && operator.view().ipam.at(address)) return now < (this.#unnamed.get(text) ?? 0)
-    // The address has no lease, but may be a starting container's address on another Docker network. If the address is
-    // unknown, delay its DNS query while we are waiting for Docker to describe any container.
+    // The address has no lease, but it may belong to a starting container on another Docker network. So treat an
+    // unknown address as pending while we await Docker's details of any container. This delays the DNS queries from
+    // that address.
     const untils = [
       ...this.#unnamed.values(),
       ...[...this.#pendingRequests].map(({ until }) => until),

@@ -54,8 +54,8 @@ export async function listenForDns(
   const send = (response: Buffer | undefined, to: RemoteInfo): void => {
     if (response && isOpen) udp.send(response, to.port, to.address)
   }
-  // One turn of the event loop delivers up to 32 queries. Computing all responses before sending any keeps the CPU
-  // caches warm.
+  // Compute the responses to all queued queries before sending any, which keeps the CPU caches warm. One turn of the
+  // event loop delivers up to 32 queries.
   const answerAll = (): void => {
     const all = arrived
       .splice(0)

@@ -136,8 +136,8 @@ function addressesOf(
   const { project, services } = asker
   const ofProject =
     project === '' ? undefined : services?.answerFor(`${name}.${project}`, asker.turn)
-  // Prefer a running service in the client's project to the containers on the project's Docker network. That network
-  // has only this host's containers.
+  // If the client's project has a running service with this name, answer with the service. It takes precedence over
+  // containers on the project's Docker network, because that network covers only this host.
   if (ofProject?.isFirm) return ofProject.addresses
   const own = asker.onOwnNetworks(name)
   // Next, try containers with this name on the client's non-starling networks. Skip them if the project has a service

@@ -45,8 +45,8 @@ export const killSwitchTable: NftTableDefinition<DesiredKillSwitchState> = {
 function contentsOf(killSwitch: DesiredKillSwitchState): NftTableContents {
   const { covered, spared, pools, aliens, own, deliveries, device, bridge, untrackedPort } =
     killSwitch
-  // Bypass connection tracking only if both the source and the destination port match. A different remote port suggests
-  // a peer behind NAT, whose packets stay tracked.
+  // Bypass connection tracking only if both ends use `untrackedPort`. A different remote port suggests a peer behind
+  // NAT, whose packets stay tracked.
   const untracked = (rule: string) =>
     untrackedPort ? [`udp sport ${untrackedPort} udp dport ${untrackedPort} ${rule}`] : []
   const safe = ['lo', device, ...(bridge === '' ? [] : [bridge])]

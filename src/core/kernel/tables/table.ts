@@ -54,8 +54,8 @@ export interface NftTableObjects {
   }[]
   readonly chains: readonly NftTableChain[]
   /**
-   * Further objects, split up so that only changed parts need comparing. A part may add elements to the sets above, and
-   * define its own sets and chains. No two parts share an element, set or chain.
+   * More sets and chains, grouped into parts so that an update needs to compare only the parts that changed. A part
+   * may define its own sets and chains, and add elements to `sets` above. No two parts share an element, set or chain.
    */
   readonly parts?: readonly NftTableObjects[]
 }

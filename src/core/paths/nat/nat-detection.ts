@@ -85,8 +85,8 @@ export class NatDetector {
   handle(peer: NodeId, { dialled, outside }: Extract<SyncMessage, { type: 'nat' }>): void {
     const { peers, own, isOnNetwork } = this.#deps
     const at = peers.ipOf(peer)
-    // Ignore the peer's attempt to dial us back if it used an outdated address. Also ignore a peer on our own LAN that
-    // says that we are behind NAT.
+    // The message reports the peer's attempt to dial us back. Ignore it if the peer dialled an outdated address. Also
+    // ignore a report that we are behind NAT (`outside`) if the peer is on our own LAN.
     if (!at || dialled !== own.addresses[0] || (outside && isOnNetwork(at))) return
     if (outside && this.#isOwn(outside)) return
     const isNews = !this.#sightings.has(peer) || !isEqual(this.#sightings.get(peer), outside)

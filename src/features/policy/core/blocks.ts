@@ -19,8 +19,9 @@ export interface Interval<T> {
 }
 
 /**
- * True if any IP block admits `peer`. If `peer` is another host's bridge address, pass that host's main address as
- * `node`, which is matched in its place. A /32 or /128 block for `peer` itself also matches.
+ * True if any IP block allows the address `peer`. If `peer` is another host's bridge address, pass that host's main
+ * address as `node`. The blocks are then matched against `node`, except that a /32 or /128 block may match either
+ * address.
  */
 export const isAllowedByIpBlocks = (
   blocks: readonly IpBlock[],

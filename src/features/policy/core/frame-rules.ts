@@ -43,8 +43,8 @@ export function buildBridgeRules(layout: PolicyRuleInputs): NftTableObjects {
       ...sets.map((each) => (each.name === 'known' ? { ...each, elements: others } : each)),
       set('trusted', 'ifname', others),
       ...families.flatMap((v) => sideSets(layout, v)),
-      // The destinations for which a container's address on another network counts as its starling address. Packets
-      // from such an address to these destinations are therefore checked for spoofing.
+      // A container may have a second address on a non-starling network. In packets to these destinations, policy
+      // treats that address as the container's starling address, so those packets must be checked for spoofing.
       ...buildNftPrefixSets({
         remote:
           reserved.length > 0 ? outermostPrefixes([...remote, ...reserved, ...subnets]) : remote,

@@ -56,9 +56,11 @@ export interface ContainerWithPolicy extends ContainerIsolation {
 }
 
 /**
- * Maps each container's addresses on other networks to its starling address, so that policy recognizes it under either.
- * A container may use such an address when it connects to a service. The result reuses the `GatewayAndNodeAddress` type:
- * `gateway` is the other address, and `node` the starling address.
+ * Maps a container's addresses on other networks to its starling address. A container may connect to a service from
+ * one of those addresses, and policy must still recognize it.
+ *
+ * The result reuses the `GatewayAndNodeAddress` type: `gateway` is the address on the other network, and `node` is the
+ * starling address.
  */
 export const mapSecondaryAddressesToPrimary = ({
   containers,
@@ -110,7 +112,10 @@ export const verifiedSourceFwmark = 0x1000
 export const nftMatchForNeighbourDiscovery =
   'icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert }'
 
-/** Matches neighbour discovery and MLD, which may also come from link-local addresses. */
+/**
+ * Matches neighbour discovery and multicast listener discovery (MLD). These packets may have a link-local source
+ * address.
+ */
 export const nftMatchForNdpAndMld =
   'icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert, mld-listener-query, mld-listener-report, mld-listener-done, mld2-listener-report }'
 

@@ -29,8 +29,8 @@ export interface ProjectMember {
   /** False if the project is known only by its DNS name, which several projects may share. */
   readonly isExact: boolean
   /**
-   * The container's project and names, spelled as in the runtime if that is known, and otherwise as in DNS. The `=`
-   * prefix is removed.
+   * The container's project and names. They use the container runtime's exact spelling if it is known, and otherwise
+   * the DNS spelling. The `=` that marks an exact spelling in the published list is stripped.
    */
   readonly words: readonly string[]
   /** The container's project and names in their DNS spelling. */

@@ -119,8 +119,8 @@ function textLines(
 }
 
 /**
- * Returns a word's sort rank. Exact names come before DNS names, so that truncation never leaves only the ambiguous DNS
- * name.
+ * Returns the sort rank of a project or container name. Exact spellings (prefixed with `=`) come before DNS spellings,
+ * which can be ambiguous. If the list is truncated, the DNS spellings are thus dropped first.
  */
 function rankOf(word: string): number {
   const isExact = word.startsWith('=')

@@ -1,4 +1,6 @@
-/** Names sets and chains by a hash of their meaning, so that the names are stable across restarts. */
+/**
+ * Names each nftables set and chain after a hash of what it represents, so that the names are stable across restarts.
+ */
 
 /** Returns an unused name based on `hash`, and adds it to `taken`. */
 export function allocateUniqueName(kind: string, hash: number, taken: Set<string>): string {

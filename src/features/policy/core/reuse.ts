@@ -148,8 +148,9 @@ export class AddressReuseGuard {
   }
 
   /**
-   * Returns when other hosts will have learned that an address was released. After a restart, the wait begins once this
-   * node is in sync, because the previous run may not have published the release.
+   * Returns the time by which other hosts will have learned that an address was released. That is `#spreadMs` after
+   * the release, or after this node synced with its peers, whichever is later. The sync matters after a restart,
+   * because the previous run may not have published the release.
    */
   #spreadAt(releasedAtMs: number): Millis {
     const { now, wallMs } = this.#context

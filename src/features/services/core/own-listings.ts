@@ -100,7 +100,8 @@ export class LocalServicePublisher {
   }
 
   /**
-   * Recomputes what this node publishes for services whose containers have changed, or that were marked with `touch`.
+   * Recomputes what this node publishes about its services. A service is recomputed only if its containers have
+   * changed, or if `touch` was called for it.
    */
   update(
     containers: readonly LocalServiceContainer[],
@@ -116,8 +117,8 @@ export class LocalServicePublisher {
       else if (old) this.#remember(old)
     }
     this.#forgetOldest(byService.size)
-    // Update the service directory before choosing addresses, because which service wins a contested address depends on
-    // which have containers.
+    // Update the service directory before choosing addresses. If several services claim one address, the winner
+    // depends on which of them currently have containers.
     this.#settle()
     const chosen = new Set<string>()
     for (const service of this.#stale) {

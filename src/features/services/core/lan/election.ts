@@ -54,7 +54,10 @@ export interface RivalForLanAddress {
   readonly takenAt: number
   /** The services for which the node has a ready container. */
   readonly served: readonly string[]
-  /** True if the node's host is down, or its agent has been down for longer than the address's lifetime. */
+  /**
+   * True if the node's host is down, or its agent has been down for so long that the LAN address would have expired on
+   * that host.
+   */
   readonly isAway: boolean
 }
 
@@ -141,8 +144,8 @@ export class LanAddressElection {
   #handovers = { count: 0, againAt: never }
 
   /**
-   * `earlier` is the election's outcome from before the agent restarted. Its `tenure` is set only if the host still has
-   * the address.
+   * `earlier` is the election's outcome from before the agent restarted. `earlier.tenure`, this host's ownership of
+   * the LAN address, is set only if the host still has that address.
    */
   constructor(
     earlier: LanAddressElectionOutcome & Record<'ifindex' | 'wallMs', number>,
