@@ -23,9 +23,10 @@ import {
 export type LinkNamesByIndex = ReadonlyMap<number, string>
 
 /**
- * Takes a snapshot of the agent's live state for a status response. Routes and nodes are copied in batches. Everything
- * else is read before the first `await`, so that a caller that has just waited for convergence sees the converged
- * state.
+ * Takes a snapshot of the agent's live state for a status response.
+ *
+ * The long lists of routes and nodes are copied asynchronously, so that they do not block the event loop. All other
+ * fields are copied immediately. A caller that has just waited for convergence therefore sees the converged state.
  */
 export async function snapshotForStatus(view: AgentView): Promise<AgentView> {
   const names = Object.keys(view).filter((name) => !['claims', 'routes', 'nodes'].includes(name))

@@ -121,9 +121,11 @@ export class LeaseLeakDetector {
     } else if (this.#checkAt <= now && !this.#isEvaluating) {
       this.#checkAt = now + this.#leakMs
       this.#checkAll({ type: 'evaluate' })
+    } else {
       // Between periodic checks, look for the containers of new leases immediately. A container can be declared gone
       // only if it was once seen alive, and a short-lived container could exit before the next periodic check.
-    } else this.#checkOn(this.#unseen, { type: 'meet' })
+      this.#checkOn(this.#unseen, { type: 'meet' })
+    }
   }
 
   #checkAll(check: Check): void {

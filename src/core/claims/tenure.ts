@@ -104,7 +104,7 @@ export class PrefixHolderTracker {
     }
   }
 
-  /** True if the claim is protected against any rival because its node has long held the prefix. */
+  /** True if the claim's node has held the prefix for long enough to be protected against rival claims. */
   isHeld(owned: ClaimWithOwner, now: Millis): boolean {
     const { origin, claim } = owned
     const { prefix } = claim

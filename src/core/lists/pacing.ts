@@ -63,8 +63,8 @@ export class RateLimiterForPublishingLists {
   }
 
   /**
-   * Charges a record received from another node against the rate limits. Called for each record in which only the
-   * container lists have changed.
+   * Records that another node has published a change to its container lists. The change counts towards that node's
+   * rate limit, and towards the cluster's total load.
    */
   received(node: NodeId, cost: number, now: Millis): void {
     const origin = this.#origins.get(node) ?? {

@@ -247,9 +247,9 @@ export class EvictionTracker {
   }
 
   /**
-   * Returns the time until a failed node may be evicted automatically. The result is infinite if the host still
-   * responds, because it may be running containers. Uses the monotonic clock, so that a clock change cannot trigger an
-   * eviction.
+   * Returns the time until a failed node may be evicted automatically. If only the agent is down, the host may still
+   * be running containers, so the result is infinite unless Kubernetes has deleted the host. Uses the monotonic clock,
+   * so that a clock change cannot trigger an eviction.
    */
   #timeUntilEvictionMs([node, { state, since }]: readonly [NodeId, NodeOutage]): Millis {
     const { config, now } = this.#context

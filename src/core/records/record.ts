@@ -81,7 +81,9 @@ export interface AdvertisedTunnelSettings {
   readonly port: number
   /** True if the tunnel is used even between hosts on the same LAN. */
   readonly isAlways: boolean
-  /** True if the host has the gateway address of its subnet, and answers packets to that address. */
+  /**
+   * True if the containers' gateway address is configured on the host, so that the host answers packets sent to it.
+   */
   readonly hasGateway: boolean
 }
 

@@ -5,8 +5,8 @@ import type { RouteView } from '../../core/view.ts'
 import { allValuesOfUnion, countByLabel, gauge, type Metric, type ScrapeData } from './metric.ts'
 
 /**
- * The path states in order of priority. If there are too many paths to export individually, those whose probes go
- * unanswered (`silent`) are exported first.
+ * The possible states of a path. The order matters if there are too many paths to export them all: `silent` paths,
+ * whose probes go unanswered, are exported first.
  */
 const states = allValuesOfUnion<PathView['state']>({ silent: true, works: true, untested: true })
 const kinds = allValuesOfUnion<PathView['kind']>({

@@ -27,8 +27,8 @@ export function encodeProjectName({ project, namespace }: Workload): string | un
  */
 export function encodeContainerNames(workload: Workload): string[] {
   const { name = '', aliases = [], project = '', namespace = '', service } = workload
-  // Detect a Nomad job. Its name is either `PROJECT`, or `PROJECT/SUFFIX` with a different suffix for each launch.
-  // Compose names never contain a slash.
+  // Check whether the container belongs to a Nomad job. If so, `project` holds the job's id, and `name` is that id
+  // with an optional `/SUFFIX` for each launch.
   const isJob = project !== '' && (name === project || name.startsWith(`${project}/`))
   const inside = [...(service ? [service] : []), ...aliases.slice(0, maxDnsNamesPerContainer)]
   const within = (place: string) => inside.map((each) => (place ? `${each}.${place}` : each))

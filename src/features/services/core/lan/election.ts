@@ -19,8 +19,8 @@ import { isOwnershipConfirmed, type LanAddressOwnership } from '../listing.ts'
 import { type ForeignMachine, ForeignMachineTracker } from './foreign-machines.ts'
 
 /**
- * Describes this host as a candidate to hold a service's LAN address. The host is a candidate while it is on that LAN
- * and has a ready container.
+ * Describes this host as a candidate to hold a service's LAN address. A host is a candidate if it is attached to the
+ * address's network, and runs a ready container of the service.
  */
 export interface LanAddressCandidacy {
   readonly ifindex: number
