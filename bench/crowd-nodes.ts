@@ -4,7 +4,7 @@ import { addressOf, prefixOf } from '../simulations/literal.ts'
 import { selectOverlayNeighbours } from '../src/core/gossip/overlay.ts'
 import { address } from '../src/core/ip/address.ts'
 import { type Pool, subnetAt } from '../src/core/ip/pool.ts'
-import { emptyList, type PagedList, replaceLines } from '../src/core/lists/pages.ts'
+import { emptyList, type PagedList, replaceAllLinesOfList } from '../src/core/lists/pages.ts'
 import type { Entry, NodeRecord } from '../src/core/records/record.ts'
 import { hashText } from '../src/wire/lists.ts'
 import { createEntrySigner, type KeyPair, keyPairFromSeed } from '../src/wire/signature.ts'
@@ -131,8 +131,8 @@ export class CrowdNodes {
         ]
       })
     const lists = new Map<string, PagedList>()
-    if (names > 0) lists.set('names', replaceLines(emptyList, ofNames, hashText))
-    if (services > 0) lists.set('services', replaceLines(emptyList, ofServices, hashText))
+    if (names > 0) lists.set('names', replaceAllLinesOfList(emptyList, ofNames, hashText))
+    if (services > 0) lists.set('services', replaceAllLinesOfList(emptyList, ofServices, hashText))
     this.#lists.set(index, lists)
     return lists
   }

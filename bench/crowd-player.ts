@@ -17,11 +17,11 @@ import { warn } from '../src/core/codes/code.ts'
 import {
   answerBucketDigests,
   answerDigestProbe,
-  answerEntryRequest,
+  answerRequestForEntries,
   answerVersionSummary,
   digestProbeMessage,
 } from '../src/core/gossip/anti-entropy-messages.ts'
-import { answerPageRequest } from '../src/core/lists/page-exchange.ts'
+import { answerRequestForPages } from '../src/core/lists/page-exchange.ts'
 import type { Entry, NodeId } from '../src/core/records/record.ts'
 import { RecordMap } from '../src/core/records/record-map.ts'
 import { type SyncMessage, syncLimits } from '../src/core/sync-message.ts'
@@ -125,7 +125,9 @@ function answers(message: SyncMessage, index: number): SyncMessage[] {
       return healthOfShare(message.query, nodes.neighbours.indexOf(index))
     case 'want-pages':
       return [
-        answerPageRequest(message, (node, name) => nodes.listsOf(indexes.get(node) ?? 0).get(name)),
+        answerRequestForPages(message, (node, name) =>
+          nodes.listsOf(indexes.get(node) ?? 0).get(name),
+        ),
       ]
     case 'probe':
       return [answerDigestProbe(records, message.root)]
@@ -135,7 +137,7 @@ function answers(message: SyncMessage, index: number): SyncMessage[] {
       return answerVersionSummary(records, message, 0)
     case 'delta':
       for (const { entry } of message.carried) merge(entry)
-      return message.want.length > 0 ? answerEntryRequest(records, message, 0) : []
+      return message.want.length > 0 ? answerRequestForEntries(records, message, 0) : []
     default:
       return []
   }

@@ -19,7 +19,7 @@ import { dirname, join, relative } from 'node:path'
 import { promisify } from 'node:util'
 import { gzipSync } from 'node:zlib'
 import { createProgram } from '../src/cli/cli.ts'
-import { completionScript, type Shell } from '../src/cli/completion/completion.ts'
+import { buildCompletionScript, type Shell } from '../src/cli/completion/completion.ts'
 import { features } from '../src/features/features.ts'
 import { manifestOf } from './manifest.ts'
 import { manual, wrapped } from './manual.ts'
@@ -133,7 +133,7 @@ async function addCompletions(root: string): Promise<void> {
     await mkdir(dirname(file), { recursive: true })
     await writeFile(
       file,
-      completionScript({ program: await createProgram(features), features }, shell),
+      buildCompletionScript({ program: await createProgram(features), features }, shell),
     )
   }
 }

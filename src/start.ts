@@ -35,8 +35,8 @@ async function agent(args: readonly string[], loadList: LoadList): Promise<numbe
   const outcome = await agentCommand(args, stop, loadList)
   // Let a command such as `docker exec ... starling leave` finish before the container stops.
   if (outcome === 0) {
-    const { waitForContainerExecsToExit } = await import('./adapters/host/exec-sessions.ts')
-    await waitForContainerExecsToExit()
+    const { waitForExecSessionsToEnd } = await import('./adapters/host/exec-sessions.ts')
+    await waitForExecSessionsToEnd()
   }
   return typeof outcome === 'string' ? endBy(outcome) : process.exit(outcome)
 }

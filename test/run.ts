@@ -9,7 +9,7 @@ import { installRuntimes } from '../setup/runtimes.ts'
 import { interruptSignal, runMainWithCleanup } from '../simulations/lab/command.ts'
 import { restoreDistOwnerOnExit } from '../simulations/lab/dist-owner.ts'
 import { keepTemporaryFilesInMemory } from '../simulations/lab/memory-directory.ts'
-import { collectSeenMessageCodes } from '../simulations/lab/seen-codes.ts'
+import { startCollectingMessageCodes } from '../simulations/lab/seen-codes.ts'
 import { runTestFile, type TestFileResult } from './file-run.ts'
 import { runJobsInParallel } from './lanes.ts'
 import {
@@ -61,7 +61,7 @@ async function main(args: readonly string[]): Promise<number> {
   // Cache compiled code, because hundreds of processes load the same sources.
   process.env.NODE_COMPILE_CACHE ??= join(projectRoot, 'node_modules/.cache/starling-test')
   if ([...tiers].some((each) => each !== 'long')) await build()
-  const seen = collectSeenMessageCodes()
+  const seen = startCollectingMessageCodes()
   const results = await runAll(files, flags)
   printSummary(results)
   const isWhole = tier === 'system' && named.length + flags.length === 0

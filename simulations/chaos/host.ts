@@ -6,7 +6,7 @@
 import type { DockerCli } from '../lab/docker.ts'
 import { type LogLine, parseLogLine } from '../lab/host.ts'
 import { eth0AddressIn, type IpRouteEntry } from '../lab/iproute.ts'
-import type { AgentReportedRoute, ObservedAgentStatus, ObservedHost } from '../lab/observed.ts'
+import type { ObservedAgentStatus, ObservedHost, RouteReportedByAgent } from '../lab/observed.ts'
 import { type LabProgramResult, run } from '../lab/programs.ts'
 
 export class ComposeHost {
@@ -27,7 +27,7 @@ export class ComposeHost {
       address: await this.address(),
       status: await this.#json<ObservedAgentStatus>('status'),
       kernel: await this.routes(),
-      reported: (await this.#json<{ routes: AgentReportedRoute[] }>('routes')).routes,
+      reported: (await this.#json<{ routes: RouteReportedByAgent[] }>('routes')).routes,
     }
   }
 

@@ -17,7 +17,7 @@ import {
   type ChaosSchedule,
   formatReplayArguments,
   formatSchedule,
-  shrinkStepsForSchedule,
+  stepsToShrinkSchedule,
 } from './plan/schedule.ts'
 import { ChaosSession } from './session.ts'
 import { formatChaosResult } from './verdict-text.ts'
@@ -93,7 +93,7 @@ async function shrunk(
   withinMs: number,
 ): Promise<void> {
   const end = performance.now() + withinMs
-  const smallest = await shrink(schedule, shrinkStepsForSchedule(schedule), {
+  const smallest = await shrink(schedule, stepsToShrinkSchedule(schedule), {
     hasTime: () => performance.now() < end,
     fails: async (fewer) => {
       screen.title(`fewer faults: ${formatReplayArguments(fewer)}`)

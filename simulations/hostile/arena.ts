@@ -55,7 +55,7 @@ const joinMsMax = 30_000
 const newcomerMsMax = 90_000
 
 /** Creates the lab, runs the attack cases one after the other, and removes the lab. Returns a result for each case. */
-export async function attackAgents(
+export async function runAttackCases(
   wanted: readonly [AttackCase, ...AttackCase[]],
 ): Promise<AttackResult[]> {
   const lab = new Lab({ name: `starling-hostile-${wanted[0].name}`.slice(0, 40) })

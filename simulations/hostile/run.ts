@@ -3,7 +3,7 @@
 import { parseArgs } from 'node:util'
 import { runMainWithCleanup } from '../lab/command.ts'
 import { requireRootAndIproute } from '../lab/iproute.ts'
-import { type AttackResult, attackAgents } from './arena.ts'
+import { type AttackResult, runAttackCases } from './arena.ts'
 import { attackCases, groupCasesBySharedCluster } from './cases.ts'
 
 await runMainWithCleanup(main)
@@ -29,7 +29,7 @@ async function main(): Promise<number> {
   requireRootAndIproute()
   let failed = 0
   for (const together of groupCasesBySharedCluster(wanted)) {
-    const outcomes = await attackAgents(together)
+    const outcomes = await runAttackCases(together)
     for (const [index, outcome] of outcomes.entries()) {
       if (!holds(together[index]?.name ?? '', outcome)) failed += 1
     }

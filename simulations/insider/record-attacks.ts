@@ -3,7 +3,7 @@
  * both real and simulated agents.
  */
 
-import { earliestValidClockMs } from '../../src/core/claims/ownership.ts'
+import { earliestValidTimestampMs } from '../../src/core/claims/ownership.ts'
 import { address, addressBits } from '../../src/core/ip/address.ts'
 import { type PackedAddressList, packAddresses } from '../../src/core/ip/address-list.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
@@ -158,7 +158,7 @@ export const attacksUsingRecords: Readonly<Record<string, AttackUsingRecords>> =
 function earlier({ claims }: NodeRecord): SubnetClaim {
   const [held] = claims
   if (!held) throw new Error('a victim holds nothing')
-  return { ...held, confirmedAtMs: earliestValidClockMs + 1, used: true, state: 'confirmed' }
+  return { ...held, confirmedAtMs: earliestValidTimestampMs + 1, used: true, state: 'confirmed' }
 }
 
 /**

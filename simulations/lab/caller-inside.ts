@@ -8,7 +8,7 @@ import { once } from 'node:events'
 import { connect, createServer, type Socket } from 'node:net'
 import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { TestConnection, TestConnectionBatch } from './connectivity-tester.ts'
+import type { BatchOfTestConnections, TestConnection } from './connectivity-tester.ts'
 
 const expectedMs = 8_000
 const unexpectedMs = 100
@@ -32,7 +32,7 @@ console.log('ready')
 for await (const line of createInterface({ input: process.stdin })) void answer(JSON.parse(line))
 process.exit()
 
-async function answer({ id, calls }: TestConnectionBatch): Promise<void> {
+async function answer({ id, calls }: BatchOfTestConnections): Promise<void> {
   const ends: (() => void)[] = []
   const answered = calls.map(() => 0)
   const tries = calls.map(async (call, at) => {

@@ -16,7 +16,7 @@ export interface TestConnection {
   readonly bytes?: number
 }
 
-export interface TestConnectionBatch {
+export interface BatchOfTestConnections {
   readonly id: number
   readonly calls: readonly (TestConnection & { readonly isExpected: boolean })[]
 }
@@ -56,7 +56,7 @@ export class ConnectivityTester {
    * expected to succeed. The others get another 100 ms, which is enough on a virtual network to show that they are
    * blocked.
    */
-  call(calls: TestConnectionBatch['calls']): Promise<boolean[]> {
+  call(calls: BatchOfTestConnections['calls']): Promise<boolean[]> {
     this.#lastRequestId += 1
     const id = this.#lastRequestId
     this.#program?.send(JSON.stringify({ id, calls }))

@@ -12,7 +12,7 @@ export interface ObservedAgentStatus {
 }
 
 /** The fields of `starling routes --json` that are used here. */
-export interface AgentReportedRoute {
+export interface RouteReportedByAgent {
   readonly prefix: string
   readonly state: string
 }
@@ -25,7 +25,7 @@ export interface ObservedHost {
   /** starling's routes according to `ip -j route`. */
   readonly kernel: readonly IpRouteEntry[]
   /** The routes according to `starling routes --json`. */
-  readonly reported: readonly AgentReportedRoute[]
+  readonly reported: readonly RouteReportedByAgent[]
 }
 
 /** Hosts that are not checked, in their last known state. */

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 const seen = new Set<string>()
 
 /** Starts collecting codes from child processes. The returned function reads the codes seen so far. */
-export function collectSeenMessageCodes(): () => ReadonlySet<string> {
+export function startCollectingMessageCodes(): () => ReadonlySet<string> {
   const file = join(mkdtempSync(join(tmpdir(), 'starling-codes-')), 'seen')
   appendFileSync(file, '')
   process.env.LAB_SEEN_CODES = file

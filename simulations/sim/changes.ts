@@ -15,7 +15,7 @@ import { defaultScenarioPool, firstHostAsSeed, ownedRoutesOf, type Scenario } fr
  */
 const cloneDetectionMs = 30_000
 
-export const hostChangeScenarios: readonly Scenario[] = [
+export const scenariosWhereHostsChange: readonly Scenario[] = [
   {
     name: 'mass-restart',
     promise: 'agents that are all killed at once come back with their subnets, and no route flaps',

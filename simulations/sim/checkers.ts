@@ -9,18 +9,18 @@ import {
 import { address } from '../../src/core/ip/address.ts'
 import { addressesIn } from '../../src/core/ip/address-list.ts'
 import { type Pool, subnetAt, subnetCount } from '../../src/core/ip/pool.ts'
-import { contains, hostPrefix, overlaps, type Prefix } from '../../src/core/ip/prefix.ts'
+import { contains, overlaps, type Prefix, singleAddressPrefix } from '../../src/core/ip/prefix.ts'
 import type { KernelRoute, RouteChange, RouteTarget } from '../../src/core/kernel/route.ts'
 import type { Entry, NodeId, NodeRecord, SubnetClaim } from '../../src/core/records/record.ts'
 import type { AgentView } from '../../src/core/view.ts'
 import { encodeEntryBody } from '../../src/wire/body.ts'
 import { expectedPerContainerRoutes } from './lease-checkers.ts'
-import type { ConnectedHostGroup, HostSnapshot, Violation } from './observed.ts'
+import type { GroupOfConnectedHosts, HostSnapshot, Violation } from './observed.ts'
 import { formatRouteKey } from './route-table.ts'
 import { expectedRouteTarget, isRouteToHost } from './underlay.ts'
 
 /** Checks that connected nodes have the same state digest, and agree on which claim wins each subnet. */
-export function checkNodesAgree({ hosts }: ConnectedHostGroup): Violation[] {
+export function checkNodesAgree({ hosts }: GroupOfConnectedHosts): Violation[] {
   const [first, ...others] = hosts.map((host) => ({ host, view: host.view() }))
   if (!first) return []
   const expected = winnersOf(first.view)
@@ -41,7 +41,7 @@ export function checkNodesAgree({ hosts }: ConnectedHostGroup): Violation[] {
 }
 
 /** Checks that no two confirmed claims overlap. */
-export function checkClaimsDoNotOverlap({ hosts }: ConnectedHostGroup): Violation[] {
+export function checkClaimsDoNotOverlap({ hosts }: GroupOfConnectedHosts): Violation[] {
   const confirmed = hosts.flatMap((host) =>
     (host.own?.claims ?? [])
       .filter(({ state }) => state === 'confirmed')
@@ -57,7 +57,7 @@ export function checkClaimsDoNotOverlap({ hosts }: ConnectedHostGroup): Violatio
 }
 
 /** Checks that every node has a confirmed claim in each pool that is not full. */
-export function checkEveryNodeHasClaim({ hosts, standings }: ConnectedHostGroup): Violation[] {
+export function checkEveryNodeHasClaim({ hosts, standings }: GroupOfConnectedHosts): Violation[] {
   return hosts.flatMap((host) =>
     host.config.pools.flatMap((pool) => {
       const { family } = pool.prefix
@@ -72,7 +72,7 @@ export function checkEveryNodeHasClaim({ hosts, standings }: ConnectedHostGroup)
 }
 
 /** Checks that starling's routes in every kernel are exactly those that the nodes' records imply. */
-export function checkRouteConvergence(island: ConnectedHostGroup): Violation[] {
+export function checkRouteConvergence(island: GroupOfConnectedHosts): Violation[] {
   return island.hosts.flatMap((host) => {
     const expected = expectedRoutes(island, host)
     const found = new Map(
@@ -102,7 +102,7 @@ export function checkRouteConvergence(island: ConnectedHostGroup): Violation[] {
  * Checks that WireGuard delivers each subnet's packets to the right host. Checking the routes is not enough, because
  * they only lead into the WireGuard device.
  */
-export const checkEncryptedDelivery = ({ hosts }: ConnectedHostGroup): Violation[] =>
+export const checkWireguardDeliversToRightHost = ({ hosts }: GroupOfConnectedHosts): Violation[] =>
   hosts.flatMap((host) =>
     (host.behindWireguard ? hosts : [])
       .filter(
@@ -121,7 +121,7 @@ export const checkEncryptedDelivery = ({ hosts }: ConnectedHostGroup): Violation
  * the nodes that relay traffic to the stopped node may have changed in the meantime.
  */
 const isStranded = (
-  { records, hosts }: ConnectedHostGroup,
+  { records, hosts }: GroupOfConnectedHosts,
   { prefix, target }: KernelRoute,
 ): boolean =>
   target.type === 'unreachable' &&
@@ -130,13 +130,16 @@ const isStranded = (
       nat && claims[0]?.prefix.text === prefix.text && hosts.every(({ id }) => id !== origin),
   )
 
-const isSameHost = ({ records }: ConnectedHostGroup, ...targets: readonly RouteTarget[]): boolean =>
+const isSameHost = (
+  { records }: GroupOfConnectedHosts,
+  ...targets: readonly RouteTarget[]
+): boolean =>
   records.some(({ nextHops }) => targets.every((target) => isRouteToHost(target, nextHops)))
 
 /**
  * True if an attacker's fake node claims the prefix and no real node has won it. A route to such a prefix is allowed.
  */
-const isStrangers = ({ isStrange, standings }: ConnectedHostGroup, prefix: Prefix): boolean =>
+const isStrangers = ({ isStrange, standings }: GroupOfConnectedHosts, prefix: Prefix): boolean =>
   isStrange(prefix) &&
   !standings.some(({ standing, claim }) => standing === 'winner' && overlaps(claim.prefix, prefix))
 
@@ -268,7 +271,9 @@ const awardedBy = ({ id, own }: HostSnapshot): ReadonlySet<string> =>
   new Set(
     (own?.awarded ?? [])
       .filter(({ node }) => node !== id)
-      .flatMap((award) => [...addressesIn(award)].map((address) => hostPrefix(address).text)),
+      .flatMap((award) =>
+        [...addressesIn(award)].map((address) => singleAddressPrefix(address).text),
+      ),
   )
 
 /** Checks that every record that a node holds was really published by the record's origin. */
@@ -357,7 +362,10 @@ export class UniqueVersionChecker {
   }
 }
 
-function expectedRoutes(island: ConnectedHostGroup, host: HostSnapshot): Map<string, RouteTarget> {
+function expectedRoutes(
+  island: GroupOfConnectedHosts,
+  host: HostSnapshot,
+): Map<string, RouteTarget> {
   const expected = new Map<string, RouteTarget>()
   const aliens = host.routes.filter(({ owned }) => !owned)
   for (const { origin, claim, standing } of island.standings) {

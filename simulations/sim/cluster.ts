@@ -29,7 +29,7 @@ import { sum } from './phase.ts'
 import { InvariantMonitor } from './referee.ts'
 import { formatRouteKey } from './route-table.ts'
 import { type ClusterSample, type TimelineMark, takeClusterSample } from './sampling.ts'
-import { leasesOf, loadAllSignedEntries, loadOwnRecord, loadOwnSignedRecord } from './stored.ts'
+import { leasesOf, loadOwnRecord, loadOwnSignedRecord, loadRecordsAndTombstones } from './stored.ts'
 import { SimulatedWorld } from './world.ts'
 
 export interface SimulatedClusterOptions {
@@ -271,7 +271,9 @@ export class SimulatedCluster {
 
   /** Called when a host's disk is lost. Tells the checkers not to expect records that existed only on that disk. */
   #loseDisk({ config: { self } }: SimulatedHost): void {
-    const left = this.hosts.flatMap(loadAllSignedEntries).filter(({ body }) => body.origin === self)
+    const left = this.hosts
+      .flatMap(loadRecordsAndTombstones)
+      .filter(({ body }) => body.origin === self)
     for (const [, ledger] of this.referee.ledgers.all()) ledger.rewrite(self, left)
   }
 
@@ -282,7 +284,7 @@ export class SimulatedCluster {
       known: view?.nodes.length ?? 0,
       tombstones: view?.tombstones ?? 0,
       fences: view?.fences ?? 0,
-      bytes: sum(loadAllSignedEntries(host), ({ envelope }) => envelope.length),
+      bytes: sum(loadRecordsAndTombstones(host), ({ envelope }) => envelope.length),
     }
   }
 
@@ -433,7 +435,7 @@ export class SimulatedCluster {
     this.referee.ledgers.reduce((group) =>
       this.referee
         .hostsIn(group, this.hosts)
-        .flatMap(loadAllSignedEntries)
+        .flatMap(loadRecordsAndTombstones)
         .filter(({ body }) => this.#nodes.has(body.origin)),
     )
   }

@@ -7,7 +7,7 @@ import type { Address } from '../../src/core/ip/address.ts'
 import { overlaps } from '../../src/core/ip/prefix.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
 import type { NodeId } from '../../src/core/records/record.ts'
-import type { ConnectedHostGroup, HostSnapshot } from './observed.ts'
+import type { GroupOfConnectedHosts, HostSnapshot } from './observed.ts'
 
 interface Expected {
   readonly origin: NodeId
@@ -21,7 +21,7 @@ export class ExpectedRoutes {
   /** True if one set of expected routes applies to all hosts. This class's fast check works only in that case. */
   readonly #isPlain: boolean
 
-  constructor({ standings, keepers, recordOf, isGone }: ConnectedHostGroup) {
+  constructor({ standings, keepers, recordOf, isGone }: GroupOfConnectedHosts) {
     this.#isPlain = keepers.length === 0
     for (const { origin, claim, standing } of standings) {
       if (standing !== 'winner' || claim.state !== 'confirmed') continue

@@ -13,7 +13,6 @@ import type {
   ResourceReconcileResult,
 } from '../../src/core/kernel/resources.ts'
 import type {
-  BridgeNeighbourScan,
   EffectiveRouteQuery,
   EffectiveRouteResult,
   ForwardingCheckResult,
@@ -23,11 +22,12 @@ import type {
   KernelRoute,
   Link,
   NeighbourQuery,
+  NeighbourScanResult,
   NextHopAnswer,
   NextHopQuery,
   RouteChange,
+  RouteChangeResult,
   RouteKey,
-  RouteResult,
   RouteTarget,
 } from '../../src/core/kernel/route.ts'
 import {
@@ -36,7 +36,7 @@ import {
 } from '../../src/core/kernel/route.ts'
 import { formatIpRoute } from '../../src/core/kernel/route-text.ts'
 import type { PrefixesWithRecentTraffic } from '../../src/core/kernel/tables/activity.ts'
-import type { OwnNftTableStates } from '../../src/core/kernel/tables/tables.ts'
+import type { LastWrittenNftTables } from '../../src/core/kernel/tables/tables.ts'
 import type { Uplink } from '../../src/core/kernel/uplink.ts'
 import { tunnelDeviceName } from '../../src/core/text/device-names.ts'
 import type { KernelEvent, KernelRouteScope } from '../../src/ports/kernel.ts'
@@ -71,7 +71,7 @@ export class FakeKernel {
   /** The simulated contents of the nftables table that tracks traffic activity. */
   activity: PrefixesWithRecentTraffic = { sent: [], heard: [] }
   conditions: UnderlayConditions = {}
-  firewall: OwnNftTableStates & Partial<Pick<DesiredResources, 'opening'>> = {}
+  firewall: LastWrittenNftTables & Partial<Pick<DesiredResources, 'opening'>> = {}
   /** The addresses of running containers, each behind its own port of the bridge. */
   #containers: readonly Address[] = []
   #forwards = false
@@ -140,7 +140,7 @@ export class FakeKernel {
     }
   }
 
-  apply(changes: readonly RouteChange[]): readonly RouteResult[] {
+  apply(changes: readonly RouteChange[]): readonly RouteChangeResult[] {
     return changes.map((change) => {
       const [outcome, error] = this.#attempt(change)
       if (outcome === 'done') this.#writes += 1
@@ -240,7 +240,7 @@ export class FakeKernel {
     return undefined
   }
 
-  scanBridge(questions: readonly NeighbourQuery[]): BridgeNeighbourScan {
+  scanBridge(questions: readonly NeighbourQuery[]): NeighbourScanResult {
     const queried = new Set(questions.map(({ address }) => address.text))
     return {
       answering: this.#containers.filter(({ text }) => queried.has(text)),
@@ -396,7 +396,7 @@ export class FakeKernel {
     this.#failures = count
   }
 
-  #attempt(change: RouteChange): [RouteResult['outcome'], string?] {
+  #attempt(change: RouteChange): [RouteChangeResult['outcome'], string?] {
     if (this.#failures > 0) {
       this.#failures -= 1
       return ['failed', 'ENOBUFS']

@@ -3,10 +3,10 @@
 import type { Lease } from '../../src/core/addresses/lease.ts'
 import { type Address, addressBits, includesAddress } from '../../src/core/ip/address.ts'
 import { addressesIn } from '../../src/core/ip/address-list.ts'
-import { containsAddress, hostPrefix, type Prefix } from '../../src/core/ip/prefix.ts'
+import { containsAddress, type Prefix, singleAddressPrefix } from '../../src/core/ip/prefix.ts'
 import type { KernelRoute, RouteTarget } from '../../src/core/kernel/route.ts'
 import type { NodeId, NodeRecord } from '../../src/core/records/record.ts'
-import type { ConnectedHostGroup, HostSnapshot, Violation } from './observed.ts'
+import type { GroupOfConnectedHosts, HostSnapshot, Violation } from './observed.ts'
 import { expectedRouteTarget, isRouteToHost } from './underlay.ts'
 
 /**
@@ -17,7 +17,7 @@ export function checkContainersReachable({
   hosts,
   records,
   isGone,
-}: ConnectedHostGroup): Violation[] {
+}: GroupOfConnectedHosts): Violation[] {
   const holders = new Map<string, { host: HostSnapshot; lease: Lease }[]>()
   for (const host of hosts) {
     for (const lease of host.leases) {
@@ -51,7 +51,11 @@ export function checkContainersReachable({
  * Checks that every node knows exactly the container names on live hosts, and answers forward and reverse lookups for
  * them.
  */
-export function checkContainerNames({ hosts, records, isGone }: ConnectedHostGroup): Violation[] {
+export function checkContainerNames({
+  hosts,
+  records,
+  isGone,
+}: GroupOfConnectedHosts): Violation[] {
   const expected = hosts.flatMap((host) =>
     host.leases
       .filter((lease) => !reportsLost(host, lease))
@@ -192,7 +196,7 @@ class Routes {
   }
 
   longestMatch(address: Address): KernelRoute | undefined {
-    const single = this.#single.get(hostPrefix(address).text)
+    const single = this.#single.get(singleAddressPrefix(address).text)
     if (single) return single
     let best: KernelRoute | undefined
     for (const route of this.#broad) {
@@ -208,7 +212,7 @@ class Routes {
  * that kept their addresses after their node lost the subnet.
  */
 export function* expectedPerContainerRoutes(
-  { records, keepers, standings, isGone }: ConnectedHostGroup,
+  { records, keepers, standings, isGone }: GroupOfConnectedHosts,
   host: HostSnapshot,
 ): Generator<{ readonly prefix: Prefix; readonly target: RouteTarget }> {
   const keeping = new Map<string, { address: Address; nodes: NodeId[] }>()
@@ -233,7 +237,7 @@ export function* expectedPerContainerRoutes(
     const isUnheld = holder === undefined || isGone(holder.origin)
     const keeper = awardee ?? (isUnheld ? nodes.sort()[0] : undefined)
     if (keeper === undefined) continue
-    const prefix = hostPrefix(address)
+    const prefix = singleAddressPrefix(address)
     if (keeper === host.id) {
       if (host.bridge !== undefined)
         yield { prefix, target: { type: 'on-link', ifindex: host.bridge } }

@@ -44,7 +44,7 @@ export interface HostSnapshot {
 }
 
 /** A group of hosts that can reach each other, and the published state available to them. */
-export interface ConnectedHostGroup {
+export interface GroupOfConnectedHosts {
   readonly hosts: readonly HostSnapshot[]
   /** All current claims published within the group, in order of precedence. */
   readonly standings: readonly ResolvedClaim[]

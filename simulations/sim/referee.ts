@@ -17,7 +17,6 @@ import {
   checkClaimLossIsJustified,
   checkClaimsDoNotOverlap,
   checkConnectionLimit,
-  checkEncryptedDelivery,
   checkEveryNodeHasClaim,
   checkForeignRoutesUnchanged,
   checkNoActivity,
@@ -25,6 +24,7 @@ import {
   checkNoRouteRemovedBeforeSync,
   checkRouteConvergence,
   checkSubnetsUnchanged,
+  checkWireguardDeliversToRightHost,
   RecordAuthenticityChecker,
   UniqueVersionChecker,
 } from './checkers.ts'
@@ -38,7 +38,7 @@ import { checkContainerNames, checkContainersReachable } from './lease-checkers.
 import type { PublishedEntryLog } from './ledger.ts'
 import { EntryLogsByNetworkPartition } from './ledgers.ts'
 import type { SimulatedNetwork } from './network.ts'
-import type { ConnectedHostGroup, HostSnapshot, Violation } from './observed.ts'
+import type { GroupOfConnectedHosts, HostSnapshot, Violation } from './observed.ts'
 import type { SimulatedOperator } from './operator.ts'
 import { type MessageAndWriteCounts, type PhaseMeasurements, PhaseRecorder, sum } from './phase.ts'
 import { leasesOf, loadOwnRecord } from './stored.ts'
@@ -324,13 +324,13 @@ export class InvariantMonitor implements HostObserver {
           checkNodesAgree,
           checkContainersReachable,
           checkContainerNames,
-          checkEncryptedDelivery,
+          checkWireguardDeliversToRightHost,
         ].flatMap((check) => check(island)),
       ),
     ]
   }
 
-  islands(): ConnectedHostGroup[] {
+  islands(): GroupOfConnectedHosts[] {
     return [...this.ledgers.all()].flatMap(([group, ledger]) => {
       const hosts = this.hostsIn(group, this.#swarm.running)
       for (const host of hosts) {

@@ -1,7 +1,7 @@
 /** The routing tables of a simulated host, with longest-prefix lookup. Routes are listed in insertion order. */
 
 import type { Address } from '../../src/core/ip/address.ts'
-import { hostPrefix } from '../../src/core/ip/prefix.ts'
+import { singleAddressPrefix } from '../../src/core/ip/prefix.ts'
 import { PrefixTrie } from '../../src/core/ip/prefix-trie.ts'
 import type { KernelRoute, RouteKey } from '../../src/core/kernel/route.ts'
 
@@ -48,7 +48,7 @@ export class RouteTable {
     ifindex: number,
     tables: readonly (number | undefined)[],
   ): KernelRoute | undefined {
-    const key = hostPrefix(destination)
+    const key = singleAddressPrefix(destination)
     for (const table of tables) {
       let best: KernelRoute | undefined
       for (const keys of this.#tables.get(table)?.covering(key) ?? []) {

@@ -3,7 +3,7 @@
 import type { Millis } from '../../src/core/step/rng.ts'
 import { checkRouteConvergence } from './checkers.ts'
 import type { SimulatedHost } from './host.ts'
-import type { ConnectedHostGroup, HostSnapshot } from './observed.ts'
+import type { GroupOfConnectedHosts, HostSnapshot } from './observed.ts'
 import { type MessageAndWriteCounts, sum } from './phase.ts'
 
 /** The state at one moment of virtual time. */
@@ -30,7 +30,7 @@ export interface TimelineMark {
 
 export function takeClusterSample(
   running: readonly SimulatedHost[],
-  islands: readonly ConnectedHostGroup[],
+  islands: readonly GroupOfConnectedHosts[],
   work: MessageAndWriteCounts,
 ): Omit<ClusterSample, 'atMs'> {
   const roots = new Map<string, number>()
@@ -54,5 +54,5 @@ export function takeClusterSample(
   }
 }
 
-const isComplete = (island: ConnectedHostGroup, host: HostSnapshot): boolean =>
+const isComplete = (island: GroupOfConnectedHosts, host: HostSnapshot): boolean =>
   checkRouteConvergence({ ...island, hosts: [host] }).length === 0

@@ -7,7 +7,7 @@ import type { Pool } from '../../src/core/ip/pool.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
 import { attacksUsingRecords } from '../insider/record-attacks.ts'
 import { addressOf, prefixOf } from '../literal.ts'
-import { hostChangeScenarios } from './changes.ts'
+import { scenariosWhereHostsChange } from './changes.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import { enduranceScenarios } from './endurance.ts'
 import { hostFailureScenarios } from './failures.ts'
@@ -110,7 +110,7 @@ export const scenarios: readonly Scenario[] = [
     play: kernelFaults,
   },
   ...hostFailureScenarios,
-  ...hostChangeScenarios,
+  ...scenariosWhereHostsChange,
   ...enduranceScenarios,
   ...routerScenarios,
   ...natSiteScenarios,

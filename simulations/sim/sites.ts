@@ -62,7 +62,7 @@ export function startWireguardKeepalives({ hosts, world }: SimulatedCluster): vo
  * From now on, checks that no host sends plaintext to the subnets that are claimed at this moment. Those subnets stay
  * in the check, whatever later happens to their owners.
  */
-export function startPlaintextLeakChecks(swarm: SimulatedCluster): void {
+export function startCheckingForPlaintextLeaks(swarm: SimulatedCluster): void {
   const claims = swarm.hosts.flatMap((host) => swarm.ownEntryOf(host)?.body.claims ?? [])
   const prefixes = claims.map(({ prefix }) => prefix)
   const seen = new Map(
@@ -164,7 +164,7 @@ function natSites(swarm: SimulatedCluster): void {
   swarm.start(hosts, 500)
   swarm.settle('three sites', 30_000)
   swarm.referee.rest(90_000)
-  startPlaintextLeakChecks(swarm)
+  startCheckingForPlaintextLeaks(swarm)
 
   forbid('node-evicted', 'eviction-pending', 'encrypted-path-silent')
   swarm.referee.keepTraffic(() => {

@@ -13,7 +13,7 @@ export const loadOwnRecord = (host: SimulatedHost): NodeRecord | undefined =>
   loadOwnSignedRecord(host)?.body
 
 /** Returns all records and tombstones on a host's disk, including its own. */
-export function loadAllSignedEntries({ store }: SimulatedHost): Entry[] {
+export function loadRecordsAndTombstones({ store }: SimulatedHost): Entry[] {
   const { known, own } = store.load()
   return [...known.map(({ entry }) => entry), ...(own.entry ? [own.entry] : [])]
 }

@@ -14,7 +14,7 @@ import {
   natSiteFaults,
   placeHostsBehindOneRouter,
   spreadHostsOverNatSites,
-  startPlaintextLeakChecks,
+  startCheckingForPlaintextLeaks,
 } from './sites.ts'
 import { faultsThatMoveHosts, networkFaults } from './travels.ts'
 import { randomUnderlayConditions } from './underlay.ts'
@@ -46,7 +46,7 @@ const harmless =
   /^(crash|freeze|slow-|hung-|full-|failing-|clock-|mass-|overrun|upgrade|restored-|containers)/
 
 /** True if the run for this random seed puts most hosts behind NAT and makes all hosts require encryption. */
-export const doesRandomSeedSelectNat = (seed: number): boolean => seed % 13 >= 10
+export const faultStormUsesNat = (seed: number): boolean => seed % 13 >= 10
 
 /**
  * Generates the faults for a random seed. Network faults are picked separately, because there are so few kinds that
@@ -64,7 +64,7 @@ export function pickRandomFaults(seed: number): RandomFault[] {
       share: random.next() ** 2,
     })).sort(byTime)
   }
-  return doesRandomSeedSelectNat(seed)
+  return faultStormUsesNat(seed)
     ? [
         ...draw({ ...faults, ...natSiteFaults }, 1 + random.below(12)),
         ...draw({ ...networkFaults, ...faultsThatMoveHosts }, 1 + random.below(4)),
@@ -107,12 +107,12 @@ export const faultStormScenario = (
     ...(seed % 3 === 0 && { tenureMs: 3_000, reclaimMs: 6_000, tombstoneMs: 18_000 }),
   },
   play: (swarm) => {
-    if (doesRandomSeedSelectNat(seed) && seed % 5 === 1) placeHostsBehindOneRouter(swarm)
-    else if (doesRandomSeedSelectNat(seed)) spreadHostsOverNatSites(swarm, 13 - (seed % 13))
+    if (faultStormUsesNat(seed) && seed % 5 === 1) placeHostsBehindOneRouter(swarm)
+    else if (faultStormUsesNat(seed)) spreadHostsOverNatSites(swarm, 13 - (seed % 13))
     else if (seed % 7 < 2) roughen(swarm)
     play(
       swarm,
-      doesRandomSeedSelectNat(seed) ? 1 : 1 + ((seed % 5) % 3),
+      faultStormUsesNat(seed) ? 1 : 1 + ((seed % 5) % 3),
       pickRandomFaults(seed)
         .filter((_, place) => only === undefined || only.has(place))
         .sort(byTime),
@@ -149,7 +149,7 @@ function play(
   // Half of the runs start with containers, whose addresses and names must survive the faults.
   if (world.random.chance(0.5)) for (const host of swarm.hosts) swarm.tryAllocate(host)
   world.runFor(5_000)
-  if (swarm.host(0).encryption) startPlaintextLeakChecks(swarm)
+  if (swarm.host(0).encryption) startCheckingForPlaintextLeaks(swarm)
   swarm.referee.keepTraffic(() => {
     const endsAt = world.now + stormMs + faultMsMax
     story?.duringHarmlessFaults()

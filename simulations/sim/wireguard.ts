@@ -2,7 +2,7 @@
 
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
-import { hostPrefix } from '../../src/core/ip/prefix.ts'
+import { singleAddressPrefix } from '../../src/core/ip/prefix.ts'
 import { PrefixTrie } from '../../src/core/ip/prefix-trie.ts'
 import type {
   DesiredWireguardState,
@@ -143,7 +143,7 @@ export class FakeWireguard {
   }
 
   #peerFor(address: Address): Peer | undefined {
-    const [longest] = [...this.#allowed.covering(hostPrefix(address))].sort(
+    const [longest] = [...this.#allowed.covering(singleAddressPrefix(address))].sort(
       (a, b) => b.prefix.length - a.prefix.length,
     )
     return longest && this.#peers.get(longest.key)

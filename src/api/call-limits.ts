@@ -2,7 +2,7 @@
 
 import type { EventEmitter } from 'node:events'
 import { type Clock, sleep } from '../ports/clock.ts'
-import { CallRefusedError, toServiceError } from './grpc-handlers.ts'
+import { CallRefusedError, toGrpcError } from './grpc-handlers.ts'
 
 /** How many long-running calls, such as `status --wait` and `watch`, may be open at once. Further calls are refused. */
 const longRunningCallsMax = 64
@@ -35,7 +35,7 @@ export class LongRunningCalls {
         serve(call, controller)
         controller.signal.addEventListener('abort', () => call.end())
       } catch (thrown) {
-        call.emit('error', toServiceError(thrown))
+        call.emit('error', toGrpcError(thrown))
       }
     }
   }

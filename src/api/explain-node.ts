@@ -1,6 +1,6 @@
 /** Answers `starling explain` for a node or a prefix. */
 
-import { effectiveExclusionsInPools } from '../core/claims/subnets.ts'
+import { exclusionsThatApplyToAnyPool } from '../core/claims/subnets.ts'
 import { overlaps, type Prefix } from '../core/ip/prefix.ts'
 import { allNodeRecords } from '../core/paths/explain/owner.ts'
 import { shortenNodeName } from '../core/records/node-name.ts'
@@ -34,7 +34,9 @@ export function explainPrefix(
         .map(({ text }) => ({ prefix: text, name: record.name, node: record.origin })),
     )
   const announcers = of(({ extras }) => extras)
-  const excludedBy = of(({ exclusions }) => effectiveExclusionsInPools(view.own.pools, exclusions))
+  const excludedBy = of(({ exclusions }) =>
+    exclusionsThatApplyToAnyPool(view.own.pools, exclusions),
+  )
   const routes = view.routes.filter((route) => overlaps(route.prefix, prefix))
   return {
     prefix: prefix.text,

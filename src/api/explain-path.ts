@@ -3,7 +3,7 @@
 import grpc from '@grpc/grpc-js'
 import type { Address } from '../core/ip/address.ts'
 import { findAddressOwner } from '../core/paths/explain/owner.ts'
-import { concludeTrace, traceStep } from '../core/paths/explain/step.ts'
+import { concludeTrace, makeTraceStep } from '../core/paths/explain/step.ts'
 import type { NodeRecord } from '../core/records/record.ts'
 import type { AgentView } from '../core/view.ts'
 import type { InspectedFlow } from '../ports/inspection.ts'
@@ -39,8 +39,8 @@ export async function explainPath(
   const path = paths.find(({ verdict }) => verdict !== 'ok') ?? paths[0]
   const message = `${ends.to.text} is ${text}`
   const first = path
-    ? traceStep('nat', 'ok', `${message}; checked ${paths.length}, and shown is ${path.to}`)
-    : traceStep('nat', 'wrong', message, fix)
+    ? makeTraceStep('nat', 'ok', `${message}; checked ${paths.length}, and shown is ${path.to}`)
+    : makeTraceStep('nat', 'wrong', message, fix)
   const here = { name: view.name, node: view.self, unanswered: '', steps: [first] }
   const hop = { direction: 'there', ...here } as const
   const addresses = { from: ends.from.text, to: ends.to.text }

@@ -41,7 +41,7 @@ export const toGrpcHandlers = (
         // The casts are needed because `Object.entries` loses the link between each call and its request type.
         handle(call.request as never, call as never).then(
           (response) => reply(null, response),
-          (thrown: unknown) => reply(toServiceError(thrown)),
+          (thrown: unknown) => reply(toGrpcError(thrown)),
         )
       },
     ]),
@@ -57,7 +57,7 @@ export function toCallRefusedError(thrown: unknown): CallRefusedError {
   return new CallRefusedError('internal', `internal error: ${String(thrown)}`)
 }
 
-export function toServiceError(thrown: unknown): Partial<grpc.ServiceError> & Error {
+export function toGrpcError(thrown: unknown): Partial<grpc.ServiceError> & Error {
   const refused = toCallRefusedError(thrown)
   const metadata = new grpc.Metadata()
   metadata.set(errorCodeMetadataKey, refused.code)

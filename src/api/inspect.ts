@@ -5,7 +5,7 @@
 import { formatAttachment } from '../core/addresses/lease.ts'
 import { type Address, isLinkLocal } from '../core/ip/address.ts'
 import { gatewayOf } from '../core/ip/pool.ts'
-import { containsAddress, hostPrefix } from '../core/ip/prefix.ts'
+import { containsAddress, singleAddressPrefix } from '../core/ip/prefix.ts'
 import { isEncapsulating } from '../core/kernel/route.ts'
 import { isHostGone } from '../core/liveness/failure-reports.ts'
 import type { Problem } from '../core/note.ts'
@@ -156,7 +156,7 @@ async function probeReply(
   )
   if (answersHop) return { type: 'answered', asker: hop }
   const pool = view.own.pools.find(({ prefix }) => containsAddress(prefix, from))?.prefix
-  const missing = pool ?? hostPrefix(from)
+  const missing = pool ?? singleAddressPrefix(from)
   return answersGateway ? { type: 'gateway-only', asker: hop, gateway, missing } : undefined
 }
 

@@ -17,9 +17,9 @@ import { reflectionHandlers } from './reflection.ts'
 import {
   buildOperatorService,
   type FeatureGrpcService,
+  grpcServiceNames,
   loadService,
   type ProtoFile,
-  serviceNames,
 } from './service.ts'
 import {
   closeGraceMs,
@@ -65,7 +65,7 @@ export async function serveApi(options: ApiOptions): Promise<AgentApiServer> {
   const readersLasting = new LongRunningCalls()
   const protos = options.features.map(({ proto }) => proto)
   const operatorOffer = (calls: LongRunningCalls, access: 'all' | 'read-only'): Offer => [
-    serviceNames.operator,
+    grpcServiceNames.operator,
     buildOperatorService(protos),
     operatorServiceHandlers(options, calls, access),
   ]
@@ -136,7 +136,7 @@ function serverOf(
   files: readonly ProtoFile[],
   lasting: LongRunningCalls,
 ): grpc.Server {
-  const { health: healthName, reflection: current, reflectionAlpha: former } = serviceNames
+  const { health: healthName, reflection: current, reflectionAlpha: former } = grpcServiceNames
   const names = [...offers.map(([name]) => name), healthName, current, former]
   const reflecting = reflectionHandlers(names, files, lasting)
   const standard: readonly Offer[] = [

@@ -110,7 +110,7 @@ const reader =
 /** The metadata key that carries a failure's stable code. The error message is in the status details. */
 export const errorCodeMetadataKey = 'starling-code'
 
-export const serviceNames = {
+export const grpcServiceNames = {
   operator: 'starling.v1.Operator',
   health: 'grpc.health.v1.Health',
   reflection: 'grpc.reflection.v1.ServerReflection',
@@ -118,7 +118,7 @@ export const serviceNames = {
 } as const
 
 export const buildOperatorService = (parts: readonly FeatureProtoDefinition[]): ServiceDefinition =>
-  loadService(mergeDescriptors(parts), serviceNames.operator)
+  loadService(mergeDescriptors(parts), grpcServiceNames.operator)
 
 export const mergeDescriptors = (parts: readonly FeatureProtoDefinition[]): unknown =>
   parts.map((part) => part.descriptor).reduce<unknown>(merged, descriptor)

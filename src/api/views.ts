@@ -13,7 +13,7 @@ import type { AgentView, ClaimView, NodeView, RouteState, RouteView } from '../c
 import { describeBaseNote, type NoteFormatter } from '../messages/catalogue.ts'
 import type { TimestampedNote } from '../ports/telemetry.ts'
 import type * as api from '../wire/proto/starling.ts'
-import { collectInBatches } from './collect-in-batches.ts'
+import { toArrayWithoutBlocking } from './collect-in-batches.ts'
 import {
   formatTimestamp,
   summarizeAddressesInLostSubnets,
@@ -36,8 +36,8 @@ export async function snapshotForStatus(view: AgentView): Promise<AgentView> {
   const claims = view.kept.length > 0 ? view.claims : []
   const lists = view.lazily?.() ?? view
   const [routes, nodes] = await Promise.all([
-    collectInBatches(lists.routes),
-    collectInBatches(lists.nodes),
+    toArrayWithoutBlocking(lists.routes),
+    toArrayWithoutBlocking(lists.nodes),
   ])
   return { ...(rest as AgentView), claims, routes, nodes }
 }

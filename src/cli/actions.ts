@@ -5,7 +5,7 @@ import {
   type CommonOptions,
   callAndPrint,
   exitCode,
-  formatMessageResponse,
+  formatMessageInResponse,
   reportFailure,
 } from './session.ts'
 
@@ -13,13 +13,13 @@ export const announceCommand = changing('Announce')
 export const withdrawCommand = changing('Withdraw')
 
 export const leaveCommand = (options: CommonOptions & { readonly force?: true }): Promise<number> =>
-  callAndPrint(options, 'Leave', { force: options.force === true }, formatMessageResponse)
+  callAndPrint(options, 'Leave', { force: options.force === true }, formatMessageInResponse)
 
 export const evictCommand = (node: string, shared: CommonOptions): Promise<number> =>
-  callAndPrint(shared, 'Evict', { node }, formatMessageResponse)
+  callAndPrint(shared, 'Evict', { node }, formatMessageInResponse)
 
 export async function purgeCommand(shared: CommonOptions): Promise<number> {
-  const code = await callAndPrint(shared, 'Purge', {}, formatMessageResponse)
+  const code = await callAndPrint(shared, 'Purge', {}, formatMessageInResponse)
   if (code === exitCode.unreachable) {
     // No agent is reachable, so show how to remove its routes with `ip`.
     console.error('without an agent, remove its routes by hand:')
@@ -33,11 +33,11 @@ export async function purgeCommand(shared: CommonOptions): Promise<number> {
 }
 
 export const resyncCommand = (shared: CommonOptions): Promise<number> =>
-  callAndPrint(shared, 'Resync', {}, formatMessageResponse)
+  callAndPrint(shared, 'Resync', {}, formatMessageInResponse)
 
 function changing(name: 'Announce' | 'Withdraw') {
   return async (prefix: string, shared: CommonOptions): Promise<number> => {
-    if (parsePrefix(prefix)) return callAndPrint(shared, name, { prefix }, formatMessageResponse)
+    if (parsePrefix(prefix)) return callAndPrint(shared, name, { prefix }, formatMessageInResponse)
     const canonical = parseInterfaceAddress(prefix)?.prefix.text
     const message = canonical
       ? `${prefix} has host bits set: write ${canonical}`

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { type Command, Option } from 'commander'
 import {
   type CommandRegistrationContext,
-  countOptionParser,
+  parserForCountOption,
   withSocketAndJsonOptions,
 } from './command-runner.ts'
 
@@ -43,7 +43,7 @@ export function addAdminCommands({ program, run }: CommandRegistrationContext): 
     .argument('<id>', 'id of a node or of a join token')
     .action(run(operator, 'revokeCredential'))
   signing('token', 'Create join tokens. Each admits one node.')
-    .option('--count <number>', 'how many', countOptionParser(1), 1)
+    .option('--count <number>', 'how many', parserForCountOption(1), 1)
     .option(
       '--until <time>',
       'how long their nodes are admitted: until a date, or for a time such as 90d',

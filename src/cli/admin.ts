@@ -25,13 +25,13 @@ import {
 } from '../wire/credential.ts'
 import { parseCredentialFileLines } from '../wire/files/credentials.ts'
 import { isNodeId, keyPairFromSeed, nodeIdOf } from '../wire/signature.ts'
-import { loadOperatorKey, type OperatorSigner, parseFutureTime } from './operator-key.ts'
+import { loadOperatorKey, type OperatorSigningKey, parseFutureTime } from './operator-key.ts'
 import {
   CommandError,
   type CommonOptions,
   callAndPrint,
   exitCode,
-  formatMessageResponse,
+  formatMessageInResponse,
   printJson,
   reportFailure,
 } from './session.ts'
@@ -227,7 +227,12 @@ export async function installCredentials(file: string, shared: CommonOptions): P
     throw usage(
       `${file} holds neither a certificate nor a revocation: give it what starling admin admit or revoke printed`,
     )
-  return callAndPrint(shared, 'InstallCertificate', { papers: credentials }, formatMessageResponse)
+  return callAndPrint(
+    shared,
+    'InstallCertificate',
+    { papers: credentials },
+    formatMessageInResponse,
+  )
 }
 
 interface Shown {
@@ -302,7 +307,7 @@ function timeText(ms: number | undefined): string {
 async function signing(
   options: Signing & { readonly until?: string },
   make: (
-    operator: OperatorSigner,
+    operator: OperatorSigningKey,
     serial: number,
     notAfterMs: number | undefined,
   ) => { lines: readonly string[]; json: object },

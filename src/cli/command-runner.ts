@@ -31,7 +31,7 @@ export const withSocketOption = (command: Command, about: string): Command =>
       ),
     )
 
-export const countOptionParser = (least: number) => (text: string) => {
+export const parserForCountOption = (least: number) => (text: string) => {
   if (/^[0-9]{1,4}$/.test(text) && Number(text) >= least && Number(text) <= 1_000)
     return Number(text)
   throw new InvalidArgumentError(`Give a whole number from ${least} to 1000.`)

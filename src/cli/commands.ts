@@ -3,7 +3,7 @@
 import { Argument, type Command, InvalidArgumentError, Option } from 'commander'
 import {
   type CommandRegistrationContext,
-  countOptionParser,
+  parserForCountOption,
   withSocketAndJsonOptions,
   withSocketOption,
 } from './command-runner.ts'
@@ -49,7 +49,7 @@ export function addReadOnlyCommands({ program, run }: CommandRegistrationContext
     .option(
       '--last <count>',
       'start with this many past events, at most 1000',
-      countOptionParser(0),
+      parserForCountOption(0),
       0,
     )
     .action(run(() => import('./watch.ts'), 'watchCommand'))

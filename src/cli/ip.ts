@@ -9,7 +9,7 @@ import { formatSubnetUsage } from './lease-text.ts'
 import {
   type CommonOptions,
   callAndPrint,
-  formatMessageResponse,
+  formatMessageInResponse,
   reportFailure,
 } from './session.ts'
 
@@ -43,7 +43,7 @@ export async function allocateLease(id: string, options: AllocateLeaseOptions): 
 
 export function releaseLease(what: string, shared: CommonOptions): Promise<number> {
   const request = parseAddress(what) ? { id: '', address: what } : { id: what, address: '' }
-  return callAndPrint(shared, 'ReleaseLease', request, formatMessageResponse)
+  return callAndPrint(shared, 'ReleaseLease', request, formatMessageInResponse)
 }
 
 /** Reads the CNI results that container runtimes have cached, and tells the agent which addresses are in use. */
@@ -51,7 +51,7 @@ export async function adoptCniLeases(options: AdoptCniLeasesOptions): Promise<nu
   const found = await readCniResults(options.from)
   if (typeof found === 'string') return reportFailure(options, 'unreadable', found)
   const leases = found.map((each) => ({ ...unknownFields, ...each }))
-  return callAndPrint(options, 'AdoptLeases', { leases }, formatMessageResponse)
+  return callAndPrint(options, 'AdoptLeases', { leases }, formatMessageInResponse)
 }
 
 /** Empty values for the lease fields that the CNI cache lacks. The agent does not need them to adopt a lease. */

@@ -13,7 +13,7 @@ import { readStoredState } from '../adapters/store/store.ts'
 import { loadConfig } from '../config/config.ts'
 import type { Config } from '../config/derived.ts'
 import { settingsSchemaOf } from '../config/schema.ts'
-import { clusterPrefixes } from '../core/host/transit.ts'
+import { sourcePrefixesOfClusterTraffic } from '../core/host/transit.ts'
 import { contains } from '../core/ip/prefix.ts'
 import type { DesiredForwardPolicy } from '../core/kernel/resources.ts'
 import { recordOfEntry } from '../core/records/record.ts'
@@ -77,7 +77,7 @@ async function storedTransit(config: Config): Promise<DesiredForwardPolicy> {
       opens: firewall?.opens === true,
       subnets: record.claims.map(({ prefix }) => prefix),
       announced: record.extras,
-      cluster: clusterPrefixes([...pools, ...accepted], others),
+      cluster: sourcePrefixesOfClusterTraffic([...pools, ...accepted], others),
     },
   }
 }

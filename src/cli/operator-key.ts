@@ -7,7 +7,7 @@ import { formatOperatorKey } from '../wire/credential.ts'
 import { decodeLines } from '../wire/files/text.ts'
 import { type KeyPair, keyPairFromSeed } from '../wire/signature.ts'
 
-export interface OperatorSigner {
+export interface OperatorSigningKey {
   readonly cluster: string
   readonly keys: KeyPair
   /** Allocates the next serial number, and persists it before returning. */
@@ -15,7 +15,7 @@ export interface OperatorSigner {
 }
 
 /** Loads the operator key. If it is missing or damaged, returns an error message with advice. */
-export async function loadOperatorKey(directory: string): Promise<OperatorSigner | string> {
+export async function loadOperatorKey(directory: string): Promise<OperatorSigningKey | string> {
   const file = join(directory, 'key')
   let written: string
   try {

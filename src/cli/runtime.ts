@@ -56,7 +56,7 @@ export interface RuntimeLeftovers {
 /** The name of the network that `starling up` creates. */
 export const defaultNetworkName = 'starling'
 
-export const isInstalled = (program: string): boolean =>
+export const isProgramInstalled = (program: string): boolean =>
   [...(process.env.PATH ?? '').split(delimiter), '/usr/sbin'].some((directory) =>
     existsSync(join(directory, program)),
   )

@@ -8,7 +8,7 @@ import { normalizeEnvironment } from '../wire/files/text.ts'
 import { deriveConfig, pairPoolsWithSubnetLengths } from './derived.ts'
 import { effectiveSettings, stringifySetting } from './effective.ts'
 import { type Environment, readEnvironment } from './environment.ts'
-import { defaultValuesOf, type SettingDefaultsContext } from './field.ts'
+import { defaultValuesOf, type HostInfoForDefaults } from './field.ts'
 import type { BaseSettings } from './fields.ts'
 import { readKeyListFile, readSettingsFile, readYaml, worldReadableWarnings } from './file.ts'
 import { readFlags } from './flags.ts'
@@ -39,7 +39,7 @@ export function loadConfig(input: {
   readonly args: readonly string[]
   readonly env: Environment
   readonly others?: readonly string[]
-  readonly host?: SettingDefaultsContext
+  readonly host?: HostInfoForDefaults
   /** If set, this string is used as the contents of the settings file. */
   readonly fileText?: string
   /** Reads the address pools that the agent used in its last run on this host. */
@@ -125,7 +125,7 @@ export const kubernetesSettingsFile = 'kubernetes.yaml'
 function readInstallation(
   schema: SettingsSchema,
   sources: readonly SettingsSource[],
-  host: SettingDefaultsContext,
+  host: HostInfoForDefaults,
 ): { source: SettingsSource; pools: Pool[] } | undefined {
   const textOf = (key: string, among = sources): string =>
     pick(schema, key, among, host)
@@ -154,7 +154,7 @@ function pick(
   { fieldOf }: SettingsSchema,
   key: string,
   sources: readonly SettingsSource[],
-  host: SettingDefaultsContext,
+  host: HostInfoForDefaults,
 ): RawSetting {
   for (const source of sources) {
     const reading = source.readings.get(key)

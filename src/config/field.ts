@@ -49,7 +49,7 @@ interface Spec extends SettingHelpText {
   /** The unit of a number that is given without a suffix. */
   readonly unit?: string
   /** The default, as a user would write it. */
-  readonly default?: readonly string[] | ((host: SettingDefaultsContext) => readonly string[])
+  readonly default?: readonly string[] | ((host: HostInfoForDefaults) => readonly string[])
   /** A description of the default, for when `default` cannot express it. */
   readonly defaultText?: string
   readonly about: string
@@ -95,13 +95,13 @@ interface Spec extends SettingHelpText {
   readonly isWeb?: true
 }
 
-export interface SettingDefaultsContext {
+export interface HostInfoForDefaults {
   readonly hostname: string
 }
 
 export const defaultValuesOf = (
   { default: written = [] }: SettingField,
-  host: SettingDefaultsContext,
+  host: HostInfoForDefaults,
 ): readonly string[] => (typeof written === 'function' ? written(host) : written)
 
 /** Puts settings under a common heading. */

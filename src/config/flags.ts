@@ -12,7 +12,7 @@ import {
   splitRawValues,
 } from './source.ts'
 
-export interface FlagSettingsSource extends SettingsSource {
+export interface SettingsFromFlags extends SettingsSource {
   readonly file: string | undefined
 }
 
@@ -21,7 +21,7 @@ export function readFlags(
   schema: SettingsSchema,
   args: readonly string[],
   others: readonly string[],
-): FlagSettingsSource {
+): SettingsFromFlags {
   const flags: Flags = new Map(
     schema.keys.map((key) => [flagNameOf(key), { key, ...schema.fieldOf(key) }]),
   )

@@ -19,7 +19,7 @@ export const clusterWideSettingKeys = ({ keysWhere }: SettingsSchema): string[] 
  * The name of the invitation field that lists unfinished key rotations. A new host needs them to reach the hosts that
  * still use the old key.
  */
-export const keyChangesFieldName = 'keyChanges'
+export const invitationFieldForKeyChanges = 'keyChanges'
 
 const start = 'starling-invitation:'
 
@@ -63,7 +63,7 @@ const isShared = (data: unknown, keys: readonly string[]): data is Record<string
   data?.constructor === Object &&
   Object.entries(data).every(
     ([key, values]) =>
-      (key === 'seed' || key === keyChangesFieldName || keys.includes(key)) &&
+      (key === 'seed' || key === invitationFieldForKeyChanges || keys.includes(key)) &&
       Array.isArray(values) &&
       values.every((value) => typeof value === 'string'),
   )

@@ -2,7 +2,7 @@
 
 import type { ClusterState } from './claims/cluster.ts'
 import { formatPrefixOwner, validateAnnouncedPrefix } from './claims/extras.ts'
-import { earliestValidClockMs } from './claims/ownership.ts'
+import { earliestValidTimestampMs } from './claims/ownership.ts'
 import type { Problem } from './note.ts'
 import type { AgentComponents } from './parts.ts'
 import { toPathView } from './paths/diagnosis.ts'
@@ -141,7 +141,7 @@ function problems(context: Context, deps: AgentComponents): Problem[] {
 }
 
 function ownClock({ config, startedAt }: Context): Problem[] {
-  const isSet = startedAt + config.wallOffsetMs >= earliestValidClockMs
+  const isSet = startedAt + config.wallOffsetMs >= earliestValidTimestampMs
   return isSet ? [] : [{ code: 'clock-unset', node: undefined, name: config.name }]
 }
 

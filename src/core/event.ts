@@ -13,12 +13,12 @@ import type { Address } from './ip/address.ts'
 import type { Prefix } from './ip/prefix.ts'
 import type { ResourceReconcileResult } from './kernel/resources.ts'
 import type {
-  BridgeNeighbourScan,
   EffectiveRouteResult,
   KernelChange,
   KernelDump,
+  NeighbourScanResult,
   NextHopAnswer,
-  RouteResult,
+  RouteChangeResult,
 } from './kernel/route.ts'
 import type { PrefixesWithRecentTraffic } from './kernel/tables/activity.ts'
 import type { Uplink } from './kernel/uplink.ts'
@@ -156,7 +156,7 @@ export type Event =
    * again in full.
    */
   | { readonly type: 'kernel-overrun'; readonly reason: string }
-  | { readonly type: 'routes-applied'; readonly results: readonly RouteResult[] }
+  | { readonly type: 'routes-applied'; readonly results: readonly RouteChangeResult[] }
   | { readonly type: 'next-hops-looked-up'; readonly answers: readonly NextHopAnswer[] }
   | { readonly type: 'usage-looked-up'; readonly answers: readonly EffectiveRouteResult[] }
   | { readonly type: 'uplink-located'; readonly uplink: Uplink }
@@ -188,7 +188,7 @@ export type Event =
   /** The result of `probe-addresses`. `silent` holds the addresses that gave no ARP or NDP reply. */
   | { readonly type: 'addresses-probed'; readonly silent: readonly Address[] }
   /** `scan` is absent if the scan failed. */
-  | { readonly type: 'bridge-scanned'; readonly scan?: BridgeNeighbourScan }
+  | { readonly type: 'bridge-scanned'; readonly scan?: NeighbourScanResult }
   /** An adapter reports that a problem has begun or ended. */
   | { readonly type: 'problem-reported'; readonly report: ProblemReport }
 

@@ -6,7 +6,7 @@
 import type { Ipam } from './addresses/ipam.ts'
 import type { ClusterState } from './claims/cluster.ts'
 import type { FeatureEvent } from './event.ts'
-import type { FeatureKernelAccess } from './host/feature-kernel.ts'
+import type { KernelAccessForFeatures } from './host/feature-kernel.ts'
 import type { Family } from './ip/address.ts'
 import type { ListReplicator } from './lists/lists.ts'
 import type { LivenessTracker } from './liveness/liveness.ts'
@@ -41,7 +41,7 @@ export interface Base {
     Ipam,
     'containers' | 'view' | 'isUnreadable' | 'isReserved' | 'describe' | 'trackFormerHolders'
   >
-  readonly kernel: FeatureKernelAccess
+  readonly kernel: KernelAccessForFeatures
   readonly lists: Narrow<ListReplicator, 'own' | 'follow' | 'has' | 'isInSync' | 'stopDelayMsMax'>
   readonly own: Narrow<OwnRecord, 'uplink' | 'underlay' | 'extras' | 'state'>
   readonly paths: { get(node: NodeId, family: Family): Readonly<Path> | undefined }

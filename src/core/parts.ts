@@ -22,8 +22,8 @@ import { LeaveAnnouncer } from './gossip/leave-announcer.ts'
 import { PeerOverlay } from './gossip/overlay.ts'
 import { RecordPublisher } from './gossip/publisher.ts'
 import { EntryReceiver } from './gossip/receiver.ts'
-import { JoiningNodeSponsor } from './gossip/sponsor.ts'
-import { FeatureKernelAccess } from './host/feature-kernel.ts'
+import { SponsorOfJoiningNodes } from './gossip/sponsor.ts'
+import { KernelAccessForFeatures } from './host/feature-kernel.ts'
 import { HostKernel } from './host/kernel.ts'
 import { isSubnetOfPool } from './ip/pool.ts'
 import type { Prefix } from './ip/prefix.ts'
@@ -171,7 +171,7 @@ export function createAgentComponents(
     order.entered,
   )
   const identity = new DuplicateIdentityGuard(context, { ...known, publisher, joining }, former)
-  const sponsor = new JoiningNodeSponsor(context, { ...membership, claimant })
+  const sponsor = new SponsorOfJoiningNodes(context, { ...membership, claimant })
   const overlay = new PeerOverlay(context, { ...membership, joining })
   const gossip = {
     ...membership,
@@ -218,7 +218,7 @@ export function createAgentComponents(
     offered,
     ipam: addresses.ipam,
     paths: finder.paths,
-    kernel: new FeatureKernelAccess(context, kernel),
+    kernel: new KernelAccessForFeatures(context, kernel),
   }
 
   const features = (config.parts ?? []).map((create) => create(context, base))

@@ -7,7 +7,7 @@ import { createFirewall } from '../adapters/firewall/firewall.ts'
 import { evaluateForwardedPacket } from '../adapters/firewall/forwarded.ts'
 import { readBootId } from '../adapters/host/boot.ts'
 import { hostContainerInspector } from '../adapters/host/containers.ts'
-import { hasNetAdmin, readMissingPrivileges } from '../adapters/host/limitations.ts'
+import { findMissingPrivileges, hasNetAdmin } from '../adapters/host/limitations.ts'
 import { isHostResponding } from '../adapters/host/probe.ts'
 import { UdpProbeSender } from '../adapters/host/udp-probes.ts'
 import { libp2pTransport } from '../adapters/libp2p/transport.ts'
@@ -36,7 +36,7 @@ import type { OwnNodeState } from '../core/effect.ts'
 import type { Event, ProblemReport } from '../core/event.ts'
 import { firewallTableName } from '../core/text/device-names.ts'
 import type { Discovery } from '../ports/discovery.ts'
-import { emptyHistogram, recordDuration } from '../ports/durations.ts'
+import { addDurationToHistogram, emptyHistogram } from '../ports/durations.ts'
 import { errorMessageOf } from '../ports/errors.ts'
 import type { Firewall } from '../ports/firewall.ts'
 import type { ApisOfferedByFeatures } from '../ports/offers.ts'
@@ -196,7 +196,7 @@ class Daemon {
       deliver: this.#deliver,
       reply: this.#operator.reply,
       stop: (exitCode) => this.#end(exitCode),
-      applied: (tookMs) => recordDuration(this.#applied, tookMs),
+      applied: (tookMs) => addDurationToHistogram(this.#applied, tookMs),
     })
     this.#loop = new EventLoop({
       machine: agent,
@@ -221,7 +221,7 @@ class Daemon {
       clock: systemClock,
       operator: this.#operator,
       remote: this.#transport,
-      inabilities: () => readMissingPrivileges(this.#operator.view().ipam.leases()),
+      inabilities: () => findMissingPrivileges(this.#operator.view().ipam.leases()),
       recent: this.#history.last,
       describe,
       offers,

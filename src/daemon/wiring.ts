@@ -8,7 +8,7 @@ import { version } from '../config/version.ts'
 import type { Agent } from '../core/agent.ts'
 import type { AdmissionConfig } from '../core/config.ts'
 import type { StoredState } from '../core/effect.ts'
-import { mainTable } from '../core/kernel/route.ts'
+import { mainRoutingTableId } from '../core/kernel/route.ts'
 import { baseNftTables } from '../core/kernel/tables/tables.ts'
 import type { AgentConfig } from '../core/parts.ts'
 import { wireguardDeviceNameFor } from '../core/text/device-names.ts'
@@ -104,7 +104,7 @@ export function coreConfig(deps: CoreDeps): AgentConfig {
     hash: hashText,
     health: createHealthCodec(keys, features.describe),
     ...(keyring && { keyring }),
-    ...(table !== mainTable && { table }),
+    ...(table !== mainRoutingTableId && { table }),
     ...(firewall && { firewall }),
     ...(tunnel && { tunnel }),
     ...(encryption &&

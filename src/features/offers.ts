@@ -12,8 +12,8 @@ import type { NodeId } from '../core/records/record.ts'
 declare module '../ports/offers.ts' {
   interface ApisOfferedByFeatures {
     startGate?: ContainerStartGate
-    docker?: DockerContainers
-    dns?: DnsServer
+    docker?: DockerContainersView
+    dns?: DnsSettingsSource
   }
 }
 
@@ -58,7 +58,7 @@ export const mayBeServiceBackend = ({ labels = [], imageLabels = [] }: Workload 
  */
 export type ContainerStartGate = (leases: readonly Lease[]) => Promise<string | undefined>
 
-export interface DnsServer {
+export interface DnsSettingsSource {
   /**
    * Returns the resolver settings for the container with these leases, or undefined if its queries would not reach the
    * agent.
@@ -75,11 +75,11 @@ export function dnsServersFromStatus(status: object): readonly string[] | undefi
   return dns ? [...dns.nameservers, ...dns.addresses] : undefined
 }
 
-export interface DockerContainers {
+export interface DockerContainersView {
   /** Increases with each change. */
   readonly revision: number
   /** Returns the running container that has this address on any of its networks. */
-  at(address: string): DockerContainer | undefined
+  at(address: string): DockerContainerView | undefined
   /**
    * The containers' addresses on Docker networks other than starling's, from which they may send DNS queries to the
    * agent.
@@ -89,7 +89,7 @@ export interface DockerContainers {
   isPending(address: string): boolean
 }
 
-export interface DockerContainer {
+export interface DockerContainerView {
   /** One of the container's addresses on starling's network. */
   readonly leased: Address | undefined
   /** Resolves a name as Docker would, on the container's networks other than starling's. */

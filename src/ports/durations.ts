@@ -15,7 +15,7 @@ export const emptyHistogram = (boundsMs: readonly Millis[]): DurationHistogram =
   sumMs: 0,
 })
 
-export function recordDuration(durations: DurationHistogram, tookMs: Millis): void {
+export function addDurationToHistogram(durations: DurationHistogram, tookMs: Millis): void {
   const place = durations.boundsMs.findIndex((bound) => tookMs <= bound)
   const index = place < 0 ? durations.boundsMs.length : place
   durations.counts[index] = (durations.counts[index] ?? 0) + 1

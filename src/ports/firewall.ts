@@ -1,7 +1,7 @@
 /** The interface for managing starling's own tables and rules in the host's firewall. */
 
 import type { FirewallRequest, ResourceReconcileResult } from '../core/kernel/resources.ts'
-import type { OwnNftTableStates } from '../core/kernel/tables/tables.ts'
+import type { LastWrittenNftTables } from '../core/kernel/tables/tables.ts'
 import type { AsyncResult } from './async-result.ts'
 
 export interface Firewall {
@@ -15,6 +15,6 @@ export interface Firewall {
    * causes a single call.
    */
   watch(changed: () => void): void
-  tables(): OwnNftTableStates
+  tables(): LastWrittenNftTables
   stop(): Promise<void>
 }

@@ -1,7 +1,7 @@
 /** Finds out how this host would treat a packet. Changes nothing, and does not block the agent. */
 
 import type { Address, Family } from '../core/ip/address.ts'
-import type { OwnNftTableStates } from '../core/kernel/tables/tables.ts'
+import type { LastWrittenNftTables } from '../core/kernel/tables/tables.ts'
 import type {
   FirewallVerdict,
   InboundRouteLookupResult,
@@ -35,7 +35,7 @@ export interface HostInspector {
   /**
    * Returns the state of starling's own nftables tables. An inspector that only queries the kernel lacks this method.
    */
-  tables?(): OwnNftTableStates
+  tables?(): LastWrittenNftTables
   readonly evaluators?: readonly FlowTraceHook[]
 }
 

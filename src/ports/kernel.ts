@@ -12,17 +12,17 @@ import type {
   ResourceReconcileResult,
 } from '../core/kernel/resources.ts'
 import type {
-  BridgeNeighbourScan,
   EffectiveRouteQuery,
   EffectiveRouteResult,
   ForwardingCheckResult,
   KernelDump,
   NeighbourProbeResults,
   NeighbourQuery,
+  NeighbourScanResult,
   NextHopAnswer,
   NextHopQuery,
   RouteChange,
-  RouteResult,
+  RouteChangeResult,
 } from '../core/kernel/route.ts'
 import type { PrefixesWithRecentTraffic } from '../core/kernel/tables/activity.ts'
 import type { Uplink } from '../core/kernel/uplink.ts'
@@ -57,7 +57,7 @@ export interface Kernel {
   start(deliver: (event: KernelEvent) => void): Promise<void>
   dump(): AsyncResult<KernelDump>
   /** Performs all changes in order, even if some fail. Returns one result per change. */
-  apply(changes: readonly RouteChange[]): AsyncResult<readonly RouteResult[]>
+  apply(changes: readonly RouteChange[]): AsyncResult<readonly RouteChangeResult[]>
   lookUpNextHops(questions: readonly NextHopQuery[]): AsyncResult<readonly NextHopAnswer[]>
   lookUpUsage(
     questions: readonly EffectiveRouteQuery[],
@@ -87,7 +87,7 @@ export interface Kernel {
    * Finds out which addresses respond on the bridge, and on which bridge ports. Finishes within milliseconds if every
    * port has a responding address.
    */
-  scanBridge(questions: readonly NeighbourQuery[]): AsyncResult<BridgeNeighbourScan>
+  scanBridge(questions: readonly NeighbourQuery[]): AsyncResult<NeighbourScanResult>
   /** Reads which prefixes had recent traffic, from the nftables sets that record it. */
   readActivity(families: readonly (4 | 6)[]): AsyncResult<PrefixesWithRecentTraffic>
   stop(): Promise<void>

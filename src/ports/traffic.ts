@@ -13,24 +13,24 @@ export interface TrafficCounters {
    * Gossiped entries (signed records and tombstones). `sent` counts those that this node publishes, once per recipient.
    * `received` counts only the first copy of each.
    */
-  readonly gossip: { readonly sent: MessageCounter; readonly received: MessageCounter }
+  readonly gossip: { readonly sent: MessageAndByteCounts; readonly received: MessageAndByteCounts }
   readonly sync: {
-    readonly sent: Record<SyncMessageKind, MessageCounter>
-    readonly received: Record<SyncMessageKind, MessageCounter>
+    readonly sent: Record<SyncMessageKind, MessageAndByteCounts>
+    readonly received: Record<SyncMessageKind, MessageAndByteCounts>
   }
   /** How many gossiped entries were accepted, ignored and rejected. */
   readonly verdicts: Record<GossipVerdict, number>
 }
 
 /** Message and byte counts. Bytes cover the payload only, without encryption and framing. */
-export interface MessageCounter {
+export interface MessageAndByteCounts {
   messages: number
   bytes: number
 }
 
 export function emptyTrafficCounters(): TrafficCounters {
-  const none = (): MessageCounter => ({ messages: 0, bytes: 0 })
-  const noWords = (): Record<SyncMessageKind, MessageCounter> => ({
+  const none = (): MessageAndByteCounts => ({ messages: 0, bytes: 0 })
+  const noWords = (): Record<SyncMessageKind, MessageAndByteCounts> => ({
     probe: none(),
     match: none(),
     buckets: none(),
@@ -57,7 +57,7 @@ export function emptyTrafficCounters(): TrafficCounters {
   }
 }
 
-export function countMessages(flow: MessageCounter, bytes: number, messages = 1): void {
+export function addToMessageCounts(flow: MessageAndByteCounts, bytes: number, messages = 1): void {
   flow.messages += messages
   flow.bytes += bytes
 }

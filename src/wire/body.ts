@@ -27,7 +27,7 @@ import {
   type Tombstone,
   versionNumberLimits,
 } from '../core/records/record.ts'
-import { decodeAdvertisedPaths, packAdvertisedPaths } from './offers.ts'
+import { decodeReachabilityFields, packReachabilityFields } from './offers.ts'
 import { pack, unpack } from './packing.ts'
 import {
   type AddressParseCache,
@@ -136,7 +136,7 @@ const packedRecord = (record: NodeRecord) => ({
   ...(record.moves === undefined ? {} : { moves: record.moves }),
   ...(record.formerly ? { formerly: record.formerly.map((hop) => hop.text) } : {}),
   ...(record.copies ? { copies: record.copies.map((copy) => copy.text) } : {}),
-  ...packAdvertisedPaths(record),
+  ...packReachabilityFields(record),
   ...(record.keys && { keys: [record.keys.serial, record.keys.proofs] }),
   ...(record.staged && { staged: record.staged.map(({ setting, isReady }) => [setting, isReady]) }),
   ...(record.lists && { lists: record.lists.map(packedHead) }),
@@ -215,7 +215,7 @@ function recordFrom(
     draining: expectBoolean(fields.draining, 'draining'),
     software: expectPrintable(fields.software, recordLimits.nameLength, 'software'),
     ...placesFrom(fields, parsed),
-    ...decodeAdvertisedPaths(fields, parsed),
+    ...decodeReachabilityFields(fields, parsed),
     ...(fields.keys !== undefined && { keys: keysFrom(fields.keys) }),
     ...(fields.staged !== undefined && {
       staged: expectList(fields.staged, recordLimits.staged, 'staged', stagedFrom),

@@ -24,7 +24,7 @@ export const unfinishedKeyChanges = (
 ): AppliedKeyChange[] =>
   changes.filter(({ former }) => keyIds.includes(createClusterKey(former).id))
 
-export interface RotationRequest {
+export interface KeyRotationRequest {
   /** The new, randomly generated key. */
   readonly key: string
   readonly wallMs: number
@@ -34,7 +34,7 @@ export interface RotationRequest {
   readonly leaving: readonly NodeId[]
 }
 
-export function createKeyChange({ changes }: KeyHistory, request: RotationRequest): KeyChange {
+export function createKeyChange({ changes }: KeyHistory, request: KeyRotationRequest): KeyChange {
   const { key, wallMs, keyIds, staying, leaving } = request
   // Also list the nodes locked out by earlier rotations that are still in progress. A host that missed one of those
   // rotations then locks out the same nodes.

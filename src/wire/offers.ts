@@ -23,7 +23,7 @@ import {
 
 type Offers = Pick<NodeRecord, 'tunnel' | 'paths' | 'nat' | 'wireguard'>
 
-export const packAdvertisedPaths = ({ tunnel, paths, nat, wireguard }: Offers): object => ({
+export const packReachabilityFields = ({ tunnel, paths, nat, wireguard }: Offers): object => ({
   ...(tunnel && { tunnel: packedTunnel(tunnel) }),
   ...(paths && { paths: packedPaths(paths) }),
   ...(nat && { nat: packedNat(nat) }),
@@ -31,7 +31,7 @@ export const packAdvertisedPaths = ({ tunnel, paths, nat, wireguard }: Offers): 
 })
 
 /** Throws on malformed input. */
-export const decodeAdvertisedPaths = (
+export const decodeReachabilityFields = (
   { tunnel, paths, nat, wireguard }: Record<string, unknown>,
   parsed: AddressParseCache,
 ): Offers => ({

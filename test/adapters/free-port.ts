@@ -9,7 +9,7 @@ import { createServer } from 'node:net'
 const lowest = 12_000
 const highest = 32_767
 
-export async function freePort(): Promise<number> {
+export async function findFreePort(): Promise<number> {
   for (;;) {
     const port = lowest + Math.floor(Math.random() * (highest - lowest + 1))
     if (await isFree(port)) return port

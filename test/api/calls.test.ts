@@ -6,7 +6,7 @@ import { after, afterEach, before, describe, test } from 'node:test'
 import grpc from '@grpc/grpc-js'
 import { until } from '../../simulations/lab/poll.ts'
 import { type ApiClient, type ApiError, connectApi } from '../../src/api/client.ts'
-import { buildOperatorService, serviceMethod, serviceNames } from '../../src/api/service.ts'
+import { buildOperatorService, grpcServiceNames, serviceMethod } from '../../src/api/service.ts'
 import { type EventStream, streamNotes } from '../../src/api/watchers.ts'
 import type { Note } from '../../src/core/note.ts'
 import { describeBaseNote } from '../../src/messages/catalogue.ts'
@@ -80,7 +80,7 @@ describe('a waiting status', () => {
       'Status',
     )
     const request = { wait: true, timeoutMs: 60_000 }
-    const path = `/${serviceNames.operator}/Status`
+    const path = `/${grpcServiceNames.operator}/Status`
     const call = impatient.makeUnaryRequest(
       path,
       requestSerialize,

@@ -29,7 +29,7 @@ export const defaultPool: Pool = { prefix: prefixOf('172.16.0.0/12'), subnetLeng
 export const fakeNodeId = (index: number): NodeId =>
   index === 0 ? nodeA : (`12D3KooW${String(index).padStart(4, '0')}${nodeB.slice(12)}` as NodeId)
 
-export function clusterView(options: ClusterOptions): AgentView {
+export function makeClusterView(options: ClusterOptions): AgentView {
   const { nodes: count, pool = defaultPool, liveness = new Map(), contested = [] } = options
   const healthy = healthyView()
   const nodes = Array.from({ length: count }, (_, index) => nodeView(index, options, pool))

@@ -10,7 +10,7 @@ import { schema } from '../product.ts'
  * Parses a shell command line and returns the name of the starling subcommand that would run. Rejects if the line is
  * invalid.
  */
-export async function parseSubcommand(line: string): Promise<string> {
+export async function subcommandThatWouldRun(line: string): Promise<string> {
   const [, own = ''] = /\bstarling (.*?)(?: [<>|&;#].*|\).*|$)/.exec(line) ?? []
   const words = own
     .match(/'[^']*'|"[^"]*"|\S+/g)

@@ -9,7 +9,7 @@ import { after, before, describe, test } from 'node:test'
 import { promisify } from 'node:util'
 import { createProgram } from '../../src/cli/cli.ts'
 import { fetchCompletions } from '../../src/cli/completion/complete.ts'
-import { completionScript } from '../../src/cli/completion/completion.ts'
+import { buildCompletionScript } from '../../src/cli/completion/completion.ts'
 import type { DynamicCompletionKind } from '../../src/cli/completion/grammar.ts'
 import { features } from '../../src/features/features.ts'
 import { type FakeAgent, healthyView, prefixOf, startFakeAgent } from './fake-agent.ts'
@@ -47,7 +47,10 @@ describe('the script of starling completion', { concurrency: true }, () => {
     directory = await mkdtemp(join(tmpdir(), 'starling-completion-'))
     await writeFile(join(directory, 'starling'), standIn, { mode: 0o755 })
     for (const shell of shells) {
-      const script = completionScript({ program: await createProgram(features), features }, shell)
+      const script = buildCompletionScript(
+        { program: await createProgram(features), features },
+        shell,
+      )
       await writeFile(join(directory, `starling.${shell}`), script)
     }
   })

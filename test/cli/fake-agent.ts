@@ -106,7 +106,7 @@ export async function startFakeAgent(
     remote: failingPeerRpc,
     readKeyring: () => 'this agent has no key file',
     inspection: fakeHostInspector,
-    inabilities: sampleMissingPrivileges,
+    inabilities: fakeMissingPrivileges,
     settings,
     recent: (count) => (count === 0 ? [] : agent.recent.slice(-count)),
     operator,
@@ -197,7 +197,7 @@ export function fakeInstalledRoute(index: number, origin: NodeId, name: string):
 }
 
 /** Returns a sample report of a missing privilege, as an agent in a container might give. */
-export const sampleMissingPrivileges = async () => [
+export const fakeMissingPrivileges = async () => [
   { code: 'see-processes', message: 'containers of ctr are not noticed', mend: 'use --pid host' },
 ]
 

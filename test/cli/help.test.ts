@@ -14,7 +14,7 @@ import { features } from '../../src/features/features.ts'
 import { isProblem } from '../../src/messages/catalogue.ts'
 import { anchorsIn } from '../docs/markdown.ts'
 import { catalogue, failures, messages, schema } from '../product.ts'
-import { leafCommands, parseSubcommand } from './command-line.ts'
+import { leafCommands, subcommandThatWouldRun } from './command-line.ts'
 import { type FakeAgent, startFakeAgent } from './fake-agent.ts'
 import { runCliProcess } from './run.ts'
 
@@ -32,7 +32,7 @@ describe('the examples in the help of commands', () => {
 
   test('are valid command lines', async () => {
     for (const [name, own] of examples)
-      for (const { line } of own) assert.equal(await parseSubcommand(line), name, line)
+      for (const { line } of own) assert.equal(await subcommandThatWouldRun(line), name, line)
   })
 
   test("appear in the command's help, and the first of each in that of its group", async () => {

@@ -7,13 +7,13 @@ import { formatStatus } from '../../src/cli/status-text.ts'
 import type { Problem } from '../../src/core/note.ts'
 import type { AgentView } from '../../src/core/view.ts'
 import { catalogue } from '../product.ts'
-import { healthyView, nodeC, sampleMissingPrivileges, viewWithProblems } from './fake-agent.ts'
+import { fakeMissingPrivileges, healthyView, nodeC, viewWithProblems } from './fake-agent.ts'
 
 const linesOf = async (view: AgentView) =>
   formatStatus(
     {
       ...statusMessage(view, 60_000, new Map([[1, 'eth0']]), catalogue.describe),
-      inabilities: await sampleMissingPrivileges(),
+      inabilities: await fakeMissingPrivileges(),
     },
     [],
   )

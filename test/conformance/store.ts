@@ -5,7 +5,7 @@ import { describe, it } from 'node:test'
 import type { OwnNodeState, StoredContainerLists } from '../../src/core/effect.ts'
 import { parseAddress } from '../../src/core/ip/address.ts'
 import { type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
-import { emptyList, replaceLines } from '../../src/core/lists/pages.ts'
+import { emptyList, replaceAllLinesOfList } from '../../src/core/lists/pages.ts'
 import type { Entry, NodeRecord, Tombstone } from '../../src/core/records/record.ts'
 import { createTombstoneFor } from '../../src/core/records/record.ts'
 import type { EntryWithTtl } from '../../src/core/sync-message.ts'
@@ -61,7 +61,7 @@ export function testStoreConformance(name: string, open: () => Promise<StoreFixt
       within(async ({ store, crash }) => {
         const listsOf = (index: number, line: string): StoredContainerLists => ({
           node: testKeyPair(index).id,
-          lists: [['names', replaceLines(emptyList, [line, 'größe 1'], hashText)]],
+          lists: [['names', replaceAllLinesOfList(emptyList, [line, 'größe 1'], hashText)]],
         })
         for (const index of [2, 3]) await store.persistLists(listsOf(index, 'old line'))
         await store.persistLists(listsOf(2, 'new line'))

@@ -15,7 +15,7 @@ import { RouteMonitor } from '../../simulations/lab/route-monitor.ts'
 import { Lab } from '../../simulations/lab/topology.ts'
 import { encodeInvitation } from '../../src/config/invitation.ts'
 import { statusOf, until, waitForConvergence, waitUntilReady } from '../e2e/lab.ts'
-import { guideCodeBlock } from '../runtimes/guide.ts'
+import { readCodeBlockFromGuide } from '../runtimes/guide.ts'
 import { BareDebian, rootLoginEnvironment } from './bare-debian.ts'
 import { BootedSystem } from './booted.ts'
 
@@ -307,7 +307,7 @@ describe('the Debian package', () => {
         [
           'sh',
           '-ec',
-          guideCodeBlock('docs/guides/operations.md', 'Move a host to another cluster'),
+          readCodeBlockFromGuide('docs/guides/operations.md', 'Move a host to another cluster'),
         ],
         machine,
       )
@@ -321,12 +321,12 @@ describe('the Debian package', () => {
         [
           'sh',
           '-ec',
-          guideCodeBlock('docs/guides/operations.md', 'Move a host to another cluster'),
+          readCodeBlockFromGuide('docs/guides/operations.md', 'Move a host to another cluster'),
         ],
         machine,
       )
       await done(
-        ['sh', '-ec', guideCodeBlock('docs/guides/encryption.md', 'Encryption and NAT')],
+        ['sh', '-ec', readCodeBlockFromGuide('docs/guides/encryption.md', 'Encryption and NAT')],
         machine,
       )
       const other = await lab.addHost()
@@ -343,7 +343,7 @@ describe('the Debian package', () => {
         )?.[1]
       const before = await keyOf()
       await done(
-        ['sh', '-ec', guideCodeBlock('docs/guides/encryption.md', 'Replace a key')],
+        ['sh', '-ec', readCodeBlockFromGuide('docs/guides/encryption.md', 'Replace a key')],
         machine,
       )
       assert.notEqual(await keyOf(), before)

@@ -13,7 +13,7 @@ import { RouteMonitor } from '../../simulations/lab/route-monitor.ts'
 import { Lab } from '../../simulations/lab/topology.ts'
 import { version } from '../../src/config/version.ts'
 import { statusOf, until } from '../e2e/lab.ts'
-import { guideCodeBlock } from '../runtimes/guide.ts'
+import { readCodeBlockFromGuide } from '../runtimes/guide.ts'
 import { projectRoot } from '../tiers.ts'
 import { BareDebian } from './bare-debian.ts'
 import { BootedSystem } from './booted.ts'
@@ -23,7 +23,7 @@ const unpacked = `starling-${version}-linux-${architecture}`
 const unit = '/etc/systemd/system/starling.service'
 const sysctls = '/etc/sysctl.d/50-starling.conf'
 const guide = (index: number): string =>
-  guideCodeBlock('docs/guides/install.md', 'Other distributions', index).replaceAll(
+  readCodeBlockFromGuide('docs/guides/install.md', 'Other distributions', index).replaceAll(
     'amd64',
     architecture,
   )

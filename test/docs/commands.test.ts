@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import { createProgram } from '../../src/cli/cli.ts'
 import { allMessageCodes } from '../../src/cli/help.ts'
 import { features } from '../../src/features/features.ts'
-import { leafCommands, parseSubcommand } from '../cli/command-line.ts'
+import { leafCommands, subcommandThatWouldRun } from '../cli/command-line.ts'
 import { catalogue } from '../product.ts'
 import { anchorsIn, commandsIn, linksIn, npmScriptsIn } from './markdown.ts'
 
@@ -63,7 +63,7 @@ test('the README links to every page', () => {
 /** Returns why no command takes `line`, or an empty string. Brackets and dots mark optional parts. */
 async function faultOf(line: string): Promise<string> {
   try {
-    await parseSubcommand(line.replace(/[[\]]|\.\.\./g, ''))
+    await subcommandThatWouldRun(line.replace(/[[\]]|\.\.\./g, ''))
     const [, topic = ''] = /^starling help ([a-z][a-z -]*[a-z])/.exec(line) ?? []
     const isKnown =
       topic === '' || allMessageCodes(catalogue).includes(topic) || names.has(`starling ${topic}`)

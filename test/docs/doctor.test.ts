@@ -1,7 +1,7 @@
 /** Checks that docs/reference/doctor.md lists every line of the doctor as the table of checks does. */
 
 import { test } from 'node:test'
-import { allChecks, checkGroups } from '../../src/cli/doctor/checks.ts'
+import { allCheckGroups, allChecks } from '../../src/cli/doctor/checks.ts'
 import { loadFeatureChecks } from '../../src/cli/feature.ts'
 import { features } from '../../src/features/features.ts'
 import { assertGeneratedSectionIsCurrent } from './generated.ts'
@@ -15,7 +15,7 @@ test('docs/reference/doctor.md equals what the table of checks generates', () =>
 })
 
 function tables(): string {
-  return checkGroups
+  return allCheckGroups
     .map((group) => {
       const rows = checks
         .filter((check) => check.group === group)

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { suite, test } from 'node:test'
-import { attackAgents } from '../../simulations/hostile/arena.ts'
+import { runAttackCases } from '../../simulations/hostile/arena.ts'
 import {
   type AttackCase,
   attackCases,
@@ -22,10 +22,10 @@ export function registerAttackTests(fixes: AttackCase['fixes']): void {
       ([first]) => first.fixes === fixes,
     )) {
       // The first test runs all attacks that share this cluster. Each test then reports the result of its own attack.
-      let outcomes: ReturnType<typeof attackAgents> | undefined
+      let outcomes: ReturnType<typeof runAttackCases> | undefined
       for (const [index, one] of together.entries()) {
         test(`${one.name}: ${one.promise}`, async (t) => {
-          outcomes ??= attackAgents(together)
+          outcomes ??= runAttackCases(together)
           const outcome = (await outcomes)[index]
           assert.ok(outcome)
           const { faults, attackMs, residentMb } = outcome

@@ -14,7 +14,7 @@ import { loadFeatureChecks } from '../../src/cli/feature.ts'
 import { features } from '../../src/features/features.ts'
 import { projectRoot } from '../tiers.ts'
 import { firewalldTable } from './firewalld.ts'
-import { copyProgramWithVersion, shell, subnetOf, waitForConvergence, withLab } from './lab.ts'
+import { copyProgramWithFakeVersion, shell, subnetOf, waitForConvergence, withLab } from './lab.ts'
 
 const checks = allChecks(await loadFeatureChecks(features))
 
@@ -75,7 +75,7 @@ const key = '5ec2e7'.repeat(11).slice(0, 64)
 
 /** Returns a program with another version, whose clock is ahead. */
 async function strangeProgram(lab: Lab): Promise<string> {
-  const other = await copyProgramWithVersion(lab, '0.0.9')
+  const other = await copyProgramWithFakeVersion(lab, '0.0.9')
   const clock = join(lab.directory, 'clock.mjs')
   await writeFile(clock, 'const now = Date.now\nDate.now = () => now() + 3_600_000\n')
   const program = join(lab.directory, 'strange')

@@ -9,7 +9,7 @@ import type { Connection } from '@libp2p/interface'
 import { HostileMember } from '../../simulations/hostile/member.ts'
 import { badlySignedRecord, EntryForger } from '../../simulations/insider/forge.ts'
 import { prefixOf } from '../../simulations/literal.ts'
-import { earliestValidClockMs } from '../../src/core/claims/ownership.ts'
+import { earliestValidTimestampMs } from '../../src/core/claims/ownership.ts'
 import type { Entry, NodeRecord } from '../../src/core/records/record.ts'
 import { pack } from '../../src/wire/packing.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
@@ -22,7 +22,7 @@ export interface HostileMemberSettings {
 }
 
 /** A command that the hostile member reads from stdin. It prints one line after executing each command. */
-export interface HostileMemberCommand {
+export interface CommandForHostileMember {
   /** What to publish. `farewell` makes all the fake nodes that this program has created leave the cluster. */
   readonly publish: keyof typeof publications | 'forgeries' | 'farewell'
   readonly to: string
@@ -61,7 +61,7 @@ function madeUp(more: Partial<NodeRecord> = {}, keys = forge.newKeys()): Entry<N
 const publications = {
   'it held another subnet first': (victim) => {
     const [claim] = victim?.claims ?? []
-    const earlier = claim && { ...claim, confirmedAtMs: earliestValidClockMs + 1, used: true }
+    const earlier = claim && { ...claim, confirmedAtMs: earliestValidTimestampMs + 1, used: true }
     return [madeUp({ claims: earlier ? [earlier] : [] })]
   },
   'it is evicted itself': () => {
@@ -84,10 +84,10 @@ const publications = {
 const connections = new Map<string, Connection>()
 
 createInterface({ input: process.stdin })
-  .on('line', (line) => void obey(JSON.parse(line) as HostileMemberCommand))
+  .on('line', (line) => void obey(JSON.parse(line) as CommandForHostileMember))
   .once('close', () => process.exit(0))
 
-async function obey({ publish, to, of }: HostileMemberCommand): Promise<void> {
+async function obey({ publish, to, of }: CommandForHostileMember): Promise<void> {
   const connection = connections.get(to) ?? (await member.connect(to))
   connections.set(to, connection)
   switch (publish) {

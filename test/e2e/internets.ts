@@ -11,8 +11,8 @@ import { shell, until } from './lab.ts'
 import { startCanaryPacketCapture, startCanaryTraffic } from './markers.ts'
 import { addContainerTo, canPing, transferBulkData, waitUntilAllHealthy } from './pair.ts'
 import {
-  encryptedRoutePattern,
   mandatoryEncryptionFlags,
+  patternForEncryptedRoute,
   type UnderlayScenario,
   type UnderlayTestContext,
 } from './underlays.ts'
@@ -158,7 +158,7 @@ export const internetScenarios: readonly UnderlayScenario[] = [
     },
     advice: /\[node-down\].* (starling evict \w+)/,
     advisers: [0],
-    route: encryptedRoutePattern(),
+    route: patternForEncryptedRoute(),
   },
   {
     name: "another VPN's exit node",
@@ -168,7 +168,7 @@ export const internetScenarios: readonly UnderlayScenario[] = [
     event: startExitNode,
     advice: /\[route-shadowed\].*: (ip (?:-6 )?rule add .*)/,
     advisers: [1],
-    route: encryptedRoutePattern(),
+    route: patternForEncryptedRoute(),
   },
   {
     name: 'an announced home LAN, and a server that gets new networks',
@@ -193,7 +193,7 @@ export const internetScenarios: readonly UnderlayScenario[] = [
       await far.host.cli('withdraw', '192.168.1.0/24')
       await waitUntilAllHealthy(lab)
     },
-    route: encryptedRoutePattern(),
+    route: patternForEncryptedRoute(),
   },
   {
     name: "a public address that changes, and a seed's name that follows",
@@ -210,7 +210,7 @@ export const internetScenarios: readonly UnderlayScenario[] = [
       await nameSeed(lab, '198.18.1.3')
       assert.ok(!(await canPing(far, near)))
     },
-    route: encryptedRoutePattern(),
+    route: patternForEncryptedRoute(),
   },
   {
     name: 'two networks behind one outside address, until they are linked',
@@ -226,7 +226,7 @@ export const internetScenarios: readonly UnderlayScenario[] = [
       await shell(routerOf(lab, 2), 'iptables -F FORWARD')
       await until('the direct path is back', async () => !(await isRelayed()), 70_000)
     },
-    route: encryptedRoutePattern(),
+    route: patternForEncryptedRoute(),
   },
   {
     name: 'an IPv6-only server and an IPv4-only home',
@@ -234,7 +234,7 @@ export const internetScenarios: readonly UnderlayScenario[] = [
     seed: 'seed.test',
     options,
     firstOptions: [],
-    route: encryptedRoutePattern(),
+    route: patternForEncryptedRoute(),
     relay: 'h1',
   },
   {

@@ -146,7 +146,7 @@ export async function fetchProblems(host: LabHost): Promise<Map<string, string>>
 }
 
 /** Makes a copy of the built program that reports version `other`, and returns its path. */
-export async function copyProgramWithVersion(lab: Lab, other: string): Promise<string> {
+export async function copyProgramWithFakeVersion(lab: Lab, other: string): Promise<string> {
   const place = join(lab.directory, `version-${other}`)
   const files = ['dist', 'node_modules'].map((name) => join(import.meta.dirname, '../..', name))
   const [dist = '', modules = ''] = files

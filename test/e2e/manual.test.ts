@@ -6,7 +6,7 @@ import { chmod, readdir, readFile, writeFile } from 'node:fs/promises'
 import { delimiter, join } from 'node:path'
 import { test } from 'node:test'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
-import { parseSubcommand } from '../cli/command-line.ts'
+import { subcommandThatWouldRun } from '../cli/command-line.ts'
 import { commandsIn } from '../docs/markdown.ts'
 import { startHosts, waitUntilReady, withLab } from './lab.ts'
 
@@ -46,7 +46,7 @@ async function commandLines(): Promise<readonly string[]> {
       // A reader may find one inside `$( )`.
       const [command = ''] = line.split(')')
       if (/\b[A-Z]+\b|\.\.\.|[<>[\]]|--socket|--bundle/.test(command)) continue
-      if (commands.has(await parseSubcommand(command).catch(() => ''))) found.add(command)
+      if (commands.has(await subcommandThatWouldRun(command).catch(() => ''))) found.add(command)
     }
   }
   return [...found]

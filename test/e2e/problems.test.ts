@@ -23,7 +23,7 @@ import type { NodeId } from '../../src/core/records/record.ts'
 import { formatCredential, formatOperatorKey, signCertificate } from '../../src/wire/credential.ts'
 import { keyPairFromSeed } from '../../src/wire/signature.ts'
 import { rerunInNamespace } from '../adapters/netlink/in-namespace.ts'
-import type { HostileMemberCommand, HostileMemberSettings } from './insider.ts'
+import type { CommandForHostileMember, HostileMemberSettings } from './insider.ts'
 import { isHealthy, shell, startHosts, statusOf, until, waitUntilReady, withLab } from './lab.ts'
 import { injectNetlinkFailures } from './netlink-failures.ts'
 
@@ -389,7 +389,7 @@ class Insider {
     return new Insider(child, createInterface({ input: child.stdout }))
   }
 
-  async publishes(line: HostileMemberCommand): Promise<void> {
+  async publishes(line: CommandForHostileMember): Promise<void> {
     const done = once(this.#lines, 'line', { signal: AbortSignal.timeout(30_000) })
     this.#child.stdin?.write(`${JSON.stringify(line)}\n`)
     await done

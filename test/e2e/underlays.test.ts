@@ -22,10 +22,10 @@ import {
 } from './pair.ts'
 import {
   antiSpoofingScript,
-  defaultDropFirewallScript,
+  firewallScriptWithDropPolicy,
   oneToOneNatScript,
+  scriptToDropTenPercentOfUdp,
   scriptToRemoveIpv6Addresses,
-  tenPercentUdpLossScript,
   type UnderlayScenario,
   type UnderlayScripts,
   underlayScenarios,
@@ -181,14 +181,14 @@ test('three hosts behind 1:1 NAT, in three public networks, need only one seed',
 test('doctor does not take an input policy for a network that drops packets', () =>
   withLab('closed-input', async (lab) => {
     const [{ host }] = await startHostPair(lab, { lan: 1 })
-    await run(lab, { hosts: defaultDropFirewallScript('input') })
+    await run(lab, { hosts: firewallScriptWithDropPolicy('input') })
     assert.match((await host.cliInside('doctor')).stdout, /ok +reachability/)
   }))
 
 test('neither 10 % loss nor a starved agent changes a path', () =>
   withLab('starved', async (lab) => {
     const [, { host }] = await startHostPair(lab, { lan: 1 })
-    await run(lab, { network: tenPercentUdpLossScript })
+    await run(lab, { network: scriptToDropTenPercentOfUdp })
     const pid = host.agentPid
     assert.ok(pid)
     for (const stoppedMs of [400, 900, 1_900, 3_000, 1_900, 7_000]) {

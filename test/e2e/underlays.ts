@@ -75,13 +75,13 @@ export const antiSpoofingScript = (port = 'p-*'): string =>
   )
 
 const drop = (what: string): string => filter('bridge block', 'postrouting', `${what} drop`)
-export const tenPercentUdpLossScript = drop('meta l4proto udp numgen random mod 10 0')
+export const scriptToDropTenPercentOfUdp = drop('meta l4proto udp numgen random mod 10 0')
 const checkBothEnds = `${antiSpoofingScript()}; ${drop('ip daddr 172.16.0.0/12')}`
 const strict = 'sysctl -qw net.ipv4.conf.all.rp_filter=1'
 const narrow = 'ip link set br1 mtu 1400; ip link set br2 mtu 1400'
 const noFragments = `${narrow}; ${drop('ip frag-off & 0x3fff != 0')}`
 
-export const defaultDropFirewallScript = (hook: 'input' | 'output'): string =>
+export const firewallScriptWithDropPolicy = (hook: 'input' | 'output'): string =>
   filter(
     'inet own',
     hook,
@@ -110,7 +110,8 @@ export const scriptToRemoveIpv6Addresses = 'ip -6 addr flush dev eth0 scope glob
 const direct = /via 10\.1\.0\.72 dev eth0 $/m
 const wrapped = (far: string, mtu = 1450) => new RegExp(`dst ${far} .* mtu lock ${mtu}`)
 export const mandatoryEncryptionFlags = ['--encrypt', 'required']
-export const encryptedRoutePattern = (mtu = 1420) => new RegExp(`dev starling-w .* mtu lock ${mtu}`)
+export const patternForEncryptedRoute = (mtu = 1420) =>
+  new RegExp(`dev starling-w .* mtu lock ${mtu}`)
 
 export const underlayScenarios: readonly UnderlayScenario[] = [
   { name: 'one LAN', lan: 1, route: direct },
@@ -125,7 +126,7 @@ export const underlayScenarios: readonly UnderlayScenario[] = [
     name: 'a source check on one port, strict rp_filter and input policy drop',
     lan: 1,
     network: antiSpoofingScript('p-h2'),
-    hosts: `${strict}; ${defaultDropFirewallScript('input')}`,
+    hosts: `${strict}; ${firewallScriptWithDropPolicy('input')}`,
     route: wrapped('10.1.0.72'),
   },
   {
@@ -177,19 +178,19 @@ export const underlayScenarios: readonly UnderlayScenario[] = [
   {
     name: 'input policy drop on one LAN',
     lan: 1,
-    hosts: defaultDropFirewallScript('input'),
+    hosts: firewallScriptWithDropPolicy('input'),
     route: direct,
   },
   {
     name: 'input policy drop behind a router',
     lan: 2,
-    hosts: defaultDropFirewallScript('input'),
+    hosts: firewallScriptWithDropPolicy('input'),
     route: wrapped('10.2.0.72'),
   },
   {
     name: 'output policy drop',
     lan: 2,
-    hosts: defaultDropFirewallScript('output'),
+    hosts: firewallScriptWithDropPolicy('output'),
     advice: /\[probes-blocked\].*:7871 allow UDP/,
     mend: { hosts: 'nft add rule inet own output-hook udp dport 7871 accept' },
     route: wrapped('10.2.0.72'),
@@ -295,24 +296,24 @@ export const underlayScenarios: readonly UnderlayScenario[] = [
     network: antiSpoofingScript(),
     hosts: strict,
     options: mandatoryEncryptionFlags,
-    route: encryptedRoutePattern(),
+    route: patternForEncryptedRoute(),
     calls: 'host',
   },
   {
     name: 'encryption, with DNAT and MASQUERADE',
     lan: 2,
     options: mandatoryEncryptionFlags,
-    route: encryptedRoutePattern(),
+    route: patternForEncryptedRoute(),
     calls: 'service',
   },
   {
     name: 'encryption, and input policy drop without its port',
     lan: 1,
-    hosts: `${defaultDropFirewallScript('input')}; nft insert rule inet own input-hook udp dport 7873 drop`,
+    hosts: `${firewallScriptWithDropPolicy('input')}; nft insert rule inet own input-hook udp dport 7873 drop`,
     options: ['--encrypt', 'on'],
     advice: /\[encrypted-path-silent\].* open UDP port 7873/,
     mend: { hosts: 'nft insert rule inet own input-hook udp dport 7873 accept' },
-    route: encryptedRoutePattern(),
+    route: patternForEncryptedRoute(),
   },
   {
     name: "encryption without its port, for the operator's own bridge",
@@ -325,7 +326,7 @@ export const underlayScenarios: readonly UnderlayScenario[] = [
       hosts: `ip link add starling0 up type bridge; ip addr add 172.16.$((4 * N - 4)).1/22 dev starling0
         ip addr add fd00:10:0:$((40 * N - 40))::1/58 dev starling0 nodad`,
     },
-    route: encryptedRoutePattern(),
+    route: patternForEncryptedRoute(),
   },
   {
     name: 'encryption over MTU 1400 without fragments',
@@ -333,14 +334,14 @@ export const underlayScenarios: readonly UnderlayScenario[] = [
     network: noFragments,
     hosts: scriptToRemoveIpv6Addresses,
     options: mandatoryEncryptionFlags,
-    route: encryptedRoutePattern(1328),
+    route: patternForEncryptedRoute(1328),
   },
   {
     name: 'encryption, of which only IPv6 passes',
     lan: 2,
     network: drop('ether type ip udp dport 7873'),
     options: mandatoryEncryptionFlags,
-    route: encryptedRoutePattern(),
+    route: patternForEncryptedRoute(),
   },
   {
     name: 'encryption to a host behind NAT with random ports',
@@ -349,6 +350,6 @@ export const underlayScenarios: readonly UnderlayScenario[] = [
       'iptables -t nat -A POSTROUTING -s 10.2.0.0/24 -j SNAT --to 198.18.2.1 --random-fully; iptables -t raw -A PREROUTING -d 10.2.0.0/24 -j DROP',
     hosts: scriptToRemoveIpv6Addresses,
     options: mandatoryEncryptionFlags,
-    route: encryptedRoutePattern(),
+    route: patternForEncryptedRoute(),
   },
 ]

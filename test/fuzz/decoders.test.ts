@@ -26,8 +26,8 @@ import { deriveWireguardKey } from '../../src/wire/wireguard-key.ts'
 import {
   certificateFor,
   certificateFromToken,
+  makeJoinToken,
   makeRevocation,
-  testJoinToken,
   verifyTestCredential,
 } from '../core/admission/operator.ts'
 import {
@@ -38,7 +38,7 @@ import {
   prefixOf,
   testNode,
 } from '../core/fixtures.ts'
-import { callIgnoringErrors, fuzz } from './fuzz.ts'
+import { callIgnoringAllowedErrors, fuzz } from './fuzz.ts'
 import { type FuzzRandom, mutateBytes, mutateValue } from './mutate.ts'
 
 const author = testNode(1)
@@ -146,10 +146,10 @@ const reader: EntryDecodingContext = {
 const credentials = [
   certificateFor(author),
   makeRevocation(author),
-  certificateFromToken(testJoinToken(1), author),
+  certificateFromToken(makeJoinToken(1), author),
 ]
 const credentialsText = Buffer.from(
-  `${formatCredential(certificateFor(author))}\n${formatJoinToken(testJoinToken(1))}`,
+  `${formatCredential(certificateFor(author))}\n${formatJoinToken(makeJoinToken(1))}`,
 )
 
 /** Half of the inputs are changed values, packed. The other half are packed values with changed bytes. */
@@ -163,7 +163,7 @@ fuzz({
   },
   body(chance) {
     const value = unpack(encodeEntryBody(chance.of(bodies)))
-    const body = callIgnoringErrors([MalformedError, RangeError, Error], () =>
+    const body = callIgnoringAllowedErrors([MalformedError, RangeError, Error], () =>
       decodeEntryBody(packedChange(value, chance), author.id, reader),
     )
     if (body) assert.deepEqual(decodeEntryBody(encodeEntryBody(body), author.id, reader), body)
@@ -184,14 +184,14 @@ fuzz({
     decodeStateFile(Buffer.from(bytes), file)
   },
   'own state'(chance) {
-    const read = callIgnoringErrors([MalformedError], () =>
+    const read = callIgnoringAllowedErrors([MalformedError], () =>
       decodeOwnState(mutateValue(packOwnState(own), chance)),
     )
     if (read) assert.deepEqual(decodeOwnState(packOwnState(read)), read)
   },
   'known nodes'(chance) {
     const one = [chance.of(carried)]
-    const read = callIgnoringErrors([MalformedError], () =>
+    const read = callIgnoringAllowedErrors([MalformedError], () =>
       decodeCachedNodeEntries(mutateValue(packCachedNodeEntries(one), chance)),
     )
     if (read) assert.deepEqual(decodeCachedNodeEntries(packCachedNodeEntries(read)), read)

@@ -9,7 +9,7 @@ import { platforms } from '../../packaging/native.ts'
 import { Dockerd } from '../../simulations/lab/dockerd.ts'
 import { run } from '../../simulations/lab/programs.ts'
 import { version } from '../../src/config/version.ts'
-import { guideCodeBlock } from '../runtimes/guide.ts'
+import { readCodeBlockFromGuide } from '../runtimes/guide.ts'
 import { debPathFor, imageArchive, releaseDirectory, tarballPathFor } from './files.ts'
 
 const architectures = platforms.map(({ architecture }) => architecture)
@@ -48,7 +48,7 @@ describe('the release', () => {
     const dockerd = await Dockerd.isolated('starling-release')
     t.after(() => dockerd.remove())
     const { docker } = dockerd
-    const load = guideCodeBlock('docs/guides/containers.md', 'Get the image', 1, {
+    const load = readCodeBlockFromGuide('docs/guides/containers.md', 'Get the image', 1, {
       'skopeo copy': 'skopeo copy --dest-daemon-host "$DOCKER_HOST"',
     })
     await run(['sh', '-ec', load], { cwd: releaseDirectory, variables: docker.variables })

@@ -5,7 +5,7 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { projectRoot } from '../tiers.ts'
-import { guideCodeBlock } from './guide.ts'
+import { readCodeBlockFromGuide } from './guide.ts'
 import { eventually } from './machine.ts'
 import { runOnBothMachines, withTwoMachines } from './pair.ts'
 
@@ -22,10 +22,12 @@ test('two containers reach each other without a runtime', () =>
     )
     await runOnBothMachines(pair, async (machine) => {
       await machine.installStarling()
-      await machine.start('agent', `${guideCodeBlock(page, 'Run')} ${keyFlag}`)
+      await machine.start('agent', `${readCodeBlockFromGuide(page, 'Run')} ${keyFlag}`)
       const [, gateway = ''] =
-        /gateway (\S+),/.exec(await machine.sh(guideCodeBlock(page, 'Run', 1))) ?? []
-      await machine.sh(guideCodeBlock(page, 'Connect containers', 0, { '172.16.0.1': gateway }))
+        /gateway (\S+),/.exec(await machine.sh(readCodeBlockFromGuide(page, 'Run', 1))) ?? []
+      await machine.sh(
+        readCodeBlockFromGuide(page, 'Connect containers', 0, { '172.16.0.1': gateway }),
+      )
     })
     const [, address] = /^(\S+) +manual/m.exec(await second.sh('starling ip list')) ?? []
     await eventually(first, `ip netns exec web busybox ping -c 1 -W 2 ${address}`)

@@ -11,12 +11,12 @@ import { poll } from '../../simulations/lab/poll.ts'
 import { withLab } from '../e2e/lab.ts'
 import { projectRoot } from '../tiers.ts'
 import { DockerHost, saveStubImage } from './docker-host.ts'
-import { guideCodeBlock } from './guide.ts'
+import { readCodeBlockFromGuide } from './guide.ts'
 import { eventually } from './machine.ts'
 import { commandToFetchHostname } from './names.ts'
-import { testServicesGuide } from './services.ts'
+import { testExamplesInServicesGuide } from './services.ts'
 
-const guide = guideCodeBlock.bind(null, 'docs/guides/docker.md')
+const guide = readCodeBlockFromGuide.bind(null, 'docs/guides/docker.md')
 const indented = (text: string): string => text.replace(/^/gm, '    ')
 const nas = '192.0.2.50'
 const outside = '192.0.2.80'
@@ -153,7 +153,10 @@ test('starling is a guest', (t) =>
       const address = await h2.sh('docker exec shop-db-1 hostname -i')
       const lookUps = 'for name in shop-db-1 db.shop.starling.internal example.test'
       const script = `${lookUps}; do musl-lookup $name; getent hosts $name | cut -d " " -f 1; done`
-      const command = guideCodeBlock('docs/guides/names.md', 'Docker').replace(/IMAGE.*/, 'nginx')
+      const command = readCodeBlockFromGuide('docs/guides/names.md', 'Docker').replace(
+        /IMAGE.*/,
+        'nginx',
+      )
       assert.deepEqual((await h1.sh(`${command} sh -c '${script}'`)).split('\n'), [
         ...[address, address, address, address, outside, outside],
       ])
@@ -188,7 +191,7 @@ test('starling is a guest', (t) =>
     })
 
     await t.test('the host resolves full names with the line for resolv.conf', async () => {
-      const line = guideCodeBlock('docs/guides/names.md', 'On the host')
+      const line = readCodeBlockFromGuide('docs/guides/names.md', 'On the host')
       await h1.sh(`sed -i '1i ${line}' /etc/resolv.conf`)
       const address = await h2.sh('docker exec app hostname -i')
       assert.equal(
@@ -199,7 +202,7 @@ test('starling is a guest', (t) =>
       await h1.sh('sed -i 1d /etc/resolv.conf')
     })
 
-    await testServicesGuide(t, [h1, h2], lan)
+    await testExamplesInServicesGuide(t, [h1, h2], lan)
     await assertUnharmed()
 
     await t.test('after a reboot', async () => {

@@ -8,7 +8,7 @@ import { makeDeb } from '../../packaging/debian.ts'
 import { withLab } from '../e2e/lab.ts'
 import { projectRoot } from '../tiers.ts'
 import { DockerHost, saveStubImage } from './docker-host.ts'
-import { guideCodeBlock } from './guide.ts'
+import { readCodeBlockFromGuide } from './guide.ts'
 import { eventually } from './machine.ts'
 import { assertNoPingLost } from './pings.ts'
 
@@ -23,7 +23,7 @@ const shows = (host: DockerHost, text: RegExp): Promise<string> =>
 
 /** Runs the first line of the section's block, and returns the line that it prints for the other hosts. */
 async function rotate(host: DockerHost, title: string, placeholders = {}): Promise<string> {
-  const [first = '', second = ''] = guideCodeBlock(
+  const [first = '', second = ''] = readCodeBlockFromGuide(
     'docs/guides/security.md',
     title,
     0,
@@ -62,7 +62,7 @@ test('a running cluster changes with one command on each host', (t) =>
       /starling up --join \S+/.exec(await h1.sh('starling up --dns-resolver none'))?.[0] ?? ''
     const firstInvitation = await invite()
     await Promise.all([h2, h3].map((host) => host.sh(`${firstInvitation} --dns-resolver none`)))
-    const cluster = guideCodeBlock('docs/guides/monitoring.md', 'All hosts at once')
+    const cluster = readCodeBlockFromGuide('docs/guides/monitoring.md', 'All hosts at once')
     const allAreWell = () => eventually(h2, cluster, /^OK /)
 
     await t.test("any host shows that Docker has removed another host's network", async () => {
@@ -83,7 +83,10 @@ test('a running cluster changes with one command on each host', (t) =>
       assertNoPingLost((script) => inApi(h1, script), addresses, act)
 
     await t.test('isolation waits for the last host, and the project loses nothing', async () => {
-      const command = guideCodeBlock('docs/guides/policy.md', 'Switch it on in a running cluster')
+      const command = readCodeBlockFromGuide(
+        'docs/guides/policy.md',
+        'Switch it on in a running cluster',
+      )
       await withoutLoss([second, third], async () => {
         await h2.sh(command)
         assert.match(await h1.sh(command), /waits for h3 \[setting-staged]/)
@@ -121,7 +124,7 @@ test('a running cluster changes with one command on each host', (t) =>
     })
 
     await t.test('encryption waits for the last host, and connections survive', async () => {
-      const command = guideCodeBlock(
+      const command = readCodeBlockFromGuide(
         'docs/guides/encryption.md',
         'Switch it on in a running cluster',
       )

@@ -11,7 +11,7 @@ import { BareDebian } from '../deploy/bare-debian.ts'
 import { BootedSystem } from '../deploy/booted.ts'
 import { shell } from '../e2e/lab.ts'
 import { addWebServer } from './images.ts'
-import { Shell } from './machine.ts'
+import { MachineWithShell } from './machine.ts'
 
 const packages = ['systemd', 'docker.io', 'apt', 'nftables', 'iptables', 'iproute2', 'hostname']
 
@@ -32,7 +32,7 @@ export async function saveStubImage(directory: string): Promise<string> {
   return `${root}.tar`
 }
 
-export class DockerHost extends Shell {
+export class DockerHost extends MachineWithShell {
   readonly #debian: BareDebian
   #booted: BootedSystem | undefined
 

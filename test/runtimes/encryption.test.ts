@@ -8,14 +8,14 @@ import { until, withLab } from '../e2e/lab.ts'
 import { plaintextCanary, startCanaryPacketCapture } from '../e2e/markers.ts'
 import { schema } from '../product.ts'
 import { startDockerd } from './dockerd.ts'
-import { guideCodeBlock } from './guide.ts'
+import { readCodeBlockFromGuide } from './guide.ts'
 import { saveImages, webImage } from './images.ts'
 import { eventually, IsolatedMachine } from './machine.ts'
 import { assertConnected, containerIpv4Address, runSetupAndStartAgent } from './pair.ts'
 import { assertNoPingLost } from './pings.ts'
 
-const found = guideCodeBlock('docs/guides/encryption.md', 'Encryption and NAT')
-const runWeb = guideCodeBlock('README.md', 'Install and run', 1, { nginx: webImage })
+const found = readCodeBlockFromGuide('docs/guides/encryption.md', 'Encryption and NAT')
+const runWeb = readCodeBlockFromGuide('README.md', 'Install and run', 1, { nginx: webImage })
 const exec = 'docker exec web'
 
 test('starling up --encrypt connects containers behind NAT, and the internet sees no plaintext', (t) =>
@@ -92,7 +92,7 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
 
 /** These hosts have no systemd, so the test restarts the agent. */
 async function widenPool(machine: IsolatedMachine): Promise<void> {
-  const command = guideCodeBlock('docs/guides/operations.md', 'Widen the pool')
+  const command = readCodeBlockFromGuide('docs/guides/operations.md', 'Widen the pool')
   assert.match(await machine.sh(command), /restart the agent, then run this command again/)
   await machine.stop('agent')
   await runSetupAndStartAgent(machine, 'starling up')

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { withLab } from '../e2e/lab.ts'
-import { guideCodeBlock } from './guide.ts'
+import { readCodeBlockFromGuide } from './guide.ts'
 import { IsolatedMachine } from './machine.ts'
 
 test('grpcurl lists the services and gets an address', () =>
@@ -12,7 +12,7 @@ test('grpcurl lists the services and gets an address', () =>
     await machine.installStarling()
     await machine.start('agent', 'starling agent')
     await machine.sh('starling status --wait')
-    const printed = await machine.sh(guideCodeBlock('docs/reference/api.md', 'gRPC API'))
+    const printed = await machine.sh(readCodeBlockFromGuide('docs/reference/api.md', 'gRPC API'))
     assert.match(printed, /^starling\.v1\.Operator$/m)
     assert.match(printed, /"address": "172\.16\.[0-3]\.\d+"/)
     await machine.powerOff()

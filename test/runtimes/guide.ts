@@ -9,7 +9,7 @@ import { projectRoot } from '../tiers.ts'
  * Returns code block number `index` under a heading. `placeholders` maps words such as NODE to the values to
  * substitute.
  */
-export function guideCodeBlock(
+export function readCodeBlockFromGuide(
   page: string,
   title: string,
   index = 0,

@@ -23,7 +23,7 @@ import { projectRoot } from '../tiers.ts'
 const kept = ['etc', 'opt', 'usr/local', 'usr/lib/cni', 'var/lib', 'var/log', 'srv']
 const path = `/usr/local/bin:/usr/bin:/usr/sbin:${runtimesDirectory}/bin`
 
-export abstract class Shell {
+export abstract class MachineWithShell {
   readonly host: LabHost
 
   protected constructor(host: LabHost) {
@@ -44,7 +44,7 @@ export abstract class Shell {
   abstract attempt(script: string): Promise<LabProgramResult>
 }
 
-export class IsolatedMachine extends Shell {
+export class IsolatedMachine extends MachineWithShell {
   /** The parent cgroup of this machine's containers. */
   readonly controlGroup: string
   #init: LineBasedProcess | undefined
@@ -165,7 +165,11 @@ export class IsolatedMachine extends Shell {
 }
 
 /** Repeats a script until it succeeds with output that matches `wanted`, and returns the output. */
-export function eventually(machine: Shell, script: string, wanted = /^/): Promise<string> {
+export function eventually(
+  machine: MachineWithShell,
+  script: string,
+  wanted = /^/,
+): Promise<string> {
   let last = ''
   const check = async (): Promise<string | false> => {
     const { exitCode, stdout, stderr } = await machine.attempt(script)

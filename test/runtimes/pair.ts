@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { withLab } from '../e2e/lab.ts'
-import { guideCodeBlock } from './guide.ts'
+import { readCodeBlockFromGuide } from './guide.ts'
 import { saveImages } from './images.ts'
 import { eventually, IsolatedMachine } from './machine.ts'
 
@@ -38,7 +38,7 @@ export const runOnBothMachines = <T>(
 ): Promise<[T, T]> => Promise.all([step(a), step(b)])
 
 export const prepareHost = (machine: IsolatedMachine): Promise<string> =>
-  machine.sh(guideCodeBlock('docs/guides/containers.md', 'Prepare the host'))
+  machine.sh(readCodeBlockFromGuide('docs/guides/containers.md', 'Prepare the host'))
 
 /** Asserts that the containers on the two machines reach each other without source NAT. */
 export async function assertConnected(pair: MachinePair, exec: string): Promise<void> {

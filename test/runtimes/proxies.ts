@@ -9,12 +9,12 @@ import type { TestContext } from 'node:test'
 import { runtimesDirectory } from '../../setup/runtimes.ts'
 import { copyPrograms } from '../../simulations/chaos/image.ts'
 import type { DockerHost } from './docker-host.ts'
-import { guideCodeBlock } from './guide.ts'
+import { readCodeBlockFromGuide } from './guide.ts'
 import { eventually } from './machine.ts'
 
-const guide = guideCodeBlock.bind(null, 'docs/guides/proxies.md')
+const guide = readCodeBlockFromGuide.bind(null, 'docs/guides/proxies.md')
 const ofDocker = (index: number) =>
-  guideCodeBlock('docs/guides/docker.md', 'Change your own file', index)
+  readCodeBlockFromGuide('docs/guides/docker.md', 'Change your own file', index)
 const indented = (text: string): string => text.replace(/^/gm, '    ')
 
 const programs = {

@@ -6,11 +6,11 @@ import type { LabHost } from '../../simulations/lab/host.ts'
 import { LineBasedProcess } from '../../simulations/lab/line-program.ts'
 import { until } from '../../simulations/lab/poll.ts'
 import type { DockerHost } from './docker-host.ts'
-import { guideCodeBlock } from './guide.ts'
+import { readCodeBlockFromGuide } from './guide.ts'
 import { eventually } from './machine.ts'
 import { testExamplesInProxyGuide } from './proxies.ts'
 
-const guide = guideCodeBlock.bind(null, 'docs/guides/services.md')
+const guide = readCodeBlockFromGuide.bind(null, 'docs/guides/services.md')
 const compose = 'docker compose --project-directory store'
 const inside = new URL('./requests-inside.ts', import.meta.url).pathname
 
@@ -44,7 +44,7 @@ async function startRequests({ namespace }: LabHost, url: string) {
   }
 }
 
-export async function testServicesGuide(
+export async function testExamplesInServicesGuide(
   t: TestContext,
   [h1, h2]: readonly [DockerHost, DockerHost],
   lan: LabHost,

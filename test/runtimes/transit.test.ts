@@ -15,7 +15,7 @@ import { until, waitUntilReady, withLab } from '../e2e/lab.ts'
 import { addContainerTo } from '../e2e/pair.ts'
 import { projectRoot } from '../tiers.ts'
 import { DockerHost } from './docker-host.ts'
-import { guideCodeBlock } from './guide.ts'
+import { readCodeBlockFromGuide } from './guide.ts'
 import { eventually } from './machine.ts'
 import {
   addNeighbours,
@@ -73,7 +73,7 @@ test('a host with Docker routes for strangers only as it would without starling'
     await assertClosed()
 
     await t.test('after the steps for an agent in a container', async () => {
-      const guide = guideCodeBlock.bind(null, 'docs/guides/containers.md')
+      const guide = readCodeBlockFromGuide.bind(null, 'docs/guides/containers.md')
       // This Debian has no procps, and the reboot applies the file.
       await h1.sh(`${guide('Prepare the host', 0, { 'sysctl -ep': 'cat' })}\n${guide('IPv6')}`)
       await reboot()
@@ -129,7 +129,12 @@ test('a host with Docker routes for strangers only as it would without starling'
       async () => {
         const words = { LAN: '10.0.0.0/16', POOL: pools[0] }
         await h1.sh(
-          guideCodeBlock('docs/guides/firewall.md', 'Let a LAN reach all containers', 0, words),
+          readCodeBlockFromGuide(
+            'docs/guides/firewall.md',
+            'Let a LAN reach all containers',
+            0,
+            words,
+          ),
         )
         await until('the neighbour reaches the container', () => canPingAddress(nas, ofH2.remote))
         await assertClosed()

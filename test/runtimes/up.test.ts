@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { startDockerd } from './dockerd.ts'
-import { guideCodeBlock } from './guide.ts'
+import { readCodeBlockFromGuide } from './guide.ts'
 import { webImage } from './images.ts'
 import { eventually, type IsolatedMachine } from './machine.ts'
 import { assertNameResolvesQuickly, commandToFetchHostname } from './names.ts'
@@ -17,11 +17,11 @@ import {
 } from './pair.ts'
 import { configurePodman } from './podman.ts'
 
-const readme = guideCodeBlock.bind(null, 'README.md', 'Install and run')
+const readme = readCodeBlockFromGuide.bind(null, 'README.md', 'Install and run')
 const [found = '', join = ''] = readme()
   .split('\n')
   .map((line) => line.replace(/ *#.*/, ''))
-const names = guideCodeBlock.bind(null, 'docs/guides/names.md')
+const names = readCodeBlockFromGuide.bind(null, 'docs/guides/names.md')
 const written = 'find /etc/starling /etc/cni -type f -printf "%p %m %i %T@\\n" | sort'
 
 test('starling up connects the containers of two hosts', (t) =>

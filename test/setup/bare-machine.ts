@@ -74,7 +74,7 @@ export class BareMachine {
     options: readonly string[] = [],
     args: readonly string[] = [],
   ): Promise<ChildResult> {
-    return waitForResult(this.start(file, options, args))
+    return waitForExitAndOutput(this.start(file, options, args))
   }
 
   remove(): void {
@@ -86,7 +86,7 @@ export class BareMachine {
   }
 }
 
-export async function waitForResult(child: ChildProcess): Promise<ChildResult> {
+export async function waitForExitAndOutput(child: ChildProcess): Promise<ChildResult> {
   if (!child.stdout || !child.stderr) throw new TypeError('the child has no pipes')
   const closed = once(child, 'close')
   const [stdout, stderr] = await Promise.all([text(child.stdout), text(child.stderr)])

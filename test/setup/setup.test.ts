@@ -8,7 +8,7 @@ import type { ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, readFileSync } from 'node:fs'
 import { afterEach, beforeEach, describe, it } from 'node:test'
-import { BareMachine, waitForResult } from './bare-machine.ts'
+import { BareMachine, waitForExitAndOutput } from './bare-machine.ts'
 
 const setup = 'setup/setup.ts'
 
@@ -170,7 +170,7 @@ describe('npm run setup', () => {
     it(`stops apt-get on ${signal}, and leaves no policy behind`, async () => {
       machine.installAptGet(hanging)
       const child = machine.start(setup)
-      const end = waitForResult(child)
+      const end = waitForExitAndOutput(child)
       await installs(child)
       assert.ok(existsSync(machine.policy))
       child.kill(signal)

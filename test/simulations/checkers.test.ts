@@ -13,7 +13,7 @@ import {
   checkNoRouteRemovedBeforeSync,
   checkRouteConvergence,
 } from '../../simulations/sim/checkers.ts'
-import type { ConnectedHostGroup, HostSnapshot } from '../../simulations/sim/observed.ts'
+import type { GroupOfConnectedHosts, HostSnapshot } from '../../simulations/sim/observed.ts'
 import type { Scenario } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
 import { type ClaimWithOwner, resolveClaims } from '../../src/core/claims/ownership.ts'
@@ -34,7 +34,7 @@ interface Sketch {
 }
 
 /** Creates two hosts, `a` and `b`, as the sketches describe them. */
-function island(a: Sketch, b: Sketch): ConnectedHostGroup {
+function island(a: Sketch, b: Sketch): GroupOfConnectedHosts {
   const hosts = [observed('a', a), observed('b', b)]
   const claims = hosts.flatMap(({ id, own }) =>
     (own?.claims ?? []).map((claim) => ({ origin: id, claim })),

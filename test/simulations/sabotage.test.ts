@@ -13,7 +13,10 @@ import {
   ownedRoutesOf,
 } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
-import { spreadHostsOverNatSites, startPlaintextLeakChecks } from '../../simulations/sim/sites.ts'
+import {
+  spreadHostsOverNatSites,
+  startCheckingForPlaintextLeaks,
+} from '../../simulations/sim/sites.ts'
 import { loadOwnSignedRecord } from '../../simulations/sim/stored.ts'
 import type { Agent } from '../../src/core/agent.ts'
 import type { Effect } from '../../src/core/effect.ts'
@@ -92,7 +95,7 @@ const encrypted: Story = {
   play: (swarm, harm) => {
     spreadHostsOverNatSites(swarm, 3)
     start(swarm)
-    startPlaintextLeakChecks(swarm)
+    startCheckingForPlaintextLeaks(swarm)
     harm()
     swarm.command(swarm.host(1), { type: 'resync' })
     swarm.referee.rest(2_000)

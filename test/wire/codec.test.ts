@@ -6,7 +6,7 @@ import { Packr } from 'msgpackr'
 import { credentialLimits } from '../../src/core/admission/credential.ts'
 import {
   type EntryBody,
-  readLegacyListField,
+  readListFromLegacyField,
   recordLimits,
   recordOfEntry,
   versionNumberLimits,
@@ -149,7 +149,7 @@ describe('an entry', () => {
     const read = (names: unknown) => {
       const decoded = decodeEntry(altered(makeRecord(author), { names }))
       assert.ok(decoded.ok)
-      return readLegacyListField(recordOfEntry(decoded.value), field)
+      return readListFromLegacyField(recordOfEntry(decoded.value), field)
     }
     assert.equal(read('n'.repeat(100)), 'n'.repeat(100))
     for (const names of [7, ['db'], 'n'.repeat(101)]) assert.equal(read(names), undefined)

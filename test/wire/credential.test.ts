@@ -23,9 +23,9 @@ import {
   certificateContentFor,
   certificateFor,
   certificateFromToken,
+  makeJoinToken,
   makeRevocation,
   operatorKeyPair,
-  testJoinToken,
   untrustedOperatorKeyPair,
   verifyTestCredential,
 } from '../core/admission/operator.ts'
@@ -198,7 +198,7 @@ describe('the reader of certificates, revocations and tokens', () => {
 
 describe('a join token', () => {
   it('creates a certificate for the node that has it', () => {
-    const token = testJoinToken(3, { names: 'node-*', notAfterMs: 1_000 })
+    const token = makeJoinToken(3, { names: 'node-*', notAfterMs: 1_000 })
     const certificate = certificateIn(certificateFromToken(token, a))
     assert.deepEqual(
       [certificate.node, certificate.name, certificate.notAfterMs, certificate.token],
@@ -212,7 +212,7 @@ describe('a join token', () => {
   })
 
   it('gives no more than the operator put into it', () => {
-    const token = testJoinToken(3, { names: 'h*', notAfterMs: 1_000 })
+    const token = makeJoinToken(3, { names: 'h*', notAfterMs: 1_000 })
     assert.equal(verifyTestCredential(certificateFromToken(token, a)), 'forged', 'another name')
     const named = { ...a, name: 'h1' }
     assert.equal(typeof verifyTestCredential(certificateFromToken(token, named)), 'object')
@@ -244,13 +244,13 @@ describe('a join token', () => {
       const token = createJoinToken(grant, signer, new Uint8Array(32).fill(4))
       assert.equal(verifyTestCredential(certificateFromToken(token, a)), 'foreign-operator')
     }
-    const real = testJoinToken(5)
-    const stolen = { ...real, keys: testJoinToken(6).keys }
+    const real = makeJoinToken(5)
+    const stolen = { ...real, keys: makeJoinToken(6).keys }
     assert.equal(verifyTestCredential(certificateFromToken(stolen, a)), 'forged', 'without its key')
   })
 
   it('cannot sign revocations or further tokens', () => {
-    const { keys } = testJoinToken(3)
+    const { keys } = makeJoinToken(3)
     assert.equal(
       verifyTestCredential(
         signRevocation({ cluster: testClusterName, serial: 9, subject: a.id }, keys),
@@ -269,7 +269,7 @@ describe('the text form', () => {
     const written = ['# for people', ...credentials.map(formatCredential), ''].join('\n')
     assert.deepEqual(parseCredentials(written), credentials)
     assert.equal(parseCredentials(`${written}\nsomething else`), undefined)
-    const token = testJoinToken(3)
+    const token = makeJoinToken(3)
     const parsed = parseJoinToken(`${formatJoinToken(token)}\n`)
     assert.deepEqual(parsed?.grant, token.grant)
     assert.deepEqual(parsed?.bytes, token.bytes)
@@ -288,7 +288,7 @@ describe('the text form', () => {
   })
 
   it('of a token with the wrong key is invalid', () => {
-    const mixed = { ...testJoinToken(3), keys: testJoinToken(4).keys }
+    const mixed = { ...makeJoinToken(3), keys: makeJoinToken(4).keys }
     assert.equal(parseJoinToken(formatJoinToken(mixed)), undefined)
   })
 })

@@ -5,11 +5,11 @@ import { features } from '../../../src/features/features.ts'
 import { buildMessageCatalogue } from '../../../src/messages/catalogue.ts'
 import { type FaultName, faultDefinitionOf, minAllowedRecoveryMs } from '../plan/catalogue.ts'
 import type { ChaosSchedule, ScheduledFault } from '../plan/schedule.ts'
-import { type InjectedFault, maxExcusedEchoLosses } from './excuse.ts'
+import { type InjectedFault, maxLostEchoesExcusedByFaults } from './excuse.ts'
 import { checkEchoLosses, checkTcpStreams } from './losses.ts'
 import { checkIcmpUnreachableReplies } from './probes.ts'
 import type { ChaosLogLine } from './record.ts'
-import { checkInvariants, checkPlaintextLeaks } from './safety.ts'
+import { checkForPlaintextLeaks, checkInvariants } from './safety.ts'
 import type { ChaosViolation } from './violation.ts'
 
 const { messages } = buildMessageCatalogue(features)
@@ -55,7 +55,7 @@ export function evaluateRun(lines: readonly ChaosLogLine[]): ChaosResult {
       ...checkTcpStreams(lines, played),
       ...checkIcmpUnreachableReplies(lines, played),
       ...checkInvariants(lines, played),
-      ...(schedule.isEncrypted ? checkPlaintextLeaks(lines) : []),
+      ...(schedule.isEncrypted ? checkForPlaintextLeaks(lines) : []),
       ...settling(lines, schedule),
       ...unwitnessed(lines, schedule),
     ].map((violation) => ({ round: roundAt(violation), ...violation })),
@@ -63,7 +63,7 @@ export function evaluateRun(lines: readonly ChaosLogLine[]): ChaosResult {
       ...totals(lines),
       excused: losses.excused,
       unexcused: losses.unexcused,
-      allowed: maxExcusedEchoLosses(played, schedule.hosts, endOf(lines)),
+      allowed: maxLostEchoesExcusedByFaults(played, schedule.hosts, endOf(lines)),
     },
     recoveries: recoveriesOf(lines, schedule, played),
     played: counted(played.map(({ fault }) => fault.name)),

@@ -138,7 +138,7 @@ function without(span: TimeSpan, other: TimeSpan): TimeSpan[] {
 const perSecond = 21
 
 /** Returns an upper bound on how many lost test packets (echoes) the faults in `played` could explain. */
-export function maxExcusedEchoLosses(
+export function maxLostEchoesExcusedByFaults(
   played: readonly InjectedFault[],
   hosts: number,
   endMs: Millis,

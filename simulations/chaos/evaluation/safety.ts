@@ -60,7 +60,7 @@ export function checkInvariants(
 }
 
 /** Reports unencrypted container traffic on the switch. No fault excuses it. */
-export function checkPlaintextLeaks(lines: readonly ChaosLogLine[]): ChaosViolation[] {
+export function checkForPlaintextLeaks(lines: readonly ChaosLogLine[]): ChaosViolation[] {
   const samples = lines.flatMap((line) => (line.type === 'sample' ? [line] : []))
   return samples
     .filter((sample, at) => sample.plaintext > (samples[at - 1]?.plaintext ?? 0))

@@ -10,7 +10,7 @@ import { descriptorCount } from '../../lab/processes.ts'
 import { run } from '../../lab/programs.ts'
 import type { ChaosHost } from '../chaos-host.ts'
 import type { EvidenceThatFaultTookEffect } from '../evaluation/record.ts'
-import { type FaultInjector, FaultNotApplicable, faultEffectTimeoutMs } from './fault.ts'
+import { type FaultInjector, FaultNotApplicable, maxWaitForFaultToTakeEffectMs } from './fault.ts'
 
 const starvedCpus = '0.05'
 const stepBytes = 2 << 20
@@ -64,7 +64,7 @@ export const freezeAgent: FaultInjector = async ({ host }) => {
   const pids = [pid, await host.monitorPid()].filter((each) => each !== 0)
   for (const each of pids) process.kill(each, 'SIGSTOP')
   const stopped = await Promise.all(
-    pids.map((each) => poll(() => isStopped(each), faultEffectTimeoutMs)),
+    pids.map((each) => poll(() => isStopped(each), maxWaitForFaultToTakeEffectMs)),
   )
   return async () => {
     for (const each of pids) process.kill(each, 'SIGCONT')
@@ -112,7 +112,7 @@ export const recreateAgent: FaultInjector = async ({ site, host }) => {
 }
 
 /** Downgrades the agents to the earlier release, one at a time. The repair upgrades them again in the same way. */
-export const switchAgentVersion: FaultInjector = async ({ site, hosts }) => {
+export const downgradeAgents: FaultInjector = async ({ site, hosts }) => {
   const { earlierImage } = site
   if (earlierImage === undefined) throw new FaultNotApplicable('no earlier version is known')
   let replaced = 0
@@ -204,7 +204,10 @@ async function newProcess(
   pid: () => Promise<number>,
   before: number,
 ): Promise<EvidenceThatFaultTookEffect> {
-  const isAnother = await poll(async () => ![0, before].includes(await pid()), faultEffectTimeoutMs)
+  const isAnother = await poll(
+    async () => ![0, before].includes(await pid()),
+    maxWaitForFaultToTakeEffectMs,
+  )
   return { what, count: isAnother ? 1 : 0 }
 }
 

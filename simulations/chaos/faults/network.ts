@@ -97,7 +97,7 @@ export const limitBandwidth: FaultInjector = async ({ site, host }) => {
   }
 }
 
-export const lowerMtu: FaultInjector = async ({ host }) => {
+export const reduceMtu: FaultInjector = async ({ host }) => {
   await host.ip('link set eth0 mtu 1280')
   return async () => {
     const shown = await host.ip('-j link show dev eth0')

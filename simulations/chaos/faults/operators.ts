@@ -6,7 +6,7 @@ import { type FaultInjector, FaultNotApplicable, throwAgentUnresponsive } from '
 
 const callMs = 5_000
 
-export const floodAnnouncements: FaultInjector = async ({ host }) => {
+export const announcePrefixesRepeatedly: FaultInjector = async ({ host }) => {
   let count = 0
   const stop = repeatInBackground(async (turn) => {
     const prefix = `10.200.${turn & 255}.0/24`

@@ -9,7 +9,7 @@ import { type AttackerConfig, linePrintedWhenAttackIsDone } from '../../hostile/
 import { poll } from '../../lab/poll.ts'
 import { stopProcess } from '../../lab/programs.ts'
 import { ForeignLanDevice } from '../stranger.ts'
-import { type FaultInjector, faultEffectTimeoutMs } from './fault.ts'
+import { type FaultInjector, maxWaitForFaultToTakeEffectMs } from './fault.ts'
 
 const port = 7871
 const attackProgram = new URL('../../hostile/attack.ts', import.meta.url).pathname
@@ -84,7 +84,7 @@ export const startAgentWithCopiedIdentity: FaultInjector = async ({ site, fault,
     const log = async () => (await site.docker.attempt(['logs', twin])).stderr
     const gaveWay = await poll(
       async () => (await log()).includes('duplicate-identity'),
-      faultEffectTimeoutMs,
+      maxWaitForFaultToTakeEffectMs,
     )
     await site.docker.run('rm', '--force', twin)
     await rm(copy, { recursive: true })

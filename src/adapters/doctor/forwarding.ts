@@ -32,7 +32,7 @@ export interface ForwardingChain {
   readonly verdicts: readonly (FirewallVerdict & { readonly direction: 'from' | 'to' })[]
 }
 
-export interface ContainerTrafficPath {
+export interface ContainerPoolsAndInterfaces {
   readonly pools: readonly Prefix[]
   readonly bridge: string
   readonly uplink: string
@@ -41,12 +41,12 @@ export interface ContainerTrafficPath {
 /** Evaluates sample container packets against the nftables chains that iptables does not manage. */
 export async function evaluateForwardChains(
   iptables: HostFact<readonly IptablesVariant[]>,
-  passage: ContainerTrafficPath,
+  passage: ContainerPoolsAndInterfaces,
   ownTables: readonly NftTableDefinition[],
 ): Promise<HostFact<readonly ForwardingChain[]>> {
   try {
     const shown = tablesManagedByIptables(iptables.isKnown ? iptables.value : [])
-    const packets = passage.pools.flatMap((pool) => samplePacketsForPool(pool, passage))
+    const packets = passage.pools.flatMap((pool) => makeSamplePacketsForPool(pool, passage))
     const chains = await readNftBaseChains([4, 6], shown, ownTables)
     return knownFact(
       chains.map((chain) => {
@@ -95,9 +95,9 @@ const list: RulesetReader = async (words) =>
 /** Sample addresses, 192.0.2.1 and 2001:db8::1. They are reserved for documentation, so no rule should mention them. */
 const outsideAddresses = { 4: 0xc000_0201n, 6: (0x2001_0db8n << 96n) + 1n } as const
 
-export function samplePacketsForPool(
+export function makeSamplePacketsForPool(
   { family, first, last }: Prefix,
-  { bridge, uplink }: ContainerTrafficPath,
+  { bridge, uplink }: ContainerPoolsAndInterfaces,
 ): (Packet & { readonly direction: 'from' | 'to' })[] {
   const here = address(family, first + 9n)
   const there = address(family, last - 9n)

@@ -1,7 +1,7 @@
 /** Reads the routes of all tables with `ip` or, if that is missing, from /proc. */
 
 import { parseAddress } from '../../core/ip/address.ts'
-import { hostPrefix, type Prefix, parsePrefix, prefix } from '../../core/ip/prefix.ts'
+import { type Prefix, parsePrefix, prefix, singleAddressPrefix } from '../../core/ip/prefix.ts'
 import { readProgramOutput, tryReadText } from './fact.ts'
 
 export interface HostRoute {
@@ -68,7 +68,7 @@ export function parseIpRoutes(text: string, family: 4 | 6): HostRoute[] {
 function destinationOf(text: string, family: 4 | 6): Prefix | undefined {
   if (text === 'default') return prefix(family, 0n, 0)
   const single = parseAddress(text)
-  return single ? hostPrefix(single) : parsePrefix(text)
+  return single ? singleAddressPrefix(single) : parsePrefix(text)
 }
 
 const up = 0x1

@@ -1,6 +1,6 @@
 /** Computes the changes to the iptables `filter` table that allow forwarding to and from the bridge. */
 
-import type { ForwardAcceptRules } from '../../core/kernel/resources.ts'
+import type { RulesToAcceptForwardedTraffic } from '../../core/kernel/resources.ts'
 import type { IptablesTable as Filter } from './iptables-variants.ts'
 import {
   hasDockerChains,
@@ -19,7 +19,10 @@ export const iptablesChainOfAgent = (name: string): AgentIptablesChain => {
 }
 
 /** True if other programs' rules may drop forwarded packets. */
-export const canDropForwardedPackets = (filter: Filter, ours: AgentIptablesChain): boolean =>
+export const mayOtherRulesDropForwardedPackets = (
+  filter: Filter,
+  ours: AgentIptablesChain,
+): boolean =>
   (filter.chains.get('FORWARD') ?? 'ACCEPT') !== 'ACCEPT' ||
   rulesIn(filter, 'FORWARD').some((rule) => !leadsTo(ours, rule))
 
@@ -40,7 +43,7 @@ const leadsTo = ({ chain }: AgentIptablesChain, rule: string): boolean =>
 export function scriptToAddAcceptRules(
   filter: Filter,
   ours: AgentIptablesChain,
-  { bridge, relay, pools }: ForwardAcceptRules,
+  { bridge, relay, pools }: RulesToAcceptForwardedTraffic,
 ): string {
   const { chain, jump } = ours
   const hasDockersPolicy = hasDockerChains(filter) || hasPassThroughChain(filter)

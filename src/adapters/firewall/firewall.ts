@@ -13,7 +13,7 @@ import {
   isInterfaceNameUsableInRules,
   type NftTableDefinition,
 } from '../../core/kernel/tables/table.ts'
-import type { OwnNftTableStates } from '../../core/kernel/tables/tables.ts'
+import type { LastWrittenNftTables } from '../../core/kernel/tables/tables.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import type { Firewall } from '../../ports/firewall.ts'
@@ -93,7 +93,7 @@ export function createFirewall({
   const kept = new Set<string>()
   let listing: Promise<FirewallLeftovers> | undefined
   let isSurveying = false
-  let tables: OwnNftTableStates = {}
+  let tables: LastWrittenNftTables = {}
   const committed = (changes: readonly NftChange[]): void => {
     // Ignore changes to set elements: the rule evaluator does not read named sets, so its verdicts cannot change.
     const others = keptTables.committed(changes).filter(({ of }) => of !== 'elements')

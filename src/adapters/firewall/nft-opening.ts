@@ -4,7 +4,7 @@
  */
 
 import { type Family, parseAddress } from '../../core/ip/address.ts'
-import type { ForwardAcceptRules } from '../../core/kernel/resources.ts'
+import type { RulesToAcceptForwardedTraffic } from '../../core/kernel/resources.ts'
 import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import type { Packet } from '../../core/paths/explain/lookup.ts'
 import type { NftChange } from '../../ports/nftables.ts'
@@ -63,7 +63,10 @@ export class NftAcceptRuleInstaller {
    * Adds our accept chain to every table that needs it. If some table fails, the rest are still processed before the
    * call rejects with a ProgramError. `shown` lists the tables that iptables manages.
    */
-  async keep(opening: ForwardAcceptRules, shown: IptablesTableNames): Promise<TableWriteOutcome> {
+  async keep(
+    opening: RulesToAcceptForwardedTraffic,
+    shown: IptablesTableNames,
+  ): Promise<TableWriteOutcome> {
     const { families } = opening
     const known = new Set([...shown, ...untouched])
     const listed = await chainsListed()
@@ -156,7 +159,7 @@ const removalOf = (ours: string, place: string, table: NftTable): string[] => [
   `delete chain ${place} ${ours}`,
 ]
 
-const rulesOf = ({ bridge, relay }: ForwardAcceptRules): string[] => [
+const rulesOf = ({ bridge, relay }: RulesToAcceptForwardedTraffic): string[] => [
   `iifname "${bridge}"`,
   `oifname "${bridge}"`,
   ...(relay ? [`iifname "${relay}" oifname "${relay}"`] : []),
@@ -232,7 +235,7 @@ const tableListed = (place: string): Promise<string> =>
   runProgram(['nft', '--json', 'list', 'table', ...place.split(' ')])
 
 /** Sample packets: from a container, to a container, and relayed by this host. */
-function packetsOf({ bridge, relay }: ForwardAcceptRules, family: Family): Packet[] {
+function packetsOf({ bridge, relay }: RulesToAcceptForwardedTraffic, family: Family): Packet[] {
   const [from, to] = examples[family].map((text) => parseAddress(text))
   if (!from || !to) return []
   return [

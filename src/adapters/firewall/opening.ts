@@ -3,14 +3,14 @@
  * It does so through nft, and through every iptables variant in use.
  */
 
-import type { ForwardAcceptRules } from '../../core/kernel/resources.ts'
+import type { RulesToAcceptForwardedTraffic } from '../../core/kernel/resources.ts'
 import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import type { NftChange } from '../../ports/nftables.ts'
 import {
   type AgentIptablesChain,
-  canDropForwardedPackets,
   hasJumpToAgentChain,
   iptablesChainOfAgent,
+  mayOtherRulesDropForwardedPackets,
   scriptToAddAcceptRules,
   scriptToRemoveAcceptRules,
 } from './filter.ts'
@@ -47,14 +47,14 @@ export class AcceptRuleInstaller {
   }
 
   /** Installs the accept rules wherever forwarding is restricted. Rejects with a ProgramError on failure. */
-  async keep(opening: ForwardAcceptRules): Promise<TableWriteOutcome> {
+  async keep(opening: RulesToAcceptForwardedTraffic): Promise<TableWriteOutcome> {
     const { families } = opening
     const flavours = (await Promise.all(families.map(filtersOf))).flat()
     let kept: TableWriteOutcome = 'as it was'
     for (const { family, program, saved } of flavours) {
       const pools = opening.pools?.filter((pool) => pool.family === family)
       const filter = parseIptablesTable(saved, 'filter')
-      const isNeeded = canDropForwardedPackets(filter, this.#ours)
+      const isNeeded = mayOtherRulesDropForwardedPackets(filter, this.#ours)
       const input = isNeeded
         ? scriptToAddAcceptRules(filter, this.#ours, { ...opening, ...(pools && { pools }) })
         : scriptToRemoveAcceptRules(filter, this.#ours)

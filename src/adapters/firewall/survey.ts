@@ -10,7 +10,7 @@ import type {
   FirewallSurveyFindings,
   FirewallSurveyRequest,
   InboundTraffic,
-  TunnelUdpTraffic,
+  TunnelPortAndFamily,
 } from '../../core/kernel/resources.ts'
 import type { HostFirewallRulesCache } from './host-rules.ts'
 import {
@@ -35,7 +35,7 @@ export async function surveyHostFirewall(
       relay && findRuleBlockingForwarding(chains, { pool, bridge: relay, link: relay })
     if (ofRelay) blockage ??= { ...ofRelay, bridge: relay }
   }
-  const untracked: TunnelUdpTraffic[] = []
+  const untracked: TunnelPortAndFamily[] = []
   for (const { family, port } of outer) {
     const chains = await rules.chains(family)
     if (chains && !isConntrackNeededForTunnel(chains, family, port))

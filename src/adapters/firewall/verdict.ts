@@ -8,10 +8,10 @@
 import { type Address, type Family, parseAddress } from '../../core/ip/address.ts'
 import {
   contains,
-  hostPrefix,
   overlaps,
   type Prefix,
   parseInterfaceAddress,
+  singleAddressPrefix,
 } from '../../core/ip/prefix.ts'
 import type { FirewallVerdict } from '../../core/paths/explain/lookup.ts'
 
@@ -204,9 +204,9 @@ export function hasAddressType(
  */
 export function matchesRuleAddress(text: string, end: FirewallFlow['from']): boolean | undefined {
   const single = parseAddress(text)
-  const named = single ? hostPrefix(single) : parseInterfaceAddress(text)?.prefix
+  const named = single ? singleAddressPrefix(single) : parseInterfaceAddress(text)?.prefix
   if (!named) return undefined
-  const evaluation = 'length' in end ? end : hostPrefix(end)
+  const evaluation = 'length' in end ? end : singleAddressPrefix(end)
   if (contains(named, evaluation)) return true
   return overlaps(named, evaluation) ? undefined : false
 }

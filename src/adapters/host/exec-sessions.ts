@@ -10,7 +10,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 const waitMsMax = 2_000
 const pollMs = 20
 
-export async function waitForContainerExecsToExit(): Promise<void> {
+export async function waitForExecSessionsToEnd(): Promise<void> {
   const until = performance.now() + waitMsMax
   // Identify the container by its mount namespace, because it may share the host's pid namespace.
   const inside = await mountsOf(`${process.pid}`)

@@ -27,7 +27,7 @@ let seesAll = false
  * Returns the privileges that the agent lacks for detecting when these leases' containers exit. A lease without a
  * namespace path, such as one from the Docker driver, needs no privileges.
  */
-export async function readMissingPrivileges(
+export async function findMissingPrivileges(
   leases: Iterable<Pick<Lease, 'witness'>>,
 ): Promise<MissingPrivilege[]> {
   const paths = [...leases].map(({ witness }) => witness.path).filter((path) => path !== '')

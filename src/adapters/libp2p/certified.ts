@@ -5,7 +5,7 @@ import { lpStream } from '@libp2p/utils'
 import { credentialLimits } from '../../core/admission/credential.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import { toMultiaddrConnection } from './internals/connection.ts'
-import type { Encrypter } from './internals/own-identity.ts'
+import type { EncrypterFactory } from './internals/own-identity.ts'
 import { formatRemoteAddress } from './remote-address.ts'
 
 export interface HandshakeCredentials {
@@ -37,13 +37,13 @@ const notAdmitted = 'not admitted: '
  * Returns the encryption protocols in order of preference. A node that does not require certificates still presents its
  * own certificate to peers that require one.
  */
-export function createConnectionEncrypters(
-  noise: Encrypter,
+export function createEncrypterFactories(
+  noise: EncrypterFactory,
   credentials: HandshakeCredentials | undefined,
   watcher: CertificateCheckListener,
-): Encrypter[] {
+): EncrypterFactory[] {
   if (!credentials) return [noise]
-  const certified: Encrypter = (components) => {
+  const certified: EncrypterFactory = (components) => {
     const inner = noise(components)
     const prove = prover(credentials, watcher)
     return {

@@ -29,7 +29,7 @@ type SeedDiallerFactory = (
  * Returns a factory for `SeedDialler`. Its `special` argument holds the callbacks that differ between seeds and
  * discovered hosts.
  */
-export function seedDiallerFactory(
+export function createSeedDiallerFactory(
   setting: Libp2pOptions,
   { dialler, links, deliver }: DiallerFactoryDeps,
 ): SeedDiallerFactory {

@@ -15,7 +15,7 @@ import type { GossipVerdict } from '../../core/effect.ts'
 import { type Entry, type NodeId, recordLimits } from '../../core/records/record.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
-import { countMessages, type TrafficCounters } from '../../ports/traffic.ts'
+import { addToMessageCounts, type TrafficCounters } from '../../ports/traffic.ts'
 import type { TransportEvent } from '../../ports/transport.ts'
 import { decodeEntry } from '../../wire/codec.ts'
 import type { RateLimitOnSignatureChecks, VerifiedEntryCache } from '../../wire/verified.ts'
@@ -179,7 +179,7 @@ export class GossipChannel {
     const { sent } = this.#deps.traffic.gossip
     this.#router.publish(this.#deps.topic, entry.envelope).then(
       ({ recipients }) => {
-        countMessages(sent, recipients.length * entry.envelope.length, recipients.length)
+        addToMessageCounts(sent, recipients.length * entry.envelope.length, recipients.length)
       },
       // Ignore a failure to publish. Peers that missed the entry will get it through anti-entropy.
       () => undefined,
@@ -205,7 +205,7 @@ export class GossipChannel {
 
   async #awaitVerdict(from: NodeId, data: Uint8Array): Promise<TopicValidatorResult> {
     const { gossip, verdicts } = this.#deps.traffic
-    countMessages(gossip.received, data.length)
+    addToMessageCounts(gossip.received, data.length)
     const verdict = await new Promise<GossipVerdict>((settle) =>
       this.#deps.inbox.gossiped(from, data.length, () => this.#validate(from, data, settle)),
     )

@@ -12,7 +12,7 @@ import type { WantedPeer } from '../../core/effect.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
-import { countMessages, type TrafficCounters } from '../../ports/traffic.ts'
+import { addToMessageCounts, type TrafficCounters } from '../../ports/traffic.ts'
 import type { TransportEvent } from '../../ports/transport.ts'
 import type { PeerConnection, PeerLink } from './link.ts'
 import { decodeHeartbeat, heartbeatFrameBytes } from './sync-stream.ts'
@@ -109,7 +109,7 @@ export class HeartbeatMonitor {
     this.#noteReceipt(lane, clock.now())
     const beat = decodeHeartbeat(frame)
     if (!beat) return false
-    countMessages(traffic.sync.received.beat, frame.length)
+    addToMessageCounts(traffic.sync.received.beat, frame.length)
     if (beat.asks) this.#beat(lane, 'pong')
     deliver({ type: 'digest-received', peer, root: beat.root })
     return true
@@ -222,7 +222,7 @@ export class HeartbeatMonitor {
 
   #beat({ outbox }: PeerConnection, kind: 'ping' | 'pong'): void {
     const isSent = outbox.beat({ asks: kind === 'ping', root: this.root })
-    if (isSent) countMessages(this.#deps.traffic.sync.sent.beat, heartbeatFrameBytes)
+    if (isSent) addToMessageCounts(this.#deps.traffic.sync.sent.beat, heartbeatFrameBytes)
   }
 
   #noteReceipt(lane: PeerConnection, now: Millis): void {

@@ -6,7 +6,7 @@
 import type { Connection, Stream } from '@libp2p/interface'
 import type { WantedPeer } from '../../core/effect.ts'
 import type { NodeId } from '../../core/records/record.ts'
-import { countMessages, type SyncMessageKind } from '../../ports/traffic.ts'
+import { addToMessageCounts, type SyncMessageKind } from '../../ports/traffic.ts'
 import { handshakeTimeoutMs } from './handshake-limit.ts'
 import { type HeartbeatDeps, HeartbeatMonitor } from './heartbeats.ts'
 import type { InboundMessageQueue } from './inbox.ts'
@@ -157,7 +157,7 @@ export class PeerLinks {
     const [oldest] = link?.lanes.values() ?? []
     const { outbox } = link?.replyLane ?? oldest ?? {}
     const isSent = word === 'delta' ? outbox?.pushDelta(frame) : outbox?.push(frame)
-    if (isSent) countMessages(this.#deps.traffic.sync.sent[word], frame.length)
+    if (isSent) addToMessageCounts(this.#deps.traffic.sync.sent[word], frame.length)
   }
 
   read(stream: Stream, connection: Connection): void {

@@ -9,7 +9,7 @@ import { CodedError, errorMessageOf } from '../../ports/errors.ts'
 import type { KeyPair } from '../../wire/signature.ts'
 import {
   type CertificateCheckListener,
-  createConnectionEncrypters,
+  createEncrypterFactories,
   type HandshakeCredentials,
 } from './certified.ts'
 import { gossipProtocol, gossipService } from './gossip.ts'
@@ -58,7 +58,7 @@ export function createNode(options: NodeOptions) {
     },
     transports: [tcp({ backlog: 1_024 })],
     connectionProtector: clusterKeyProtector(clusterKeys, options.handshakes),
-    connectionEncrypters: createConnectionEncrypters(
+    connectionEncrypters: createEncrypterFactories(
       noiseWithSelfDialDetection(options.selfMet),
       options.credentials,
       options,

@@ -18,8 +18,8 @@ import { Dialler } from './dial.ts'
 import { DialAllowlist } from './dial-networks.ts'
 import {
   createDiallerForDiscoveredHost,
+  createSeedDiallerFactory,
   createSeedDiallers,
-  seedDiallerFactory,
 } from './dialler-factories.ts'
 import { ConnectionGate, rateLimitKeyOf } from './gate.ts'
 import { GossipChannel } from './gossip.ts'
@@ -204,7 +204,7 @@ export async function openTransportSession(
   links.start()
   const networks = new DialAllowlist(setting.dialNetworks, setting.isPublic, setting.isListed)
   const parts = { dialler, links, networks, deliver }
-  const seekerOf = seedDiallerFactory(setting, parts)
+  const seekerOf = createSeedDiallerFactory(setting, parts)
   seekers = createSeedDiallers(setting, parts, seekerOf)
   const dialThem = createDiallerForWantedPeers({ ...parts, self: keys.id, redial })
   const stayConnected = (peers: readonly WantedPeer[]): void => {

@@ -1,7 +1,7 @@
 /** Decodes the frames of a peer's sync stream into events for the core. */
 
 import type { Connection } from '@libp2p/interface'
-import { countMessages, type TrafficCounters } from '../../ports/traffic.ts'
+import { addToMessageCounts, type TrafficCounters } from '../../ports/traffic.ts'
 import type { TransportEvent } from '../../ports/transport.ts'
 import { decodeMessage, splitDeltaMessage } from '../../wire/codec.ts'
 import type { VerifiedEntryCache } from '../../wire/verified.ts'
@@ -54,7 +54,10 @@ export function* readSyncFrame(
     const account = deps.account(lane.connection)
     const decoded = decodeMessage(part, verified, account)
     if (at === 0)
-      countMessages(traffic.sync.received[decoded.ok ? decoded.value.type : 'broken'], frame.length)
+      addToMessageCounts(
+        traffic.sync.received[decoded.ok ? decoded.value.type : 'broken'],
+        frame.length,
+      )
     if (account.isBanned) return source.disconnect('the peer forges')
     if (!decoded.ok) return
     const message = decoded.value

@@ -1,4 +1,4 @@
-/** Removes conntrack entries over netlink. The socket must be opened with `netlinkNetfilterProtocol`. */
+/** Removes conntrack entries over netlink. The socket must be opened with `netfilterSocketProtocol`. */
 
 import type { Address, Family } from '../../core/ip/address.ts'
 import { dumpObjects } from './dump.ts'

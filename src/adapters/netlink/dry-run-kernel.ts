@@ -9,7 +9,7 @@ import type {
   KernelDump,
   KernelRoute,
   RouteChange,
-  RouteResult,
+  RouteChangeResult,
   RouteTarget,
 } from '../../core/kernel/route.ts'
 import { formatIpRoute } from '../../core/kernel/route-text.ts'
@@ -82,11 +82,11 @@ export class DryRunKernel implements Kernel {
     }
   }
 
-  async apply(changes: readonly RouteChange[]): Promise<readonly RouteResult[]> {
+  async apply(changes: readonly RouteChange[]): Promise<readonly RouteChangeResult[]> {
     const { routes, links } = await this.dump()
     const nameOf = (ifindex: number) =>
       links.find((link) => link.ifindex === ifindex)?.name ?? `if${ifindex}`
-    return changes.map((change): RouteResult => {
+    return changes.map((change): RouteChangeResult => {
       const key = routeKeyString(change.key)
       const isTaken = routes.some((route) => !route.otherTable && routeKeyString(route) === key)
       if (change.type === 'add' && isTaken && !this.#removed.has(key)) {

@@ -7,7 +7,7 @@ import { errorCodeOf, ignoreMissingFile } from '../../ports/errors.ts'
 
 const families = { 4: 'ipv4', 6: 'ipv6' } as const
 
-export interface ForwardingRequest {
+export interface RequestToEnableForwarding {
   readonly families: readonly (4 | 6)[]
   readonly links: readonly string[]
   /** Returns the names of the uplinks. Called only if they are needed. */
@@ -18,7 +18,7 @@ export interface ForwardingRequest {
  * Enables forwarding wherever it is off. Sets the global sysctl first, because writing it also changes every interface.
  */
 export async function ensureForwardingEnabled(
-  { families: wanted, links, uplinks }: ForwardingRequest,
+  { families: wanted, links, uplinks }: RequestToEnableForwarding,
   settings: SysctlAccess = kernelSysctls,
 ): Promise<ForwardingCheckResult> {
   const restored: string[] = []
@@ -43,7 +43,7 @@ export async function ensureForwardingEnabled(
   }
   // Keep accepting router advertisements on uplinks that were added after forwarding was enabled. Errors are ignored,
   // because they do not affect forwarding.
-  if (wanted.includes(6) && (await hasEnabledIpv6Forwarding(settings)))
+  if (wanted.includes(6) && (await wasIpv6ForwardingEnabledByAgent(settings)))
     await believe().catch(() => undefined)
   return errors.length > 0 ? { restored, error: errors.join('; ') } : { restored }
 }
@@ -109,7 +109,7 @@ export async function keepAcceptingRouterAdvertisements(
 }
 
 /** True if the agent enabled IPv6 forwarding, in which case new uplinks also need `accept_ra` set to 2. */
-export const hasEnabledIpv6Forwarding = async (settings: SysctlAccess): Promise<boolean> =>
+export const wasIpv6ForwardingEnabledByAgent = async (settings: SysctlAccess): Promise<boolean> =>
   (await settings.read(mark).catch(() => '')) === '2'
 
 /** Reads and writes sysctls by their path below /proc/sys. */

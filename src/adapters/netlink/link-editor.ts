@@ -22,7 +22,7 @@ import {
   encodeProxyNeighbourChange,
 } from './neighbour-message.ts'
 import type { KernelReader } from './reader.ts'
-import { encodeAdvertisedRouteRemoval, encodeBroadcastRouteRemoval } from './route-message.ts'
+import { encodeBroadcastRouteRemoval, encodeDeleteRouterAdvertisedRoute } from './route-message.ts'
 import type { RequestSocket } from './socket.ts'
 
 export interface LinkEditor
@@ -50,7 +50,7 @@ export type LinkEdit =
       ))
   | {
       readonly type: 'forget-route'
-      readonly route: Parameters<typeof encodeAdvertisedRouteRemoval>[1]
+      readonly route: Parameters<typeof encodeDeleteRouterAdvertisedRoute>[1]
     }
   /** Removes the broadcast route for an address. Errors are ignored, because most kernels have no such route. */
   | { readonly type: 'forget-broadcast'; readonly address: Address }
@@ -110,7 +110,7 @@ const encoder =
       case 'prompt-proxy':
         return encodeDisableProxyArpDelay(writer, edit)
       case 'forget-route':
-        return encodeAdvertisedRouteRemoval(writer, edit.route)
+        return encodeDeleteRouterAdvertisedRoute(writer, edit.route)
       case 'forget-broadcast':
         return encodeBroadcastRouteRemoval(writer, edit.address)
       default:

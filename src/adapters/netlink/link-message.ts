@@ -82,7 +82,7 @@ export function encodeLinkQuery(
 ): void {
   writer.begin(rt.messageType.getLink, ifindex === 0 ? rt.messageFlag.dump : 0)
   writer.header('any', ifindex, 0, 0)
-  writer.attributeU32(rt.linkAttribute.extensionMask, rt.skipLinkStatisticsFlag)
+  writer.attributeU32(rt.linkAttribute.extensionMask, rt.flagToOmitLinkStatistics)
   if (namespaceId !== undefined) writer.attributeU32(rt.linkAttribute.targetNamespace, namespaceId)
 }
 

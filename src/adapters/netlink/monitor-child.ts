@@ -15,8 +15,8 @@ import {
   messageFlag,
   messageType,
   multicastGroup,
-  netlinkNetfilterProtocol,
-  netlinkRouteProtocol,
+  netfilterSocketProtocol,
+  rtnetlinkSocketProtocol,
 } from './rtnetlink.ts'
 
 const receiveBytes = 4 * 1024 * 1024
@@ -57,7 +57,7 @@ function open(protocol: number, msgBufferSize: number, recvBufferSize: number): 
 }
 
 function followNftables(): void {
-  const socket = open(netlinkNetfilterProtocol, 8_192, 0)
+  const socket = open(netfilterSocketProtocol, 8_192, 0)
   socket.addMembership(groupNftables)
   socket.on('message', (data) => {
     const isAcknowledgement = data.readUInt16LE(4) === messageType.error
@@ -74,7 +74,7 @@ function followNftables(): void {
 }
 
 function followRoutes(): void {
-  const socket = open(netlinkRouteProtocol, messageBytes, receiveBytes)
+  const socket = open(rtnetlinkSocketProtocol, messageBytes, receiveBytes)
   socket.on('message', take)
   socket.on('truncatedMessage', take)
   for (const group of otherGroups) socket.addMembership(group)

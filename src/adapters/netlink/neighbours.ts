@@ -4,9 +4,9 @@ import { createSocket, type Socket } from 'node:dgram'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Address } from '../../core/ip/address.ts'
 import type {
-  BridgeNeighbourScan,
   NeighbourProbeResults,
   NeighbourQuery,
+  NeighbourScanResult,
 } from '../../core/kernel/route.ts'
 import type { KernelReader } from './reader.ts'
 import { neighbourState } from './rtnetlink.ts'
@@ -46,7 +46,7 @@ export function scanBridgeNeighbours(
   questions: readonly NeighbourQuery[],
   reader: KernelReader,
   bridge: { readonly ifindex: number; forget(addresses: readonly Address[]): Promise<void> },
-): Promise<BridgeNeighbourScan> {
+): Promise<NeighbourScanResult> {
   return withSenders(questions, reader, async (askable) => {
     const ports = (await reader.links()).filter(
       ({ master, carrier, kind }) =>

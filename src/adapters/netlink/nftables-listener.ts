@@ -8,7 +8,7 @@ import type { NftChange, NftHandlers, NftListener } from '../../ports/nftables.t
 import { type NetlinkMessage, walkAttributes } from './message.ts'
 import { nativeMonitorPath } from './monitor.ts'
 import { MonitorProcess } from './monitor-process.ts'
-import { headerBytes, netlinkNetfilterProtocol } from './rtnetlink.ts'
+import { headerBytes, netfilterSocketProtocol } from './rtnetlink.ts'
 import { RequestSocket } from './socket.ts'
 
 // From linux/netfilter/nf_tables.h.
@@ -176,7 +176,7 @@ export class NftablesListener implements NftListener {
     if (this.#isStopped) return undefined
     let generation: number | undefined
     try {
-      this.#socket ??= new RequestSocket(4_096, { protocol: netlinkNetfilterProtocol })
+      this.#socket ??= new RequestSocket(4_096, { protocol: netfilterSocketProtocol })
       await this.#socket.request(
         (writer) => {
           writer.begin(messageType.getGeneration)

@@ -187,7 +187,7 @@ const identifying: ReadonlySet<number> = new Set([
   rt.routeAttribute.table,
 ])
 
-export function encodeAdvertisedRouteRemoval(
+export function encodeDeleteRouterAdvertisedRoute(
   writer: MessageWriter,
   { header, attributes }: RouterAdvertisedRoute,
 ): void {
@@ -321,7 +321,7 @@ export function encodeRouteLookup(writer: MessageWriter, question: RouteQuery): 
   writer.begin(rt.messageType.getRoute)
   writer.u8(rt.familyNumber[destination.family], bits, input ? bits : 0, 0)
   writer.u32(0)
-  writer.u32(answer === 'entry' ? rt.fibMatchFlag | rt.includeTableIdInReplyFlag : 0)
+  writer.u32(answer === 'entry' ? rt.fibMatchFlag | rt.flagToIncludeTableIdInReply : 0)
   writer.attributeAddress(rt.routeAttribute.destination, destination.family, destination.value)
   if (oif) writer.attributeU32(rt.routeAttribute.oif, oif)
   if (input) {

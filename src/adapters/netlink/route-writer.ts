@@ -1,6 +1,6 @@
 /** Writes route changes in batches, and returns a result for each change. */
 
-import type { RouteChange, RouteResult } from '../../core/kernel/route.ts'
+import type { RouteChange, RouteChangeResult } from '../../core/kernel/route.ts'
 import { MessageWriter } from './message.ts'
 import { canEncodeRouteChange, encodeRouteChange } from './route-message.ts'
 import { kernelErrorOf, NetlinkError, type RequestSocket } from './socket.ts'
@@ -18,7 +18,7 @@ const messageBytesMax = 204
  */
 export interface RouteWriteOutcome {
   readonly firstSeq: number
-  readonly results: readonly RouteResult[]
+  readonly results: readonly RouteChangeResult[]
   /** Maps the index of each failed change to the kernel's error. */
   readonly failures: ReadonlyMap<number, string>
 }
@@ -104,12 +104,12 @@ export class NetlinkRouteWriter {
   }
 }
 
-function resultOf(change: RouteChange, error: string | undefined): RouteResult {
+function resultOf(change: RouteChange, error: string | undefined): RouteChangeResult {
   if (error === undefined) return { change, outcome: 'done' }
   return { change, outcome: outcomeOf(change, error), error }
 }
 
-function outcomeOf(change: RouteChange, error: string): RouteResult['outcome'] {
+function outcomeOf(change: RouteChange, error: string): RouteChangeResult['outcome'] {
   // Report EPERM as `forbidden`, but not EACCES. Here EACCES means that IPv6 is disabled on the link, not that the
   // agent lacks permission.
   if (error === 'EPERM') return 'forbidden'

@@ -1,7 +1,7 @@
 /** The constants of rtnetlink that are used here (linux/netlink.h, rtnetlink.h, if_link.h, if_addr.h). */
 
-export const netlinkRouteProtocol = 0
-export const netlinkNetfilterProtocol = 12
+export const rtnetlinkSocketProtocol = 0
+export const netfilterSocketProtocol = 12
 
 export const headerBytes = 16
 export const messageType = {
@@ -81,7 +81,7 @@ export const clonedRouteFlag = 0x200
 /** Makes a lookup return the matching table entry. */
 export const fibMatchFlag = 0x2000
 /** Makes a lookup report which routing table it used. Without this flag, the kernel always reports the main table. */
-export const includeTableIdInReplyFlag = 0x1000
+export const flagToIncludeTableIdInReply = 0x1000
 export const nextHopFlag = { dead: 0x1, linkDown: 0x10 } as const
 export const routeScope = { universe: 0, link: 253, nowhere: 255 } as const
 export const routeAttribute = {
@@ -140,7 +140,7 @@ export const linkFlagRunning = 0x40
 /** The driver reports a carrier. */
 export const linkFlagLowerUp = 0x1_0000
 /** Omits statistics from link messages, which saves 1 KiB per link. */
-export const skipLinkStatisticsFlag = 0x8
+export const flagToOmitLinkStatistics = 0x8
 
 /** `protocol` identifies the program that added the address. Since Linux 5.18. */
 export const addressAttribute = {

@@ -1,5 +1,5 @@
 /**
- * Reads the elements of an nftables set over netlink, which is cheaper than spawning nft. Needs a `netlinkNetfilterProtocol`
+ * Reads the elements of an nftables set over netlink, which is cheaper than spawning nft. Needs a `netfilterSocketProtocol`
  * socket.
  */
 

@@ -13,7 +13,7 @@ import {
   type NetlinkRequestEncoder,
   walkMessages,
 } from './message.ts'
-import { messageType, netlinkRouteProtocol } from './rtnetlink.ts'
+import { messageType, rtnetlinkSocketProtocol } from './rtnetlink.ts'
 
 /** The receive buffer size to request. The kernel silently caps it at twice net.core.rmem_max. */
 const receiveBytesWanted = 4 * 1024 * 1024
@@ -77,7 +77,7 @@ export class RequestSocket {
 
   constructor(
     messageBytes: number,
-    { timeoutMs = defaultTimeoutMs, protocol = netlinkRouteProtocol } = {},
+    { timeoutMs = defaultTimeoutMs, protocol = rtnetlinkSocketProtocol } = {},
   ) {
     this.#protocol = protocol
     this.#messageBytes = messageBytes

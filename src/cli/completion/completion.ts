@@ -16,12 +16,12 @@ const scripts = { bash: bashScript, zsh: zshScript, fish: fishScript } as const
 export type Shell = keyof typeof scripts
 
 export function printCompletionScript(runner: CommandRegistrationContext, shell: Shell): number {
-  process.stdout.write(completionScript(runner, shell))
+  process.stdout.write(buildCompletionScript(runner, shell))
   return exitCode.fine
 }
 
 /** Generates the script for a shell. Adds the settings' flags to `program`, which must not have them yet. */
-export function completionScript(
+export function buildCompletionScript(
   { program, features }: Pick<CommandRegistrationContext, 'program' | 'features'>,
   shell: Shell,
 ): string {

@@ -22,12 +22,12 @@ const byGroup: Readonly<Record<CheckGroup, readonly DoctorCheck[]>> = {
   cluster: clusterChecks,
 }
 
-export const checkGroups = Object.keys(byGroup) as readonly CheckGroup[]
+export const allCheckGroups = Object.keys(byGroup) as readonly CheckGroup[]
 
 type GroupedCheck = DoctorCheck & { readonly group: CheckGroup }
 
 export const allChecks = (features: readonly FeatureChecks[]): GroupedCheck[] =>
-  checkGroups.flatMap((group) =>
+  allCheckGroups.flatMap((group) =>
     [
       ...byGroup[group],
       ...features.flatMap(({ checks = [] }) => checks.filter((check) => check.group === group)),

@@ -1,6 +1,6 @@
 /** Checks that other programs' firewall rules let containers' packets pass. */
 
-import { type ForwardingChain, samplePacketsForPool } from '../../adapters/doctor/forwarding.ts'
+import { type ForwardingChain, makeSamplePacketsForPool } from '../../adapters/doctor/forwarding.ts'
 import { parseIptablesChains } from '../../adapters/firewall/iptables-chains.ts'
 import {
   type IptablesVariant,
@@ -200,7 +200,7 @@ const closedFlavours = (
     const chains = parseIptablesChains(saved).filter(({ isOpenable }) => isOpenable)
     const packets = setup.pools
       .filter((pool) => pool.family === family)
-      .flatMap((pool) => samplePacketsForPool(pool, { ...setup, uplink }))
+      .flatMap((pool) => makeSamplePacketsForPool(pool, { ...setup, uplink }))
     return packets.some((packet) =>
       chains.some((chain) => evaluateIgnoringUnknownRules(chain, packet).type === 'drop'),
     )

@@ -2,13 +2,13 @@
 
 import { colourize, formatTable, type TableColumn, wrapText } from '../layout.ts'
 import type { CheckVerdict, GatewayProbe, GatewayReachability, ReportLine } from './check.ts'
-import { checkGroups, worstVerdict } from './checks.ts'
+import { allCheckGroups, worstVerdict } from './checks.ts'
 
 export function formatReport(
   lines: readonly ReportLine[],
   reachability: GatewayReachability | undefined,
 ): string[] {
-  const printed = checkGroups.flatMap((group) => {
+  const printed = allCheckGroups.flatMap((group) => {
     const own = lines.filter((line) => line.group === group)
     return own.length === 0 ? [] : [colourize('bold', group), ...own.flatMap(lineText), '']
   })

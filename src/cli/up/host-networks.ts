@@ -7,7 +7,7 @@ import { readRoutes } from '../../adapters/doctor/routes.ts'
 import { readDockerFacts } from '../../adapters/doctor/services.ts'
 import type { Config } from '../../config/derived.ts'
 import { parseAddress } from '../../core/ip/address.ts'
-import { hostPrefix, type Prefix, parseInterfaceAddress } from '../../core/ip/prefix.ts'
+import { type Prefix, parseInterfaceAddress, singleAddressPrefix } from '../../core/ip/prefix.ts'
 import { guessUplink } from '../doctor/gather.ts'
 
 /**
@@ -25,7 +25,7 @@ export async function readPrefixesUsedByHost(): Promise<Prefix[]> {
     ...[...own, ...ranges].flatMap((text) => parseInterfaceAddress(text)?.prefix ?? []),
     ...getServers()
       .flatMap((text) => parseAddress(text) ?? [])
-      .map(hostPrefix),
+      .map(singleAddressPrefix),
   ]
 }
 

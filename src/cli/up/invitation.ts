@@ -7,7 +7,7 @@ import { isExplicitlySet } from '../../config/config.ts'
 import {
   clusterWideSettingKeys,
   encodeInvitation,
-  keyChangesFieldName,
+  invitationFieldForKeyChanges,
   settingKeysThatMustMatch,
 } from '../../config/invitation.ts'
 import { formatKeyChanges } from '../../config/key-changes.ts'
@@ -46,7 +46,7 @@ export function buildJoinInvitation(
   // key rotations. It does not need the finished ones, and older versions of starling would reject them.
   const pending = {
     staged: status?.staged ?? staged,
-    [keyChangesFieldName]: formatKeyChanges(
+    [invitationFieldForKeyChanges]: formatKeyChanges(
       status ? unfinishedKeyChanges(keyChanges, status.keyIds) : keyChanges,
     ),
   }

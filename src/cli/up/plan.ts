@@ -15,7 +15,7 @@ import { toDisplayValue } from '../../config/effective.ts'
 import { type Environment, readEnvironment } from '../../config/environment.ts'
 import { formatSettingsFile } from '../../config/file.ts'
 import { readFlags } from '../../config/flags.ts'
-import { keyChangesFieldName, settingKeysThatMustMatch } from '../../config/invitation.ts'
+import { invitationFieldForKeyChanges, settingKeysThatMustMatch } from '../../config/invitation.ts'
 import { keyChangesFileOf, parseKeyChanges } from '../../config/key-changes.ts'
 import { configFileVariable, environmentVariableOf, flagNameOf } from '../../config/names.ts'
 import type { SettingsSchema } from '../../config/schema.ts'
@@ -66,7 +66,7 @@ export interface UpCommandPlan extends LoadedConfig {
 export function planSettings(request: UpCommandRequest): UpCommandPlan {
   const { schema, serviceEnv } = request
   const invitation = request.invitation && new Map(request.invitation)
-  invitation?.delete(keyChangesFieldName)
+  invitation?.delete(invitationFieldForKeyChanges)
   const essential = settingKeysThatMustMatch(schema)
   const env = normalizeEnvironment(request.env)
   const flags = readFlags(schema, withBareValues(request), request.others)
@@ -178,7 +178,7 @@ function newSettings(
   const files = new Map<string, string>()
   if (values.delete('clusterKey')) {
     values.set('clusterKeyFile', [keyPath])
-    const changes = invitation?.get(keyChangesFieldName) ?? []
+    const changes = invitation?.get(invitationFieldForKeyChanges) ?? []
     if (!parseKeyChanges(changes))
       throw new CommandError(
         'usage',

@@ -87,7 +87,7 @@ export async function waitUntilUp(
     const isLate = performance.now() >= until
     if (
       !(status instanceof ApiError) &&
-      (isLate || isNetworkUp(status) || doAllPeersDisagreeOnEncryption(status))
+      (isLate || isNetworkUp(status) || encryptionConflictsWithAllPeers(status))
     )
       return status
     if (isLate || (status instanceof ApiError && (await hasFailed())))
@@ -131,7 +131,7 @@ export function isNetworkUp({
 }
 
 /** True if this host's `encrypt` setting is incompatible with every other host's. */
-export function doAllPeersDisagreeOnEncryption({ problems, nodes }: StatusResponse): boolean {
+export function encryptionConflictsWithAllPeers({ problems, nodes }: StatusResponse): boolean {
   const code: ProblemCode = 'encryption-refused'
   return nodes > 1 && problems.filter((problem) => problem.code === code).length >= nodes - 1
 }

@@ -51,7 +51,7 @@ export async function findUnitFilePath(): Promise<string | undefined> {
 }
 
 /** Reloads systemd's units, and restarts the agent if it is running. */
-export async function reloadService(): Promise<void> {
+export async function reloadSystemdAndRestartService(): Promise<void> {
   if (!hasSystemd()) return
   await change(['systemctl', 'daemon-reload'], 'load')
   await change(['systemctl', 'try-restart', 'starling'], 'restart')

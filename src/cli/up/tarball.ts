@@ -12,7 +12,7 @@ import type { CliFeatures } from '../feature.ts'
 import { limitForwarding } from '../limit-forwarding.ts'
 import { CommandError } from '../session.ts'
 import type { StepReporter } from '../steps.ts'
-import { findUnitFilePath, reloadService } from './service.ts'
+import { findUnitFilePath, reloadSystemdAndRestartService } from './service.ts'
 
 export const installDirectory = '/opt/starling'
 const command = '/usr/local/bin/starling'
@@ -52,7 +52,7 @@ export async function installTarball(steps: StepReporter, features: CliFeatures)
       await placeProgram(files)
       warnings.push(...(await placeSystemFiles(files)), ...(former ? [] : await linkCommand()))
     })
-    await reloadService()
+    await reloadSystemdAndRestartService()
     await installing(() => place(join(record, 'build'), build))
   })
   for (const warning of warnings) steps.print('warning', warning)

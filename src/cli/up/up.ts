@@ -26,7 +26,7 @@ import { doesInterfaceExist, guessHostAddresses, readPrefixesUsedByHost } from '
 import { buildJoinInvitation, replaceDeadSeeds } from './invitation.ts'
 import { commandToChangeSetting, planSettings, type UpCommandPlan } from './plan.ts'
 import {
-  doAllPeersDisagreeOnEncryption,
+  encryptionConflictsWithAllPeers,
   fetchNodes,
   hasDifferentClusterKey,
   isNetworkUp,
@@ -236,7 +236,7 @@ async function awaitPath(
     )
   if (isNetworkUp(status)) return status
   const fix = 'fix what starling status names, and run starling up again'
-  if (doAllPeersDisagreeOnEncryption(status)) {
+  if (encryptionConflictsWithAllPeers(status)) {
     if (status.encryption) throw new CommandError('not-up', `no other host encrypts: ${fix}`)
     const set = commandToChangeSetting(plan, 'encrypt', 'required')
     const steps = hasService

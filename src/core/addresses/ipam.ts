@@ -15,6 +15,7 @@ import { AddressAllocator, addressesWithin, refusalForMissingSubnet } from './al
 import type { AllocatedAddress } from './free-addresses.ts'
 import {
   type AddressInUse,
+  attachmentForUnknownContainer,
   attachmentKey,
   type ContainerAttachment,
   type ContainerLeases,
@@ -22,7 +23,6 @@ import {
   type LeaseDetails,
   type LeaseRequest,
   type PreviousAddressHolder,
-  placeholderAttachment,
   type ReleasedAddress,
   type StoredLeases,
 } from './lease.ts'
@@ -31,10 +31,10 @@ import {
   formatLeaseAddresses,
   LeaseWriteQueue,
   type PendingLeaseReply,
+  refusalForSlowDisk,
   resultForAdoptedLeases,
   resultForGrantedLeases,
   resultForReleasedLeases,
-  slowDiskErrorResult,
 } from './lease-writes.ts'
 
 /**
@@ -143,7 +143,7 @@ export class Ipam {
       else this.#writes.answer(id, waiting.result)
     } else if (this.#writes.isSlow) {
       this.allocator.giveBack(takes)
-      this.#writes.answer(id, slowDiskErrorResult)
+      this.#writes.answer(id, refusalForSlowDisk)
     } else this.#grant(id, { request, held, takes })
   }
 
@@ -162,7 +162,7 @@ export class Ipam {
       return writes.answer(id, refusalResult('other-address', message))
     }
     if (held.length === 0) return this.#releaseAgain(id, attachment, only)
-    if (writes.isSlow) return writes.answer(id, slowDiskErrorResult)
+    if (writes.isSlow) return writes.answer(id, refusalForSlowDisk)
     this.#release(held, [{ id, result: resultForReleasedLeases(held) }])
   }
 
@@ -173,7 +173,7 @@ export class Ipam {
   adopt(id: number, held: readonly AddressInUse[]): void {
     if (this.allocator.serving.length === 0)
       return this.#writes.answer(id, refusalForMissingSubnet(undefined))
-    if (this.#writes.isSlow) return this.#writes.answer(id, slowDiskErrorResult)
+    if (this.#writes.isSlow) return this.#writes.answer(id, refusalForSlowDisk)
     const takes: AllocatedAddress[] = []
     const leases: Lease[] = []
     for (const found of held) {
@@ -211,7 +211,7 @@ export class Ipam {
       const subnet = subnets.find((each) => containsAddress(each, address))
       if (!subnet || this.isTaken(address)) return []
       this.allocator.free(address)?.claim(address)
-      return [{ attachment: placeholderAttachment(address), address, subnet, ...facts }]
+      return [{ attachment: attachmentForUnknownContainer(address), address, subnet, ...facts }]
     })
     for (const lease of leases) this.#leaseIndex.beginGrant(lease)
     const changes = leases.map((lease) => ({ type: 'grant', lease }) as const)

@@ -23,7 +23,7 @@ import {
   type PackedAddressList,
   packAddresses,
 } from '../ip/address-list.ts'
-import { containsAddress, hostPrefix, overlaps, type Prefix } from '../ip/prefix.ts'
+import { containsAddress, overlaps, type Prefix, singleAddressPrefix } from '../ip/prefix.ts'
 import { disabledNeighbourProxyConfig, type NeighbourProxyConfig } from '../kernel/route.ts'
 import {
   type AddressOwnershipDecision,
@@ -176,10 +176,10 @@ export class AddressesInLostSubnets {
   #lostTo({ address }: Lease, contents: ReadonlySet<string>): NodeId | undefined {
     const { cluster } = this.#deps
     const { self } = this.#context.config
-    const holder = cluster.holder(hostPrefix(address))?.origin
+    const holder = cluster.holder(singleAddressPrefix(address))?.origin
     const keeper =
       holder === undefined
-        ? cluster.keepers.keeper(hostPrefix(address), holder, self)
+        ? cluster.keepers.keeper(singleAddressPrefix(address), holder, self)
         : (cluster.keepers.awardee(address, holder) ??
           (contents.has(address.text) ? undefined : holder))
     return keeper === self ? undefined : keeper
@@ -199,7 +199,7 @@ export class AddressesInLostSubnets {
     context.report('addresses-lost', lost > 0 && { code: 'addresses-lost', addresses: lost })
     const [first] = leases
     if (!first || before.leases.length > 0) return
-    const holder = this.#deps.cluster.holder(hostPrefix(first.lease.address))?.origin
+    const holder = this.#deps.cluster.holder(singleAddressPrefix(first.lease.address))?.origin
     if (holder === context.config.self) return
     const prefix = first.lease.subnet.text
     const name = holder ? this.#nameOf(holder) : ''

@@ -23,7 +23,7 @@ export const splitLabelValue = (value: string): string[] =>
     .split(/[ ,;]/)
     .filter((entry) => entry !== '')
 
-export const isPort = (entry: string): boolean => /^\d+(-\d+)?(\/[a-z]+)?$/i.test(entry)
+export const isPortOrPortRange = (entry: string): boolean => /^\d+(-\d+)?(\/[a-z]+)?$/i.test(entry)
 
 /** Splits `host:port`. If a port follows an IPv6 address, the address must be in brackets or end in a prefix length. */
 export function splitHostAndPort(entry: string): readonly [host: string, port: string | undefined] {

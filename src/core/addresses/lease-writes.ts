@@ -66,7 +66,7 @@ export class LeaseWriteQueue {
 
   /** Makes a repeated request wait for the write that the original request queued. */
   join(write: QueuedLeaseWrite, waiting: PendingLeaseReply): void {
-    if (this.isSlow) return this.answer(waiting.id, slowDiskErrorResult)
+    if (this.isSlow) return this.answer(waiting.id, refusalForSlowDisk)
     write.waiting.push(waiting)
     this.#timer.dueIn(write.dueAt - this.#context.now)
   }
@@ -99,7 +99,7 @@ export class LeaseWriteQueue {
     this.isSlow = true
     context.report('slow', { code: 'leases-slow' })
     const all = [...this.#pending, ...this.#next]
-    for (const write of all) if (write.dueAt <= context.now) this.#reply(write, slowDiskErrorResult)
+    for (const write of all) if (write.dueAt <= context.now) this.#reply(write, refusalForSlowDisk)
     this.#timer.dueAt(firstDue(all))
   }
 
@@ -174,7 +174,7 @@ export const resultForAdoptedLeases = (leases: readonly Lease[]): CommandResult 
 export const formatLeaseAddresses = (leases: readonly Lease[]): string =>
   leases.map(({ address }) => address.text).join(', ')
 
-export const slowDiskErrorResult = refusalResult(
+export const refusalForSlowDisk = refusalResult(
   'leases-slow',
   'the disk of the state directory does not answer: try again, and check the disk if this persists',
 )

@@ -157,7 +157,7 @@ export const isPlaceholderLease = ({
  * Creates a placeholder attachment (the identifier of a container's interface) when only the container's address is
  * known.
  */
-export const placeholderAttachment = ({ text }: Address): ContainerAttachment => ({
+export const attachmentForUnknownContainer = ({ text }: Address): ContainerAttachment => ({
   door: 'manual',
   network: '',
   id: `${foundPrefix}${text}`,

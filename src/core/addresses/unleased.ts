@@ -7,7 +7,7 @@ import { type CommandRefusal, refusalResult } from '../effect.ts'
 import { type Address, address } from '../ip/address.ts'
 import { countUsableAddresses, gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { BridgeNeighbourScan, NeighbourQuery } from '../kernel/route.ts'
+import type { NeighbourQuery, NeighbourScanResult } from '../kernel/route.ts'
 import { type Backoff, backoffMs } from '../step/backoff.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
@@ -97,7 +97,7 @@ export class UnleasedAddressScanner {
   }
 
   /** Handles the result of a bridge scan. `scan` is undefined if the scan failed, in which case it is retried. */
-  scanned(scan: BridgeNeighbourScan | undefined): void {
+  scanned(scan: NeighbourScanResult | undefined): void {
     this.#failures = scan ? 0 : this.#failures + 1
     this.#scanAt = scan ? 0 : this.#context.now + backoffMs(scanBackoff, this.#failures)
     this.#context.wake('leases')

@@ -33,7 +33,7 @@ export interface CredentialUpdateResult {
 /** How long a certificate is still accepted after it expires, to allow for wrong clocks. */
 const graceMs = 24 * 3_600_000
 /** The start of 2020. A clock that shows an earlier time was never set, and cannot be used to check expiry. */
-const earliestValidClockMs = 1_577_836_800_000
+const earliestValidTimestampMs = 1_577_836_800_000
 
 export class TrustStore {
   readonly #config: CoreConfig
@@ -177,7 +177,7 @@ export class TrustStore {
     if (typeof certificate === 'string') return certificate
     if (this.isRevoked(certificate)) return 'revoked'
     const { notAfterMs = Number.POSITIVE_INFINITY } = certificate
-    if (wallMs > earliestValidClockMs && wallMs > notAfterMs + graceMs) return 'expired'
+    if (wallMs > earliestValidTimestampMs && wallMs > notAfterMs + graceMs) return 'expired'
     const holder = this.holderOf(certificate)
     return holder && precedes(holder, certificate) ? 'token-used' : undefined
   }

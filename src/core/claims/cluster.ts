@@ -7,7 +7,12 @@ import type { TrustStore } from '../admission/trust.ts'
 import type { Address } from '../ip/address.ts'
 import { addressesIn } from '../ip/address-list.ts'
 import { isSubnetOfPool } from '../ip/pool.ts'
-import { containsAddress, hostPrefix, type Prefix, prefix as prefixOf } from '../ip/prefix.ts'
+import {
+  containsAddress,
+  type Prefix,
+  prefix as prefixOf,
+  singleAddressPrefix,
+} from '../ip/prefix.ts'
 import type { ConnectedPeers } from '../records/peers.ts'
 import {
   type Entry,
@@ -123,7 +128,7 @@ export class ClusterState implements PrefixOwnerLookup {
       this.touch(this.#announcers.update(node, extras))
     }
     if (namesKeepers(before) || namesKeepers(after)) {
-      this.touch(this.keepers.update(node, after?.body).map(hostPrefix))
+      this.touch(this.keepers.update(node, after?.body).map(singleAddressPrefix))
     }
     if (isMoved) this.touch(keptBy(is))
   }
@@ -170,7 +175,7 @@ export class ClusterState implements PrefixOwnerLookup {
     if (this.keepers.isEmpty) return holder
     const isHolderGone = holder !== undefined && isGone(holder)
     const { self } = this.#context.config
-    return this.keepers.keeper(hostPrefix(address), holder, self, isHolderGone) ?? holder
+    return this.keepers.keeper(singleAddressPrefix(address), holder, self, isHolderGone) ?? holder
   }
 
   /** Returns the announced prefixes that strictly contain `prefix`, with their announcers. */
@@ -233,7 +238,7 @@ export class ClusterState implements PrefixOwnerLookup {
     for (const prefix of touched) {
       for (const inner of this.#announcers.overlapping(prefix)) all.set(inner.text, inner)
       for (const { address } of this.keepers.keptIn(prefix)) {
-        const inner = hostPrefix(address)
+        const inner = singleAddressPrefix(address)
         all.set(inner.text, inner)
       }
     }
@@ -280,4 +285,4 @@ const areSameClaims = (a: readonly SubnetClaim[], b: readonly SubnetClaim[]): bo
 
 /** Returns the addresses that the node's containers still use in subnets that it has lost, as /32 or /128 prefixes. */
 const keptBy = (record: NodeRecord | undefined): Prefix[] =>
-  (record?.kept ?? []).flatMap((list) => [...addressesIn(list)]).map(hostPrefix)
+  (record?.kept ?? []).flatMap((list) => [...addressesIn(list)]).map(singleAddressPrefix)

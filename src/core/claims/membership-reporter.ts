@@ -8,7 +8,7 @@ import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import { earliestValidClockMs } from './ownership.ts'
+import { earliestValidTimestampMs } from './ownership.ts'
 import { excludedFractionOfPool } from './subnets.ts'
 
 /**
@@ -88,7 +88,7 @@ export class MembershipReporter {
       hops && { code: 'node-twice', node, name, at: listText(hops.map(({ text }) => text)) },
       theirs !== ours && { code: 'pool-mismatch', node, name, theirs, ours },
       denied && { code: 'exclusions-ignored', node, name, pool: formatPool(denied), via },
-      record.bootedAtMs < earliestValidClockMs && { code: 'clock-unset', node, name },
+      record.bootedAtMs < earliestValidTimestampMs && { code: 'clock-unset', node, name },
     )
   }
 }

@@ -298,7 +298,7 @@ function firstDifference(a: Ranked, b: Ranked): Difference | undefined {
 }
 
 /** Start of 2020. An earlier time comes from a clock that was never set. */
-export const earliestValidClockMs = 1_577_836_800_000
+export const earliestValidTimestampMs = 1_577_836_800_000
 
 /**
  * Orders claims by precedence. Confirmed claims come first, then used claims, then earlier confirmations. Node id and
@@ -325,6 +325,6 @@ function byClaim(a: ClaimWithOwner, b: ClaimWithOwner): Difference | undefined {
  * claim look old.
  */
 const sinceOf = ({ state, confirmedAtMs }: SubnetClaim): number =>
-  state === 'confirmed' && confirmedAtMs < earliestValidClockMs
+  state === 'confirmed' && confirmedAtMs < earliestValidTimestampMs
     ? Number.MAX_SAFE_INTEGER
     : confirmedAtMs

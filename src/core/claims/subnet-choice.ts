@@ -9,8 +9,8 @@ import type { NodeRecord } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import type { ClusterState } from './cluster.ts'
 import {
-  buildExcludedPrefixTrie,
-  effectivePoolExclusions,
+  buildTrieOfExcludedPrefixes,
+  exclusionsThatApplyToPool,
   findFreeSubnet,
   subnetsOverlappingHostNetworks,
 } from './subnets.ts'
@@ -101,7 +101,7 @@ export class SubnetChooser {
   excluders(pool: Pool, subnet: Prefix): string[] {
     return this.#excludingOthers
       .filter(({ exclusions }) =>
-        effectivePoolExclusions(exclusions, pool).some((each) => overlaps(each, subnet)),
+        exclusionsThatApplyToPool(exclusions, pool).some((each) => overlaps(each, subnet)),
       )
       .map(({ name }) => name)
   }
@@ -135,7 +135,7 @@ export class SubnetChooser {
 
   #avoided(pool: Pool, shareMax: number, taken: readonly Prefix[]): PrefixTrie<Prefix> {
     const ofOthers = this.#exclusionsOfOthers(pool, shareMax)
-    return buildExcludedPrefixTrie([...taken, ...this.#ownExclusions(pool), ...ofOthers])
+    return buildTrieOfExcludedPrefixes([...taken, ...this.#ownExclusions(pool), ...ofOthers])
   }
 
   #ownExclusions(pool: Pool): Prefix[] {
@@ -146,7 +146,7 @@ export class SubnetChooser {
     return this.#excludingOthers.flatMap(({ exclusions, kept }) => {
       // Also avoid each subnet that the other node has lost, as long as its containers still use addresses there.
       const inUse = kept.map(({ prefix }) => prefix)
-      return [exclusions, inUse].flatMap((each) => effectivePoolExclusions(each, pool, shareMax))
+      return [exclusions, inUse].flatMap((each) => exclusionsThatApplyToPool(each, pool, shareMax))
     })
   }
 

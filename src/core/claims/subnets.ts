@@ -48,7 +48,7 @@ export function countFreeSubnetsToSkip(losers: readonly NodeId[], self: NodeId):
 }
 
 /** Builds a trie of one pool's excluded prefixes, which also removes duplicates. */
-export function buildExcludedPrefixTrie(exclusions: Iterable<Prefix>): PrefixTrie<Prefix> {
+export function buildTrieOfExcludedPrefixes(exclusions: Iterable<Prefix>): PrefixTrie<Prefix> {
   const trie = new PrefixTrie<Prefix>()
   for (const exclusion of exclusions) trie.set(exclusion, exclusion)
   return trie
@@ -58,7 +58,7 @@ export function buildExcludedPrefixTrie(exclusions: Iterable<Prefix>): PrefixTri
  * Filters a node's exclusions (prefixes that it asks others not to claim) to those that overlap the pool. Returns an
  * empty list if together they cover the whole pool, or more than the fraction `shareMax` of it.
  */
-export function effectivePoolExclusions(
+export function exclusionsThatApplyToPool(
   exclusions: readonly Prefix[],
   pool: Pool,
   shareMax = 1,
@@ -71,13 +71,13 @@ export function effectivePoolExclusions(
 
 /**
  * Filters `exclusions` down to those that apply to at least one pool. An exclusion is a prefix that a node asks others
- * not to claim. See `effectivePoolExclusions`.
+ * not to claim. See `exclusionsThatApplyToPool`.
  */
-export const effectiveExclusionsInPools = (
+export const exclusionsThatApplyToAnyPool = (
   pools: readonly Pool[],
   exclusions: readonly Prefix[],
 ): readonly Prefix[] => [
-  ...new Set(pools.flatMap((pool) => effectivePoolExclusions(exclusions, pool))),
+  ...new Set(pools.flatMap((pool) => exclusionsThatApplyToPool(exclusions, pool))),
 ]
 
 /** Returns the fraction of the pool's subnets that overlap the prefixes. A result of 1 or more means all subnets. */
@@ -144,9 +144,9 @@ export function poolUsage(
   claims: Iterable<Prefix>,
   exclusions: readonly (readonly Prefix[])[],
 ): PoolUsage {
-  const all = exclusions.flatMap((each) => effectivePoolExclusions(each, pool))
+  const all = exclusions.flatMap((each) => exclusionsThatApplyToPool(each, pool))
   const disjoint = subnetsOverlappingHostNetworks(pool, all, [])
-  const trie = buildExcludedPrefixTrie(disjoint)
+  const trie = buildTrieOfExcludedPrefixes(disjoint)
   let excluded = 0n
   for (const { length } of disjoint) excluded += 1n << BigInt(pool.subnetLength - length)
   const claimed = new Set<string>()

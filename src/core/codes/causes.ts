@@ -7,7 +7,7 @@ import type { NodeId } from '../records/record.ts'
  * Rules that say which problem (`from`) causes which other problems (`to`). If `same` is set, both problems must
  * concern the same node. The broadest causes come first.
  */
-export const problemCauseRules: readonly {
+export const causalLinksBetweenProblems: readonly {
   readonly from: ProblemCode
   readonly to: readonly ProblemCode[]
   readonly same?: 'node'
@@ -54,7 +54,7 @@ export function findProblemCauses(
 ): (number | undefined)[] {
   const byCode = Map.groupBy(problems.keys(), (at) => problems[at]?.code)
   return problems.map((problem) => {
-    for (const { from, to, same } of problemCauseRules) {
+    for (const { from, to, same } of causalLinksBetweenProblems) {
       if (!to.includes(problem.code)) continue
       const index = byCode.get(from)?.find((at) => {
         const other = problems[at]

@@ -1,6 +1,6 @@
 /** Event and problem codes about encryption, NAT and relays. */
 
-import type { DestinationWithPathProblem, NoEncryptionReason } from '../paths/findings.ts'
+import type { DestinationWithPathProblem, EncryptionRefusalReason } from '../paths/findings.ts'
 import type { ProbeFailureReason } from '../paths/probe.ts'
 import type { NodeId } from '../records/record.ts'
 import { adviceIfModulesMissing } from '../text/kernel-modules.ts'
@@ -77,7 +77,7 @@ export const encryptionEventDefinitions = {
   'encryption-refused': defineProblem<{
     node: NodeId
     name: string
-    why: Exclude<NoEncryptionReason, 'no-relay'>
+    why: Exclude<EncryptionRefusalReason, 'no-relay'>
   }>({
     meaning:
       'Two hosts exchange no packets: one requires encryption and the other has none, or a key is not proven.',

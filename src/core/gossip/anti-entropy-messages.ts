@@ -74,7 +74,7 @@ export function answerVersionSummary(
  * Builds the reply to a `delta` message, with the entries that the peer requested. If the request was marked `last`,
  * the reply ends the anti-entropy exchange.
  */
-export function answerEntryRequest(
+export function answerRequestForEntries(
   set: RecordMap,
   request: { readonly want: readonly string[]; readonly last: boolean },
   now: Millis,

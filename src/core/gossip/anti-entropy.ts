@@ -26,7 +26,7 @@ import type { DeltaMessage, HealthMessage, ListSyncMessage, SyncMessage } from '
 import {
   answerBucketDigests,
   answerDigestProbe,
-  answerEntryRequest,
+  answerRequestForEntries,
   answerVersionSummary,
   digestProbeMessage,
 } from './anti-entropy-messages.ts'
@@ -34,7 +34,7 @@ import { PeerClockOffsets } from './clocks.ts'
 import type { ClusterJoiner } from './joining.ts'
 import type { PeerOverlay } from './overlay.ts'
 import type { EntryReceiver } from './receiver.ts'
-import type { JoiningNodeSponsor } from './sponsor.ts'
+import type { SponsorOfJoiningNodes } from './sponsor.ts'
 
 /**
  * How long a peer's digest may differ from ours before records are compared. Brief differences are normal while gossip
@@ -59,7 +59,7 @@ export interface AntiEntropyDeps {
   readonly receiver: EntryReceiver
   readonly joining: ClusterJoiner
   readonly claimant: SubnetClaimant
-  readonly sponsor: JoiningNodeSponsor
+  readonly sponsor: SponsorOfJoiningNodes
   readonly overlay: PeerOverlay
 }
 
@@ -307,7 +307,7 @@ export class AntiEntropy {
       }
     }
     if (want.length > 0) {
-      this.#answer(peer, answerEntryRequest(records, { want, last }, this.#context.now))
+      this.#answer(peer, answerRequestForEntries(records, { want, last }, this.#context.now))
     }
     if (isNews && !this.#isOverloaded) this.spreadSoon()
     if (!last) return

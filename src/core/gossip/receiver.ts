@@ -31,7 +31,7 @@ import type { Timer } from '../step/timer.ts'
 import type { EntryWithTtl } from '../sync-message.ts'
 import type { DuplicateIdentityGuard } from './identity.ts'
 import type { LeaveAnnouncer } from './leave-announcer.ts'
-import type { JoiningNodeSponsor } from './sponsor.ts'
+import type { SponsorOfJoiningNodes } from './sponsor.ts'
 
 /**
  * Rate limits on forwarding node records by gossip. `lists` applies if only a record's container lists changed, and
@@ -56,7 +56,7 @@ export interface EntryReceiverDeps {
   readonly liveness: LivenessTracker
   readonly members: MembershipReporter
   readonly identity: DuplicateIdentityGuard
-  readonly sponsor: JoiningNodeSponsor
+  readonly sponsor: SponsorOfJoiningNodes
   readonly farewell: LeaveAnnouncer
   spreadSoon(): void
 }

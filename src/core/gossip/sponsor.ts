@@ -29,16 +29,16 @@ const relayIntervalMs = 20
  */
 const queuedUpdatesMax = 2 * fullMeshNodeLimit
 
-export interface JoiningNodeSponsorDeps {
+export interface SponsorOfJoiningNodesDeps {
   readonly records: RecordMap
   readonly peers: ConnectedPeers
   readonly liveness: Pick<LivenessTracker, 'of'>
   readonly claimant: Pick<SubnetClaimant, 'agreed' | 'vacant'>
 }
 
-export class JoiningNodeSponsor {
+export class SponsorOfJoiningNodes {
   readonly #context: Context
-  readonly #deps: JoiningNodeSponsorDeps
+  readonly #deps: SponsorOfJoiningNodesDeps
   readonly #timer: Timer
   /**
    * The peers that are joining through this node, each with the time at which this node stops relaying updates for it.
@@ -59,7 +59,7 @@ export class JoiningNodeSponsor {
   #agreed = ''
   #passedAt: Millis = Number.NEGATIVE_INFINITY
 
-  constructor(context: Context, deps: JoiningNodeSponsorDeps) {
+  constructor(context: Context, deps: SponsorOfJoiningNodesDeps) {
     this.#context = context
     this.#deps = deps
     this.#timer = context.timer('sponsor', () => this.#flush())

@@ -8,8 +8,8 @@ import { isSubnetOfPool } from '../ip/pool.ts'
 import { comparePrefixes } from '../ip/prefix.ts'
 import {
   activityWindowSeconds,
+  type ConfigForTrafficActivityTable,
   type PrefixesWithRecentTraffic,
-  type TrafficActivityTableConfig,
   trafficActivityTable,
 } from '../kernel/tables/activity.ts'
 import type { Path } from '../paths/path.ts'
@@ -47,7 +47,7 @@ interface PathActivityDeps {
 }
 
 export class PathActivityMonitor {
-  readonly resource: KernelResource<TrafficActivityTableConfig | undefined>
+  readonly resource: KernelResource<ConfigForTrafficActivityTable | undefined>
   readonly #context: Context
   readonly #deps: PathActivityDeps
   readonly #timer: Timer
@@ -56,7 +56,7 @@ export class PathActivityMonitor {
   constructor(context: Context, deps: PathActivityDeps) {
     const { router, records, recheck } = deps
     const { bridge, pools } = context.config
-    const follow = createThrottledCache<TrafficActivityTableConfig>(context, recheck, followMs)
+    const follow = createThrottledCache<ConfigForTrafficActivityTable>(context, recheck, followMs)
     this.#context = context
     this.#deps = deps
     this.#timer = context.timer('activity', () => {
@@ -80,7 +80,7 @@ export class PathActivityMonitor {
       this.#deps.finder.prober.carries(path, answering.has(path) ? 'both-ways' : 'one-way')
   }
 
-  #watch(): TrafficActivityTableConfig {
+  #watch(): ConfigForTrafficActivityTable {
     const { bridge, pools, port: probePort } = this.#context.config
     const others = this.#deps.router.reachable
       .filter((prefix) => !pools.some((pool) => isSubnetOfPool(pool, prefix)))
@@ -96,7 +96,7 @@ export class PathActivityMonitor {
     return { groups, bridge, probePort }
   }
 
-  #applied(desired: TrafficActivityTableConfig | undefined, error: string | undefined): void {
+  #applied(desired: ConfigForTrafficActivityTable | undefined, error: string | undefined): void {
     if (desired && error === undefined) this.#timer.dueIn(readMs)
     if (desired) return
     this.#timer.dueAt(Number.POSITIVE_INFINITY)

@@ -14,7 +14,7 @@ export type InterfacesView = Readonly<
   Pick<HostInterfaces, 'link' | 'nameOf' | 'has' | 'addresses' | 'routableAddresses'>
 >
 
-export class FeatureKernelAccess {
+export class KernelAccessForFeatures {
   readonly interfaces: InterfacesView
   readonly #context: Context
   readonly #kernel: HostKernel

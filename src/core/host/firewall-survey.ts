@@ -9,7 +9,7 @@ import type {
   FirewallSurveyRequest,
   InboundTraffic,
   ResourceReconcileResult,
-  TunnelUdpTraffic,
+  TunnelPortAndFamily,
 } from '../kernel/resources.ts'
 import type { Problem } from '../note.ts'
 import type { Context } from '../step/context.ts'
@@ -46,7 +46,7 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
   readonly #follow: ReturnType<typeof createThrottledCache<FirewallSurveyRequest | undefined>>
   #wasDesired = false
   #blockedSince: Millis | undefined
-  #untracked: readonly TunnelUdpTraffic[] = []
+  #untracked: readonly TunnelPortAndFamily[] = []
 
   constructor(context: Context, router: Router, recheck: Timer) {
     this.#context = context

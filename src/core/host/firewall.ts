@@ -67,7 +67,7 @@ export function masqueradeResource(
   })
 }
 
-export function forwardAcceptRulesResource(
+export function resourceToAcceptForwardedTraffic(
   context: Context,
   router: Router,
 ): KernelResource<DesiredResources['opening']> {

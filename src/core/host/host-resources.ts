@@ -14,9 +14,9 @@ import { isEqual } from '../step/equal.ts'
 import { PathActivityMonitor } from './activity.ts'
 import { BridgeResource } from './bridge.ts'
 import {
-  forwardAcceptRulesResource,
   masqueradeResource,
   nftTableResource,
+  resourceToAcceptForwardedTraffic,
   tunnelGuardResource,
 } from './firewall.ts'
 import { FirewallSurvey } from './firewall-survey.ts'
@@ -89,7 +89,7 @@ export class HostResources {
       transit: forwardPolicyResource(context, shared, this.#forwarding),
       forwarding: this.#forwarding,
       masquerade: masqueradeResource(context, shared),
-      opening: forwardAcceptRulesResource(context, router),
+      opening: resourceToAcceptForwardedTraffic(context, router),
       guard: tunnelGuardResource(context, shared),
       tunnel: tunnelResource(context, shared),
       killSwitch: killSwitchResource(context, shared),

@@ -5,7 +5,13 @@
 import { address } from '../ip/address.ts'
 import { isSubnetOfPool } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { KernelChange, KernelDump, Link, NextHopAnswer, RouteResult } from '../kernel/route.ts'
+import type {
+  KernelChange,
+  KernelDump,
+  Link,
+  NextHopAnswer,
+  RouteChangeResult,
+} from '../kernel/route.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import { dependsOnOtherRoutesOrPeers } from './rib.ts'
@@ -105,7 +111,7 @@ export class KernelEventHandler {
     this.#context.note({ code: 'route-drifted', ...facts })
   }
 
-  applied(results: readonly RouteResult[]): void {
+  applied(results: readonly RouteChangeResult[]): void {
     const { kernel, writer, checks } = this.#router
     let added = 0
     let removed = 0

@@ -2,7 +2,7 @@
 
 import type { Event } from '../event.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { KernelChange, KernelDump, RouteResult } from '../kernel/route.ts'
+import type { KernelChange, KernelDump, RouteChangeResult } from '../kernel/route.ts'
 import { recordOfEntry } from '../records/record.ts'
 import type { RecordChange } from '../records/record-map.ts'
 import { type Backoff, backoffMs } from '../step/backoff.ts'
@@ -249,7 +249,7 @@ export class HostKernel {
   }
 
   /** Handles the results of route writes. Writes that failed for an unknown reason are retried with backoff. */
-  #applied(results: readonly RouteResult[]): void {
+  #applied(results: readonly RouteChangeResult[]): void {
     this.#follower.applied(results)
     if (results.some(({ outcome }) => outcome === 'failed' || outcome === 'forbidden')) {
       this.#failedWrites += 1

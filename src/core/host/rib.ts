@@ -14,7 +14,7 @@ import type { RouteRefusalReason } from '../codes/refusal.ts'
 import type { CoreConfig } from '../config.ts'
 import { type Address, address, isLinkLocal } from '../ip/address.ts'
 import { isSubnetOfPool, type Pool } from '../ip/pool.ts'
-import { contains, containsAddress, hostPrefix, type Prefix } from '../ip/prefix.ts'
+import { contains, containsAddress, type Prefix, singleAddressPrefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { WantedRoute } from '../kernel/kernel-routes.ts'
 import type { HostInterfaces } from '../kernel/networks.ts'
@@ -120,7 +120,7 @@ export class Rib {
   }
 
   covering(address: Address): Prefix[] {
-    return [...this.#trie.covering(hostPrefix(address))]
+    return [...this.#trie.covering(singleAddressPrefix(address))]
   }
 
   overlapping(prefix: Prefix): Prefix[] {

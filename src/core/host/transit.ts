@@ -3,7 +3,7 @@
  * host would otherwise also forward traffic that has nothing to do with containers.
  */
 
-import { hostPrefix, outermostPrefixes, type Prefix } from '../ip/prefix.ts'
+import { outermostPrefixes, type Prefix, singleAddressPrefix } from '../ip/prefix.ts'
 import type { DesiredForwardPolicy } from '../kernel/resources.ts'
 import type { NodeRecord } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
@@ -33,7 +33,7 @@ export function forwardPolicyResource(
     return follow({ own: [isInSync], revision }, () => {
       const others = records.records().filter(({ origin }) => origin !== self)
       const routed = isInSync ? [] : router.routed
-      return clusterPrefixes([...pools, ...router.reachable, ...routed], others)
+      return sourcePrefixesOfClusterTraffic([...pools, ...router.reachable, ...routed], others)
     })
   }
   return firewallResource<DesiredForwardPolicy>(context, 'transit', () => {
@@ -48,8 +48,11 @@ export function forwardPolicyResource(
 }
 
 /** Returns all source prefixes of cluster traffic: the routed prefixes, plus the other hosts' own addresses. */
-export const clusterPrefixes = (
+export const sourcePrefixesOfClusterTraffic = (
   routed: readonly Prefix[],
   others: readonly NodeRecord[],
 ): Prefix[] =>
-  outermostPrefixes([...routed, ...others.flatMap(({ nextHops }) => nextHops.map(hostPrefix))])
+  outermostPrefixes([
+    ...routed,
+    ...others.flatMap(({ nextHops }) => nextHops.map(singleAddressPrefix)),
+  ])

@@ -1,7 +1,7 @@
 /** Verifies through route lookups that the kernel actually uses the installed routes. */
 
 import { type Address, address } from '../ip/address.ts'
-import { contains, hostPrefix, type Prefix } from '../ip/prefix.ts'
+import { contains, type Prefix, singleAddressPrefix } from '../ip/prefix.ts'
 import { type KernelRoutes, routeKeyString } from '../kernel/kernel-routes.ts'
 import type { HostInterfaces, LocalNetworks } from '../kernel/networks.ts'
 import type { EffectiveRouteResult, RouteKey } from '../kernel/route.ts'
@@ -43,8 +43,8 @@ export class EffectiveRouteChecker {
     this.#deps = deps
     const isApart = (address: Address) =>
       host.has(address) ||
-      rib.get(hostPrefix(address)) !== undefined ||
-      paths.isTestRoute(hostPrefix(address))
+      rib.get(singleAddressPrefix(address)) !== undefined ||
+      paths.isTestRoute(singleAddressPrefix(address))
     const poolOf = (prefix: Prefix) =>
       config.pools.find((pool) => contains(pool.prefix, prefix))?.prefix.text
     this.#ownRoutes = new LocalRouteChecker(context, {

@@ -59,7 +59,7 @@ export function parseInterfaceAddress(
   return { address: parsed, prefix: prefix(parsed.family, parsed.value, length) }
 }
 
-export function hostPrefix({ family, value, text }: Address): Prefix {
+export function singleAddressPrefix({ family, value, text }: Address): Prefix {
   const length = addressBits(family)
   return { family, first: value, last: value, length, text: `${text}/${length}` }
 }

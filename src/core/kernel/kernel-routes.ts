@@ -7,7 +7,7 @@ import type { Prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import { isEqual } from '../step/equal.ts'
 import { unreachable } from '../step/invariant.ts'
-import type { KernelRoute, RouteChange, RouteKey, RouteResult, RouteTarget } from './route.ts'
+import type { KernelRoute, RouteChange, RouteChangeResult, RouteKey, RouteTarget } from './route.ts'
 
 /** A failed route write. The outcome `alien` means that another route with the same key already exists. */
 export interface RouteWriteFailure {
@@ -138,7 +138,7 @@ export class KernelRoutes {
     }
   }
 
-  applied({ change, outcome, error }: RouteResult): void {
+  applied({ change, outcome, error }: RouteChangeResult): void {
     const key = routeKeyString(change.key)
     const target = change.type === 'add' ? change.target : undefined
     this.#inFlight.delete(key)

@@ -6,10 +6,10 @@ import { gatewayOf } from '../ip/pool.ts'
 import {
   contains,
   containsAddress,
-  hostPrefix,
   overlaps,
   type Prefix,
   prefix,
+  singleAddressPrefix,
 } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import { isEqual } from '../step/equal.ts'
@@ -19,7 +19,7 @@ import {
   type KernelChange,
   type KernelDump,
   type Link,
-  mainTable,
+  mainRoutingTableId,
   type RouteTarget,
 } from './route.ts'
 import { formatIpRoute } from './route-text.ts'
@@ -61,7 +61,7 @@ export class HostInterfaces {
     for (const { ifindex, name } of this.links())
       if (!indexes.has(ifindex)) changes.push({ type: 'link-removed', ifindex, name })
     for (const address of held.values()) {
-      const known = this.#addresses.get(hostPrefix(address.address))?.get(address.ifindex)
+      const known = this.#addresses.get(singleAddressPrefix(address.address))?.get(address.ifindex)
       if (!isEqual(address, known)) changes.push({ type: 'address-added', address })
     }
     for (const address of this.addresses())
@@ -94,7 +94,7 @@ export class HostInterfaces {
   }
 
   putAddress(held: HostAddress): void {
-    const key = hostPrefix(held.address)
+    const key = singleAddressPrefix(held.address)
     const holders = this.#addresses.get(key) ?? new Map<number, HostAddress>()
     holders.set(held.ifindex, held)
     this.#addresses.set(key, holders)
@@ -107,7 +107,7 @@ export class HostInterfaces {
   dropAddress(held: HostAddress): void {
     const { address, ifindex } = held
     if (isRoutable(held)) this.#routable = undefined
-    const key = hostPrefix(address)
+    const key = singleAddressPrefix(address)
     const holders = this.#addresses.get(key)
     holders?.delete(ifindex)
     if (holders?.size === 0) this.#addresses.delete(key)
@@ -118,11 +118,11 @@ export class HostInterfaces {
   }
 
   has(address: Address): boolean {
-    return this.#addresses.get(hostPrefix(address)) !== undefined
+    return this.#addresses.get(singleAddressPrefix(address)) !== undefined
   }
 
   hasOn({ ifindex }: Link, address: Address): boolean {
-    return this.#addresses.get(hostPrefix(address))?.has(ifindex) === true
+    return this.#addresses.get(singleAddressPrefix(address))?.has(ifindex) === true
   }
 
   /** Returns the host's addresses, except those of tunnel devices, which duplicate the bridge's addresses. */
@@ -191,7 +191,7 @@ export class LocalNetworks {
     }
     const bridge = this.#bridge()?.ifindex
     for (const { address, ifindex } of this.#host.routableAddresses()) {
-      if (ifindex !== bridge) locals.push(hostPrefix(address))
+      if (ifindex !== bridge) locals.push(singleAddressPrefix(address))
     }
     return locals
   }
@@ -247,7 +247,7 @@ export class LocalNetworks {
 
   /** True if the address is in a network of this host's interfaces other than the container bridge. */
   isOnNetwork(address: Address): boolean {
-    return this.isInNetwork(hostPrefix(address))
+    return this.isInNetwork(singleAddressPrefix(address))
   }
 
   /**
@@ -279,7 +279,8 @@ export class LocalNetworks {
    */
   linksWithin(outer: Prefix): Link[] {
     return [...this.#fib().aliensOverlapping(outer)].flatMap(({ prefix, target, otherTable }) => {
-      const isPart = prefix.length > outer.length && (otherTable ?? mainTable) === mainTable
+      const isPart =
+        prefix.length > outer.length && (otherTable ?? mainRoutingTableId) === mainRoutingTableId
       return (isPart && 'ifindex' in target && this.#host.link(target.ifindex ?? 0)) || []
     })
   }

@@ -9,7 +9,7 @@ import type { NftTableDefinition } from './tables/table.ts'
 export interface DesiredResources {
   readonly bridge: DesiredBridgeState
   readonly forwarding: DesiredForwardingState
-  readonly opening: ForwardAcceptRules | undefined
+  readonly opening: RulesToAcceptForwardedTraffic | undefined
   readonly survey: FirewallSurveyRequest | undefined
   readonly transit: DesiredForwardPolicy
   readonly tunnel: DesiredTunnelState | undefined
@@ -157,7 +157,7 @@ export interface FirewallSurveyRequest {
   readonly links: readonly string[]
   /** The WireGuard device, if this host relays traffic for other nodes. */
   readonly relay?: string
-  readonly outer: readonly TunnelUdpTraffic[]
+  readonly outer: readonly TunnelPortAndFamily[]
   readonly inbound?: readonly InboundTraffic[]
 }
 
@@ -170,7 +170,7 @@ export interface InboundTraffic {
 }
 
 /** The UDP packets of a tunnel. */
-export interface TunnelUdpTraffic {
+export interface TunnelPortAndFamily {
   readonly port: number
   readonly family: 4 | 6
 }
@@ -178,7 +178,7 @@ export interface TunnelUdpTraffic {
 export interface FirewallSurveyFindings {
   readonly blockage: BlockingFirewallRule | undefined
   /** The tunnel traffic that the host's firewall accepts even without connection tracking. */
-  readonly untracked: readonly TunnelUdpTraffic[]
+  readonly untracked: readonly TunnelPortAndFamily[]
   readonly inboundBlockage?: Required<Pick<BlockingFirewallRule, 'family' | 'bridge' | 'rule'>>
 }
 
@@ -197,7 +197,7 @@ export interface BlockingFirewallRule {
 }
 
 /** Firewall rules that accept packets to and from the bridge, where other programs' rules would drop them. */
-export interface ForwardAcceptRules {
+export interface RulesToAcceptForwardedTraffic {
   /**
    * The name of the WireGuard device, set if this host relays traffic for other nodes. The rules then also accept
    * relayed packets, which enter and leave through this device.

@@ -125,7 +125,7 @@ export type RouteChange =
   | { readonly type: 'add'; readonly key: RouteKey; readonly target: RouteTarget }
   | { readonly type: 'remove'; readonly key: RouteKey; readonly nextHop?: Address }
 
-export interface RouteResult {
+export interface RouteChangeResult {
   readonly change: RouteChange
   readonly outcome:
     | 'done'
@@ -186,7 +186,7 @@ export interface NextHopAnswer {
 }
 
 /** The id of the kernel's main routing table. */
-export const mainTable = 254
+export const mainRoutingTableId = 254
 
 export interface EffectiveRouteQuery {
   readonly key: RouteKey
@@ -230,7 +230,7 @@ export interface NeighbourProbeResults {
   readonly answering: readonly Address[]
 }
 
-export interface BridgeNeighbourScan {
+export interface NeighbourScanResult {
   readonly answering: readonly Address[]
   /** The indexes of the bridge's ports on which no address answered. */
   readonly silentPorts: readonly number[]

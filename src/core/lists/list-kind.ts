@@ -4,7 +4,7 @@ import {
   type LegacyListField,
   type ListVersionHeader,
   type NodeRecord,
-  readLegacyListField,
+  readListFromLegacyField,
 } from '../records/record.ts'
 import { splitPageIntoLines, truncateLinesToLimit } from './pages.ts'
 
@@ -46,7 +46,7 @@ export const defineLineBasedList = (field: LegacyListField): ReplicatedListDefin
  */
 export const hasPublishedList = (record: NodeRecord | undefined, list: LegacyListField): boolean =>
   record?.lists?.some(({ name }) => name === list.name) ||
-  readLegacyListField(record, list) !== undefined
+  readListFromLegacyField(record, list) !== undefined
 
 export const withoutInlineDiff = (head: ListVersionHeader): ListVersionHeader => ({
   ...head,

@@ -21,7 +21,7 @@ import {
   type LineDiff,
   listLimits,
   type PagedList,
-  replaceLines,
+  replaceAllLinesOfList,
   type StringHasher,
   splitPageIntoLines,
   truncateLinesToLimit,
@@ -113,7 +113,7 @@ export class PublishedList {
     this.#text = undefined
     const after =
       this.#overflow > 0
-        ? replaceLines(before, lines, this.#hash)
+        ? replaceAllLinesOfList(before, lines, this.#hash)
         : applyLineDiff(before, change, this.#hash)
     const growth = countChange(before, after)
     this.#overflow += change.added.length - change.removed.length - growth

@@ -5,7 +5,7 @@ import {
   type Entry,
   type NodeId,
   type NodeRecord,
-  readLegacyListField,
+  readListFromLegacyField,
   recordLimits,
   recordOfEntry,
 } from '../records/record.ts'
@@ -23,7 +23,7 @@ import {
   applyLineDiff,
   emptyList,
   type PagedList,
-  replaceLines,
+  replaceAllLinesOfList,
   splitPageIntoLines,
 } from './pages.ts'
 import { findListVersionHeader } from './replicas.ts'
@@ -153,8 +153,8 @@ export class ListPublisher {
       removed: splitPageIntoLines(head.removed),
     }
     const changed = change ? applyLineDiff(stored, change, hash) : emptyList
-    const text = readLegacyListField(record, kind)
+    const text = readListFromLegacyField(record, kind)
     const isTextBetter = text !== undefined && changed.root !== head?.root
-    return isTextBetter ? replaceLines(emptyList, kind.fromText(text), hash) : changed
+    return isTextBetter ? replaceAllLinesOfList(emptyList, kind.fromText(text), hash) : changed
   }
 }

@@ -169,7 +169,7 @@ export class ListPageExchange {
     const { now } = this.#context
     const { answering } = this.#partnerOf(peer)
     if (answering.owe(0, now) > 0) return
-    const answer = answerPageRequest(request, this.#deps.whole)
+    const answer = answerRequestForPages(request, this.#deps.whole)
     answering.owe(bytesIn(answer), now)
     this.#context.send(peer, answer)
   }
@@ -219,7 +219,7 @@ export class ListPageExchange {
  * Builds the reply to a request for list pages. It holds the pages whose hashes differ from the requester's, as many as
  * fit into one message.
  */
-export function answerPageRequest(
+export function answerRequestForPages(
   { id, lists: wanted }: Request,
   whole: ListPageExchangeDeps['whole'],
 ): Answer {

@@ -95,7 +95,7 @@ export function applyLineDiff(list: PagedList, change: LineDiff, hash: StringHas
 }
 
 /** Replaces all lines. Only the pages that differ are hashed again. */
-export function replaceLines(
+export function replaceAllLinesOfList(
   list: PagedList,
   lines: readonly string[],
   hash: StringHasher,

@@ -10,7 +10,7 @@ import {
   type ListVersionHeader,
   type NodeId,
   type NodeRecord,
-  readLegacyListField,
+  readListFromLegacyField,
 } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import { TokenBucket } from '../step/bucket.ts'
@@ -22,7 +22,7 @@ import {
   emptyList,
   type ListPage,
   type PagedList,
-  replaceLines,
+  replaceAllLinesOfList,
   replacePages,
   sizeOfChangedPages,
   splitPageIntoLines,
@@ -139,7 +139,7 @@ export class ListReplicas {
   review(node: NodeId, source?: NodeId): void {
     const record = this.#deps.records.record(node)
     const withText = [...this.#deps.kinds.values()].filter(
-      (kind) => readLegacyListField(record, kind) !== undefined,
+      (kind) => readListFromLegacyField(record, kind) !== undefined,
     )
     const names = new Set([...(record?.lists ?? []), ...withText].map(({ name }) => name))
     const known = this.#byNode.get(node)
@@ -185,7 +185,7 @@ export class ListReplicas {
     const replica = this.of(node).get(name)
     if (!kind || text === undefined || text === replica?.text) return
     const lines = kind.fromText(text)
-    const list = replaceLines(replica?.list ?? emptyList, lines, this.#context.config.hash)
+    const list = replaceAllLinesOfList(replica?.list ?? emptyList, lines, this.#context.config.hash)
     const isWhole = list.root === findListVersionHeader(this.#deps.records.record(node), name)?.root
     if (isWhole) this.#take(node, name, list)
     else if (this.#hasRoom(node, name, list)) this.#replace(node, name, { list, text })
@@ -319,7 +319,7 @@ export class ListReplicas {
 
   #textOf(node: NodeId, name: string): string | undefined {
     const kind = this.#deps.kinds.get(name)
-    return kind && readLegacyListField(this.#deps.records.record(node), kind)
+    return kind && readListFromLegacyField(this.#deps.records.record(node), kind)
   }
 }
 

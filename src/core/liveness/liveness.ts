@@ -9,7 +9,7 @@
 
 import { isLinkLocal } from '../ip/address.ts'
 import { addressesIn } from '../ip/address-list.ts'
-import { hostPrefix, type Prefix } from '../ip/prefix.ts'
+import { type Prefix, singleAddressPrefix } from '../ip/prefix.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import { type ConnectedPeers, fullMeshNodeLimit } from '../records/peers.ts'
 import {
@@ -374,7 +374,7 @@ export class LivenessTracker {
       this.#deps.redrawIn(records.size <= fullMeshNodeLimit ? 0 : redrawMs)
     if (record && isHostGone(is) !== isHostGone(was)) {
       this.#deps.cache.storeSoon(rememberMs)
-      const kept = record.kept.flatMap((list) => [...addressesIn(list)]).map(hostPrefix)
+      const kept = record.kept.flatMap((list) => [...addressesIn(list)]).map(singleAddressPrefix)
       const claimed = record.claims.map(({ prefix }) => prefix)
       this.#deps.reselect([...claimed, ...record.extras, ...kept])
     }

@@ -45,7 +45,7 @@ export type NoTunnelReason =
   | 'behind-nat'
 
 /** Why no traffic can pass between two hosts, at least one of which uses encryption. */
-export type NoEncryptionReason =
+export type EncryptionRefusalReason =
   /** This host requires encryption, but the peer does not offer it. */
   | 'required-here'
   | 'required-there'

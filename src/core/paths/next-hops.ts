@@ -1,7 +1,7 @@
 /** Caches the kernel's lookups of which interface leads to each next hop. */
 
 import { type Address, isLinkLocal } from '../ip/address.ts'
-import { hostPrefix, type Prefix } from '../ip/prefix.ts'
+import { type Prefix, singleAddressPrefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { NextHopAnswer, NextHopQuery } from '../kernel/route.ts'
 import { kernelRequestBatchSize } from '../step/backlog.ts'
@@ -70,7 +70,7 @@ export class NextHopCache {
     this.#due.add(text)
     const beside = hop.beside?.text
     if (beside) this.#followers.set(beside, (this.#followers.get(beside) ?? new Set()).add(text))
-    const key = hostPrefix(hop.address)
+    const key = singleAddressPrefix(hop.address)
     this.#trie.set(key, (this.#trie.get(key) ?? new Set()).add(text))
   }
 
@@ -86,7 +86,7 @@ export class NextHopCache {
     const beside = hop.beside?.text ?? ''
     this.#followers.get(beside)?.delete(text)
     if (this.#followers.get(beside)?.size === 0) this.#followers.delete(beside)
-    const key = hostPrefix(hop.address)
+    const key = singleAddressPrefix(hop.address)
     const rest = this.#trie.get(key)
     rest?.delete(text)
     if (rest?.size === 0) this.#trie.delete(key)
@@ -160,7 +160,7 @@ export class NextHopCache {
   /** Stores the result of a kernel lookup. Returns the next hops whose interface has changed. */
   answer({ question, ifindex }: NextHopAnswer): Address[] {
     const moved: Address[] = []
-    for (const text of this.#trie.get(hostPrefix(question.nextHop)) ?? []) {
+    for (const text of this.#trie.get(singleAddressPrefix(question.nextHop)) ?? []) {
       const hop = this.#hops.get(text)
       if (!hop || this.#scopeOf(hop) !== question.ifindex) continue
       if (this.#settle(hop, ifindex)) moved.push(hop.address)

@@ -5,13 +5,13 @@
 
 import { type Address, address, type Family } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
-import { hostPrefix, type Prefix } from '../ip/prefix.ts'
+import { type Prefix, singleAddressPrefix } from '../ip/prefix.ts'
 import type { EncapsulationReason } from '../kernel/route.ts'
 import type { NodeId, NodeRecord } from '../records/record.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
 import { minimumMtuByFamily, type PathCandidate } from './candidates.ts'
-import type { DetectedNat, NoEncryptionReason, NoTunnelReason } from './findings.ts'
+import type { DetectedNat, EncryptionRefusalReason, NoTunnelReason } from './findings.ts'
 import type { ProbeFailureReason } from './probe.ts'
 
 export class Path {
@@ -28,7 +28,7 @@ export class Path {
   /** Set if no tunnel to the host is possible. Gives the reason. */
   lack: NoTunnelReason | undefined
   /** Why the path cannot be encrypted although encryption is needed. While this is set, the host is unreachable. */
-  refusal: NoEncryptionReason | undefined
+  refusal: EncryptionRefusalReason | undefined
   /** True if both hosts are behind NAT and appear to be on different LANs (their `nat.site` ids differ). */
   crossesSites = false
   /** Counts the tests that an encrypted path has failed. */
@@ -118,7 +118,7 @@ export class Path {
   get testRoute(): Prefix | undefined {
     const { subnet, trial, isWidened } = this
     if (!subnet || !(trial || isWidened)) return undefined
-    return hostPrefix(this.probeAddressIn(subnet))
+    return singleAddressPrefix(this.probeAddressIn(subnet))
   }
 
   probeAddressIn(subnet: Prefix): Address {

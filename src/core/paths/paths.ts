@@ -9,7 +9,12 @@
 
 import type { Address, Family } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
-import { containsAddress, hostPrefix, outermostPrefixes, type Prefix } from '../ip/prefix.ts'
+import {
+  containsAddress,
+  outermostPrefixes,
+  type Prefix,
+  singleAddressPrefix,
+} from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { HostInterfaces } from '../kernel/networks.ts'
 import type { Link, RouteTarget } from '../kernel/route.ts'
@@ -346,11 +351,11 @@ export class PathTable {
   #moveFar(path: Path, from: Address | undefined, to: Address | undefined): void {
     const fars = [from, to].filter((far) => far !== undefined)
     for (const far of fars) {
-      const users = this.#byRemoteEndpoint.get(hostPrefix(far)) ?? new Set()
+      const users = this.#byRemoteEndpoint.get(singleAddressPrefix(far)) ?? new Set()
       if (far === to) users.add(path)
       else users.delete(path)
-      if (users.size > 0) this.#byRemoteEndpoint.set(hostPrefix(far), users)
-      else this.#byRemoteEndpoint.delete(hostPrefix(far))
+      if (users.size > 0) this.#byRemoteEndpoint.set(singleAddressPrefix(far), users)
+      else this.#byRemoteEndpoint.delete(singleAddressPrefix(far))
     }
     for (const far of fars) this.#around.endpointChanged(far)
   }

@@ -17,7 +17,7 @@ import {
   type PathCandidate,
   tunnelPathCandidates,
 } from './candidates.ts'
-import type { NoEncryptionReason } from './findings.ts'
+import type { EncryptionRefusalReason } from './findings.ts'
 import type { AnnouncedNextHop, NextHopReachability } from './next-hops.ts'
 import type { Path } from './path.ts'
 
@@ -81,7 +81,7 @@ function encryptedOf(
   { family, record: there, dialledAt }: Path,
   here: UnderlayInfo,
   { config, host, reach, placeOf }: PathCandidateContext,
-): PathCandidate[] | NoEncryptionReason | 'no-address' {
+): PathCandidate[] | EncryptionRefusalReason | 'no-address' {
   if (!config.encryption) return 'required-there'
   if (!there.wireguard) return 'required-here'
   if (!config.encryption.isProven(there.wireguard, there.origin)) return 'unproven-key'

@@ -311,7 +311,7 @@ export type LegacyListValue = readonly [name: string, text: string]
  * undefined if the string is missing or exceeds `bytesMax`. The size must be checked here, because older agents
  * forward the string without checking it.
  */
-export function readLegacyListField(
+export function readListFromLegacyField(
   record: NodeRecord | undefined,
   { name, bytesMax }: LegacyListField,
 ): string | undefined {

@@ -17,8 +17,8 @@ import type { Millis } from '../../core/step/rng.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { ContainerInspector } from '../../ports/containers.ts'
-import type { ContainerStartGate, DnsServer } from '../offers.ts'
-import { CniDelQueue } from './del-queue.ts'
+import type { ContainerStartGate, DnsSettingsSource } from '../offers.ts'
+import { QueuedCniDelCalls } from './del-queue.ts'
 import type { PluginConnection, PluginResponse } from './plugin-connection.ts'
 import { withPodmanLabels } from './podman-labels.ts'
 import {
@@ -61,7 +61,7 @@ interface PendingAdd {
 export interface CniCallHandlerDeps {
   readonly operator: AgentControl
   readonly containers: ContainerInspector
-  readonly dns?: Pick<DnsServer, 'settingsFor'> | undefined
+  readonly dns?: Pick<DnsSettingsSource, 'settingsFor'> | undefined
   readonly startGate?: ContainerStartGate | undefined
   readonly clock: Clock
   readonly now: () => HostClockReadings
@@ -71,7 +71,7 @@ export interface CniCallHandlerDeps {
 
 export class CniCallHandler {
   readonly #deps: CniCallHandlerDeps
-  readonly #queue: CniDelQueue
+  readonly #queue: QueuedCniDelCalls
   readonly #turns = new KeyedMutex()
   /** The ADDs in progress, keyed by attachment (a container's interface on a network). */
   readonly #adding = new Map<string, Set<PendingAdd>>()
@@ -82,7 +82,7 @@ export class CniCallHandler {
 
   constructor(deps: CniCallHandlerDeps) {
     this.#deps = deps
-    this.#queue = new CniDelQueue(deps.queue, (body) => this.#runQueuedDel(body))
+    this.#queue = new QueuedCniDelCalls(deps.queue, (body) => this.#runQueuedDel(body))
   }
 
   /** Retries pending rollbacks and executes the queued DELs. Rejects if the queue directory cannot be read. */

@@ -10,7 +10,7 @@ import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import { ignoreMissingFile } from '../../ports/errors.ts'
 import { cniCallBytesMax } from './wire/call.ts'
 
-export class CniDelQueue {
+export class QueuedCniDelCalls {
   readonly #directory: string
   readonly #execute: (body: Buffer) => Promise<string | undefined>
   readonly #executeAll = coalesceRuns(() => this.#all())

@@ -14,7 +14,7 @@ import {
   encodeResponse,
   mdnsServiceNames,
   randomInstanceName,
-  ttlMs,
+  responseTtlMs,
 } from './packet.ts'
 import { type MulticastSocket, openSocket } from './socket.ts'
 
@@ -211,7 +211,7 @@ export class MdnsDiscovery implements Discovery {
   #answer(now: Millis): void {
     this.#answerAt = Number.POSITIVE_INFINITY
     if (this.#options.port === undefined) return
-    void this.#announce(ttlMs)
+    void this.#announce(responseTtlMs)
     this.#answeredAt = now
     this.#announces -= 1
     if (this.#announces > 0) this.#answerAt = now + answerAgainMs

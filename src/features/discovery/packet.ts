@@ -7,7 +7,7 @@ import { createHmac, randomBytes } from 'node:crypto'
 import { type Answer, AUTHORITATIVE_ANSWER, decode, encode } from 'dns-packet'
 
 /** The TTL of a response. It is more than twice the longest interval between queries. */
-export const ttlMs = 300_000
+export const responseTtlMs = 300_000
 
 export interface DiscoveryPacket {
   /** True if the packet is a query that asks for all of this node's mDNS service names. */
@@ -67,7 +67,7 @@ export function decodePacket(
     const instance = pointer?.type === 'PTR' ? pointer.data : ''
     const place = answers.find((each) => each.type === 'SRV' && each.name === instance)
     if (place?.type !== 'SRV' || place.data.port === 0) return undefined
-    const forMs = Math.min((place.ttl ?? 0) * 1_000, ttlMs)
+    const forMs = Math.min((place.ttl ?? 0) * 1_000, responseTtlMs)
     return { asks: false, announcement: { instance, port: place.data.port, forMs } }
   } catch {
     // Ignore the packet silently: malformed packets from other programs are normal.

@@ -5,13 +5,13 @@
 
 import { clusterNameserver } from '../../core/addresses/naming.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
-import type { DockerContainer } from '../offers.ts'
+import type { DockerContainerView } from '../offers.ts'
 import type { DockerEndpoint, InspectedContainer } from './engine.ts'
 
 const commonAddresses = [clusterNameserver[4].text, clusterNameserver[6].text]
 
 interface Tables {
-  readonly byAddress: Map<string, DockerContainer>
+  readonly byAddress: Map<string, DockerContainerView>
   /** The addresses for each `NETWORK_ID NAME` key. */
   readonly byName: Map<string, Address[]>
 }
@@ -32,7 +32,7 @@ export class ContainerIndex {
     return this.#revision
   }
 
-  at(address: string): DockerContainer | undefined {
+  at(address: string): DockerContainerView | undefined {
     this.#tables ??= this.#build()
     return this.#tables.byAddress.get(address)
   }
@@ -92,7 +92,7 @@ export class ContainerIndex {
         }
       }
       const networks = others.map(({ network }) => network)
-      const container: DockerContainer = {
+      const container: DockerContainerView = {
         leased: endpoints.map(this.#leased).find(Boolean),
         resolve: (query) => networks.map((id) => byName.get(`${id} ${query}`)).find(Boolean) ?? [],
       }

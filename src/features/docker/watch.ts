@@ -11,7 +11,7 @@ import type { DaemonContext } from '../../daemon/hooks.ts'
 import { runRepeatedly } from '../../ports/clock.ts'
 import type { ClosableListener } from '../../ports/listener.ts'
 import { createProblemReporter } from '../../ports/problem-reporter.ts'
-import type { DockerContainer, DockerContainers } from '../offers.ts'
+import type { DockerContainersView, DockerContainerView } from '../offers.ts'
 import type { ContainerIndex } from './container-index.ts'
 import { ContainerMetadataSync, mayBeDockerLease } from './descriptions.ts'
 import type { UnresponsiveAddressFinder } from './driver.ts'
@@ -49,7 +49,7 @@ const describeTimeoutMs = 10_000
  * With socket activation, any connection restarts a dockerd that the operator has stopped. This class therefore
  * connects only while dockerd is running, and sends no queries when containers exit.
  */
-export class DockerEventWatcher implements ClosableListener, DockerContainers {
+export class DockerEventWatcher implements ClosableListener, DockerContainersView {
   readonly #deps: DockerWatchDeps
   readonly #descriptions: ContainerMetadataSync
   readonly #index: ContainerIndex
@@ -107,7 +107,7 @@ export class DockerEventWatcher implements ClosableListener, DockerContainers {
     return this.#index.revision
   }
 
-  at(address: string): DockerContainer | undefined {
+  at(address: string): DockerContainerView | undefined {
     return this.#index.at(address)
   }
 

@@ -8,10 +8,10 @@ import { shortenNodeName } from '../../core/records/node-name.ts'
 import { isEqual } from '../../core/step/equal.ts'
 import type { KubernetesClient } from './api-server.ts'
 import {
+  type KubernetesResourceKind,
   type ReflectedObject,
   Reflector,
   type ReflectorOptions,
-  type ResourceKind,
 } from './reflector.ts'
 
 export interface KubernetesNode extends InventoryHost {
@@ -30,7 +30,7 @@ const networkIsUp = {
   reason: 'StarlingIsUp',
 } as const
 
-export const nodeResourceKind: ResourceKind<Node, KubernetesNode> = {
+export const nodeResourceKind: KubernetesResourceKind<Node, KubernetesNode> = {
   plural: 'Nodes',
   path: '/api/v1/nodes',
   factsOf,

@@ -5,10 +5,10 @@ import { addressBits, parseAddress } from '../../core/ip/address.ts'
 import type { Pool } from '../../core/ip/pool.ts'
 import {
   contains,
-  hostPrefix,
   type Prefix,
   parseInterfaceAddress,
   prefix,
+  singleAddressPrefix,
 } from '../../core/ip/prefix.ts'
 import { findUnusedPool } from '../../core/ip/unused-pool.ts'
 import { type KubernetesClient, KubernetesStatusError } from './api-server.ts'
@@ -72,7 +72,7 @@ export function chooseUnusedPodNetwork(
 ): readonly Prefix[] {
   const texts = [service, ...nodes.flatMap(({ addresses }) => addresses)]
   const pool = findUnusedPool(
-    texts.flatMap((text) => parseAddress(text) ?? []).map(hostPrefix),
+    texts.flatMap((text) => parseAddress(text) ?? []).map(singleAddressPrefix),
     usual,
   )
   return pool ? [pool] : usual

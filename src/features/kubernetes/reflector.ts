@@ -18,7 +18,7 @@ interface ApiObject {
   readonly metadata?: ObjectMeta
 }
 
-export interface ResourceKind<T extends ApiObject, Facts> {
+export interface KubernetesResourceKind<T extends ApiObject, Facts> {
   /** The name for messages, such as `Nodes`. */
   readonly plural: string
   /** The path of the collection across all namespaces, such as `/api/v1/nodes`. */
@@ -83,7 +83,7 @@ const pageSize = 500
 
 export class Reflector<T extends ApiObject, Facts> {
   readonly #server: KubernetesClient
-  readonly #kind: ResourceKind<T, Facts>
+  readonly #kind: KubernetesResourceKind<T, Facts>
   readonly #options: ReflectorOptions<Facts>
   readonly #retries: ApiRetryBackoff
   #objects = new Map<string, ReflectedObject<Facts>>()
@@ -94,7 +94,7 @@ export class Reflector<T extends ApiObject, Facts> {
 
   constructor(
     server: KubernetesClient,
-    kind: ResourceKind<T, Facts>,
+    kind: KubernetesResourceKind<T, Facts>,
     options: ReflectorOptions<Facts>,
   ) {
     this.#server = server
@@ -207,9 +207,9 @@ export class Reflector<T extends ApiObject, Facts> {
 }
 
 /** Reads the objects once, from the server's cache, which may lag. */
-export async function listOnce<T extends ApiObject, Facts>(
+export async function listObjectsOnce<T extends ApiObject, Facts>(
   server: KubernetesClient,
-  kind: ResourceKind<T, Facts>,
+  kind: KubernetesResourceKind<T, Facts>,
 ): Promise<Facts[]> {
   const { objects } = await list(server, kind, notOlderThan('0'))
   return [...objects.values()].map(({ facts }) => facts)
@@ -218,7 +218,7 @@ export async function listOnce<T extends ApiObject, Facts>(
 /** Fetches all pages of a list. Never returns a partial list, which would look like deletions. */
 async function list<T extends ApiObject, Facts>(
   server: KubernetesClient,
-  { path, factsOf }: ResourceKind<T, Facts>,
+  { path, factsOf }: KubernetesResourceKind<T, Facts>,
   query: string,
   known?: ReadonlyMap<string, ReflectedObject<Facts>>,
 ): Promise<{ objects: Map<string, ReflectedObject<Facts>>; version: string }> {

@@ -29,7 +29,7 @@ import {
   readDeclaredPodNetwork,
   sizeSubnetsForPods,
 } from './pools.ts'
-import { listOnce } from './reflector.ts'
+import { listObjectsOnce } from './reflector.ts'
 import { retryAfterDelayMs } from './retries.ts'
 
 /** The Kubernetes-specific default settings. They are applied to a new installation, but not to an existing one. */
@@ -169,7 +169,7 @@ async function propose(
     ({ key, from }) => key === 'pool' && from === 'environment',
   )
   if (former && (isConfigured || hasOwnPool)) return former
-  const nodes = await listOnce(server, nodeResourceKind)
+  const nodes = await listObjectsOnce(server, nodeResourceKind)
   if (await isAgentAmong(nodes, port)) {
     // Other agents are running, so the cluster must keep its address pool. If this node has run before, propose its
     // earlier settings (`former`). A new node does not know the pool, so it proposes nothing.

@@ -26,7 +26,7 @@ export interface ScrapeData
     'claims' | 'convergence' | 'ipam' | 'kept' | 'nodes' | 'own' | 'problems' | 'root' | 'routes'
   > {
   readonly describe: NoteFormatter
-  readonly notes: Readonly<ReturnType<typeof countLogEvents>['counts']>
+  readonly notes: Readonly<ReturnType<typeof startCountingLogEvents>['counts']>
   readonly traffic: TrafficCounters
   readonly applied: DurationHistogram
   readonly linesLost: number
@@ -81,7 +81,7 @@ export function countByLabel<Value extends string, Thing>(
  * Keeps running totals of the agent's log events by code, and of the routes that those events report as added and
  * removed.
  */
-export function countLogEvents(watch: AgentControl['watch']) {
+export function startCountingLogEvents(watch: AgentControl['watch']) {
   const byCode = new Map<Note['code'], number>()
   const down = { 'agent-down': 0, 'host-down': 0, displaced: 0 }
   const counts = { byCode, down, added: 0, removed: 0 }

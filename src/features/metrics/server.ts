@@ -10,7 +10,7 @@ import type { ClosableListener } from '../../ports/listener.ts'
 import { clusterMetrics } from './cluster.ts'
 import { formatMetrics } from './exposition.ts'
 import { hostMetrics } from './host.ts'
-import { countLogEvents, type Metric, type ScrapeData } from './metric.ts'
+import { type Metric, type ScrapeData, startCountingLogEvents } from './metric.ts'
 import { pathMetrics } from './paths.ts'
 import { trafficMetrics } from './traffic.ts'
 
@@ -28,7 +28,7 @@ export interface MetricsOptions
 /** Rejects with a HttpListenError if it cannot listen. */
 export async function serveMetrics(options: MetricsOptions): Promise<ClosableListener> {
   const { endpoint, operator, kernelWaitMs } = options
-  const { counts, stop } = countLogEvents(operator.watch)
+  const { counts, stop } = startCountingLogEvents(operator.watch)
   const isReady = createReadinessCheck(operator.view)
   const scrape = scraper(options, counts, () => isReady() === undefined)
   const exposition = async (accept = '') => {

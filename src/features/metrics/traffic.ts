@@ -3,7 +3,7 @@
 import { performance } from 'node:perf_hooks'
 import {
   emptyTrafficCounters,
-  type MessageCounter,
+  type MessageAndByteCounts,
   type SyncMessageKind,
 } from '../../ports/traffic.ts'
 import { counter, gauge, type Metric, type MetricSample, type ScrapeData } from './metric.ts'
@@ -64,13 +64,13 @@ export const trafficMetrics: readonly Metric[] = [
   }),
 ]
 
-const gossip = ({ traffic }: ScrapeData, unit: keyof MessageCounter): MetricSample[] =>
+const gossip = ({ traffic }: ScrapeData, unit: keyof MessageAndByteCounts): MetricSample[] =>
   directions.map((direction) => ({
     labels: { direction },
     value: traffic.gossip[direction][unit],
   }))
 
-const sync = ({ traffic }: ScrapeData, unit: keyof MessageCounter): MetricSample[] =>
+const sync = ({ traffic }: ScrapeData, unit: keyof MessageAndByteCounts): MetricSample[] =>
   directions.flatMap((direction) =>
     Object.entries(traffic.sync[direction]).map(([type, flow]) => ({
       labels: { direction, type },

@@ -1,6 +1,6 @@
 /** Shows the names of the cluster's containers in the API. */
 
-import { collectInBatches } from '../../api/collect-in-batches.ts'
+import { toArrayWithoutBlocking } from '../../api/collect-in-batches.ts'
 import type { FeatureApi } from '../../api/feature.ts'
 import { CallRefusedError } from '../../api/grpc-handlers.ts'
 import { readProto } from '../../api/read-proto.ts'
@@ -31,7 +31,7 @@ async function nameMessages({ names, services, nodes, own }: AgentView): Promise
     throw new CallRefusedError('dns-off', 'this agent keeps no names: start it with --dns')
   const records = [own, ...nodes.map(({ record }) => record)]
   const nodeNames = new Map(records.map(({ origin, name }) => [origin, name]))
-  const messages = await collectInBatches(
+  const messages = await toArrayWithoutBlocking(
     Iterator.from(names.all()).flatMap(({ names: all, addresses, node }) => {
       return all.map((name) => {
         const ofService = services?.addressesOf(name) ?? []

@@ -1,6 +1,6 @@
 /** Limits concurrent work per client and in total, so that one client cannot use up all capacity. */
 
-export class ClientConcurrencyLimit {
+export class PerClientConcurrencyLimiter {
   readonly #limits: Record<'each' | 'all', number>
   readonly #open = new Map<string, number>()
   #all = 0

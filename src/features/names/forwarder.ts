@@ -3,7 +3,7 @@
 import packet from 'dns-packet'
 import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
-import { ClientConcurrencyLimit } from './concurrency-limit.ts'
+import { PerClientConcurrencyLimiter } from './concurrency-limit.ts'
 import { type DnsExchange, sendQuery } from './exchange.ts'
 import { type DnsTransport, rcode, rcodeOf } from './message.ts'
 import type { ResolverOptions } from './resolv-conf.ts'
@@ -36,7 +36,7 @@ interface Resolver {
 export class DnsForwarder {
   readonly #clock: Clock
   readonly #port: number
-  readonly #shares = new ClientConcurrencyLimit({ each: 512, all: 1_024 })
+  readonly #shares = new PerClientConcurrencyLimiter({ each: 512, all: 1_024 })
   readonly #exchanges = new Set<DnsExchange>()
   #resolvers: readonly Resolver[] = []
   #options: ResolverOptions = {}

@@ -5,7 +5,7 @@ import { once } from 'node:events'
 import { createServer, type Socket } from 'node:net'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { Address } from '../../core/ip/address.ts'
-import { ClientConcurrencyLimit } from './concurrency-limit.ts'
+import { PerClientConcurrencyLimiter } from './concurrency-limit.ts'
 import { type DnsTransport, frameForTcp, readTcpMessages } from './message.ts'
 
 export interface DnsResponder {
@@ -79,7 +79,7 @@ export async function listenForDns(
     if (inTurn <= immediateAnswersMax) answerAll()
   })
   const connections = new Set<Socket>()
-  const shares = new ClientConcurrencyLimit({ each: 32, all: 256 })
+  const shares = new PerClientConcurrencyLimiter({ each: 32, all: 256 })
   const tcp = createServer({ allowHalfOpen: true, noDelay: true }, async (socket) => {
     const client = socket.remoteAddress ?? ''
     connections.add(socket)

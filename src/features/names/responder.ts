@@ -5,8 +5,8 @@ import { parseAddressFast } from '../../core/ip/fast-parser.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { AgentView } from '../../core/view.ts'
 import { type Clock, pollUntil } from '../../ports/clock.ts'
-import type { ContainerNamesView, DockerContainer, DockerContainers } from '../offers.ts'
-import { ClientConcurrencyLimit } from './concurrency-limit.ts'
+import type { ContainerNamesView, DockerContainersView, DockerContainerView } from '../offers.ts'
+import { PerClientConcurrencyLimiter } from './concurrency-limit.ts'
 import type { DnsForwarder } from './forwarder.ts'
 import type { DnsResponder } from './listener.ts'
 import {
@@ -19,21 +19,21 @@ import {
   rcode,
   truncateIfTooLong,
 } from './message.ts'
-import { answerQuestion, mayBeClusterName } from './zone.ts'
+import { answerFromClusterNames, mayBeClusterName } from './zone.ts'
 
 export interface NameResponderDeps {
   readonly view: Pick<AgentView, 'self' | 'ipam' | 'services'>
   readonly names: ContainerNamesView
   readonly forwarder: Pick<DnsForwarder, 'forward'>
   readonly clock: Clock
-  readonly docker: DockerContainers | undefined
+  readonly docker: DockerContainersView | undefined
 }
 
 interface Client {
   readonly project: string
   /** True for a Compose container, whose queries come through Docker's embedded resolver. */
   readonly isOfCompose: boolean
-  readonly container: DockerContainer | undefined
+  readonly container: DockerContainerView | undefined
 }
 
 const projectless: Client = { project: '', isOfCompose: false, container: undefined }
@@ -49,7 +49,7 @@ const cachedMax = 4_096
 export class NameResponder implements DnsResponder {
   readonly #deps: NameResponderDeps
   readonly #joinedBy: Millis
-  readonly #waiting = new ClientConcurrencyLimit({ each: 32, all: 1_024 })
+  readonly #waiting = new PerClientConcurrencyLimiter({ each: 32, all: 1_024 })
   /**
    * The combined revision of the cluster's names and Docker's containers. The caches below are cleared when it changes.
    */
@@ -89,7 +89,7 @@ export class NameResponder implements DnsResponder {
     if (!known) return encodeFailure(query, rcode.refused)
     if (query.question.class !== 'IN') return encodeFailure(query, rcode.notImp)
     this.#turn += 1
-    const found = answerQuestion(this.#deps.names, query.question, {
+    const found = answerFromClusterNames(this.#deps.names, query.question, {
       project: known.project,
       turn: this.#turn,
       services: this.#deps.view.services,

@@ -54,7 +54,7 @@ export function mayBeClusterName({ name, type }: Question): boolean {
 }
 
 /** Answers a question from the cluster's names. Returns undefined if it must be forwarded to the host's resolvers. */
-export function answerQuestion(
+export function answerFromClusterNames(
   names: ContainerNamesView,
   question: Question,
   asker: DnsClientContext,

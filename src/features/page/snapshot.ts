@@ -15,7 +15,7 @@ import {
   toRouteMessage,
 } from '../../api/views.ts'
 import { clusterDomain } from '../../core/addresses/naming.ts'
-import { effectiveExclusionsInPools } from '../../core/claims/subnets.ts'
+import { exclusionsThatApplyToAnyPool } from '../../core/claims/subnets.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
 import type { AgentView, ClaimView, NodeView, RouteView } from '../../core/view.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
@@ -195,7 +195,7 @@ function exclusionsOf(
 ): Map<string, ExcludedPrefixMessage> {
   const found = new Map<string, ExcludedPrefixMessage>()
   for (const { record } of nodes) {
-    for (const prefix of effectiveExclusionsInPools(own.pools, record.exclusions)) {
+    for (const prefix of exclusionsThatApplyToAnyPool(own.pools, record.exclusions)) {
       const { by = [], nodes: count = 0 } = found.get(prefix.text) ?? {}
       const names = [...by, record.name].slice(0, namesMax)
       found.set(prefix.text, {

@@ -62,7 +62,7 @@ export async function createNetwork(network: PodmanNetwork): Promise<void> {
   await podman(createWords(network))
 }
 
-export const formatPodmanCommand = (network: PodmanNetwork): string =>
+export const formatCommandToCreatePodmanNetwork = (network: PodmanNetwork): string =>
   ['podman', ...createWords(network).map(quoteShellWord)].join(' ')
 
 const createWords = ({ name, driver, options }: PodmanNetwork): readonly string[] => [

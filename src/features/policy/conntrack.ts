@@ -6,7 +6,7 @@ import {
   checkConntrackSupport,
   deleteConntrackEntries,
 } from '../../adapters/netlink/conntrack.ts'
-import { netlinkNetfilterProtocol } from '../../adapters/netlink/rtnetlink.ts'
+import { netfilterSocketProtocol } from '../../adapters/netlink/rtnetlink.ts'
 import { RequestSocket } from '../../adapters/netlink/socket.ts'
 import { type Address, address } from '../../core/ip/address.ts'
 import type { Pool } from '../../core/ip/pool.ts'
@@ -84,7 +84,7 @@ export class ConntrackCleaner {
 
   /** The netlink socket, opened on first use. Throws if the kernel lacks the nfnetlink module. */
   get #socket(): RequestSocket {
-    this.#opened ??= new RequestSocket(65_536, { protocol: netlinkNetfilterProtocol })
+    this.#opened ??= new RequestSocket(65_536, { protocol: netfilterSocketProtocol })
     return this.#opened
   }
 

@@ -6,7 +6,7 @@ import type { ProblemCheckWhileFeatureIsOff } from '../../core/feature-part.ts'
 import { hasPublishedList } from '../../core/lists/list-kind.ts'
 import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'
-import { legacyProjectMembersField } from './core/fields.ts'
+import { legacyFieldForProjectMembers } from './core/fields.ts'
 import { policyTable } from './core/table.ts'
 
 const settings = assignSettingsToGroup('Host network', {
@@ -36,7 +36,9 @@ const checkWhileOff: ProblemCheckWhileFeatureIsOff = ({ ipam, cluster }) => {
   ]
   const nodes = cluster.records
     .records()
-    .flatMap((record) => (hasPublishedList(record, legacyProjectMembersField) ? record.name : []))
+    .flatMap((record) =>
+      hasPublishedList(record, legacyFieldForProjectMembers) ? record.name : [],
+    )
   return [
     ...(containers.length > 0 ? [{ code: 'label-ignored', containers } as const] : []),
     ...(nodes.length > 0 ? [{ code: 'isolation-differs', nodes, isOnHere: false } as const] : []),

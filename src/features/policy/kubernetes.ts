@@ -4,7 +4,7 @@ import type { DaemonContext } from '../../daemon/hooks.ts'
 import { runRepeatedly } from '../../ports/clock.ts'
 import type { ClosableListener } from '../../ports/listener.ts'
 import { KubernetesClient } from '../kubernetes/api-server.ts'
-import { Reflector, type ResourceKind } from '../kubernetes/reflector.ts'
+import { type KubernetesResourceKind, Reflector } from '../kubernetes/reflector.ts'
 import type { ContainerPolicyLookup } from './api.ts'
 import { podAddressesOf } from './core/pod-index.ts'
 import type { KubernetesObjectChange } from './core/pods.ts'
@@ -41,7 +41,7 @@ export function watchPolicyObjects({
     reportUnlisted()
   })
   const reflect = <T extends object, Facts>(
-    kind: ResourceKind<T, Facts>,
+    kind: KubernetesResourceKind<T, Facts>,
     changeOf: (key: string, after: Facts | undefined) => KubernetesObjectChange,
   ): Reflector<T, Facts> => {
     const reflector: Reflector<T, Facts> = new Reflector(server, kind, {

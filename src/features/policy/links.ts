@@ -17,7 +17,7 @@ import type { DaemonContext } from '../../daemon/hooks.ts'
 import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import type { LinkDetails } from '../../ports/links.ts'
-import type { BridgeLinkSnapshot, ObservedBridgePort } from './core/ports.ts'
+import type { ObservedBridgeAndPorts, ObservedBridgePort } from './core/ports.ts'
 
 const pauseMs = { min: 10, max: 10_000 }
 /** How long Docker usually takes to create a container's bridge port after the lease is granted. */
@@ -91,7 +91,7 @@ async function readLinks(
     subnets,
     dueMs,
   }: { leases: readonly Lease[]; subnets: readonly Prefix[]; dueMs: number },
-): Promise<{ links: BridgeLinkSnapshot; unbound: Lease[] }> {
+): Promise<{ links: ObservedBridgeAndPorts; unbound: Lease[] }> {
   const taken = new Set(leases.map(({ port }) => port?.name))
   // True if the lease's bridge port is still unknown, although the port should exist by now. CNI creates the port
   // before it requests the lease. Docker creates the port afterwards, so its leases get a grace period.
@@ -114,7 +114,7 @@ async function readLinks(
   const siblings = Map.groupBy(elsewhere, ({ peer }) => peer?.namespaceId)
   const others = attached.filter(({ kind }) => kind !== 'veth')
   const behind = await addressesBehind(socket, others, subnets)
-  const links: BridgeLinkSnapshot = {
+  const links: ObservedBridgeAndPorts = {
     bridge: bridge ? (bridge.isFiltered ? 'filtered' : 'unfiltered') : 'absent',
     hasNetfilter: existsSync('/proc/sys/net/bridge/bridge-nf-call-iptables'),
     hasIpvs: all.some((link) => link.name === 'kube-ipvs0'),
@@ -145,8 +145,8 @@ async function askNeighbours(
   socket: RequestSocket,
   ifindex: number,
   addresses: readonly Address[],
-): Promise<BridgeLinkSnapshot['answers']> {
-  const answers: BridgeLinkSnapshot['answers'][number][] = []
+): Promise<ObservedBridgeAndPorts['answers']> {
+  const answers: ObservedBridgeAndPorts['answers'][number][] = []
   for (const [family, queried] of Map.groupBy(addresses, (address) => address.family)) {
     await solicitNeighbours(queried, answerMs)
     const neighbours = await dumpNeighbours(socket, family)

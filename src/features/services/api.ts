@@ -1,6 +1,6 @@
 /** Shows services in the API. */
 
-import { collectInBatches } from '../../api/collect-in-batches.ts'
+import { toArrayWithoutBlocking } from '../../api/collect-in-batches.ts'
 import type { FeatureApi } from '../../api/feature.ts'
 import { CallRefusedError } from '../../api/grpc-handlers.ts'
 import { readProto } from '../../api/read-proto.ts'
@@ -49,7 +49,7 @@ export const statusFields: FeatureApi['statusFields'] = ({ services }) => ({
 })
 
 async function servicesIn({ services }: AgentView, query: string): Promise<ServiceView[]> {
-  const all = await collectInBatches(Iterator.from(services?.all() ?? []))
+  const all = await toArrayWithoutBlocking(Iterator.from(services?.all() ?? []))
   if (query === '') return all.sort((a, b) => compareStrings(a.name, b.name))
   const addresses =
     services?.addressesOf(

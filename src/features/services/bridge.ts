@@ -15,7 +15,7 @@ import type { ObservedBridgeState } from './core/container-observations.ts'
 const portData = 5
 const hairpinMode = 4
 
-export class ServiceBridgePorts {
+export class BridgePortsForServices {
   readonly #socket: RequestSocket
   readonly #reader: BridgePortReader
   readonly #name: string

@@ -2,14 +2,14 @@
 
 import { setMaxListeners } from 'node:events'
 import { deleteConntrackEntries } from '../../adapters/netlink/conntrack.ts'
-import { netlinkNetfilterProtocol } from '../../adapters/netlink/rtnetlink.ts'
+import { netfilterSocketProtocol } from '../../adapters/netlink/rtnetlink.ts'
 import { RequestSocket } from '../../adapters/netlink/socket.ts'
 import { isEqual } from '../../core/step/equal.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import { runRepeatedly, sleep } from '../../ports/clock.ts'
 import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import { createProblemReporter } from '../../ports/problem-reporter.ts'
-import { ServiceBridgePorts } from './bridge.ts'
+import { BridgePortsForServices } from './bridge.ts'
 import type { ConntrackCleanupRequest } from './core/effects.ts'
 import { servicesFeatureFactory } from './core/services.ts'
 import { startLanReachabilityChecks } from './lan/answers.ts'
@@ -30,7 +30,7 @@ export async function startServiceAdapters(context: DaemonContext): Promise<Runn
     return coalesceRuns(() => task().then(() => report(undefined), report))
   }
   const socket = new RequestSocket(65_536)
-  const bridge = new ServiceBridgePorts(socket, context)
+  const bridge = new BridgePortsForServices(socket, context)
   let facts = await bridge.read([]).catch(() => ({ mac: '', absent: [] as readonly string[] }))
   let macs: readonly string[] = []
 
@@ -47,7 +47,7 @@ export async function startServiceAdapters(context: DaemonContext): Promise<Runn
   const sweep = guarded('move connections away from a container', async () => {
     const request = requested
     if (!request || request === swept) return
-    conntrack ??= new RequestSocket(65_536, { protocol: netlinkNetfilterProtocol })
+    conntrack ??= new RequestSocket(65_536, { protocol: netfilterSocketProtocol })
     // Normally, scan only the conntrack entries that have NAT. But if the service rules now cover new addresses, scan
     // all entries: a flow that began before its address was covered has no NAT.
     const isTranslated = request.coverage === swept?.coverage

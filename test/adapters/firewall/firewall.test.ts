@@ -25,14 +25,14 @@ import type { DesiredResources } from '../../../src/core/kernel/resources.ts'
 import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
 import type { DesiredMasqueradeState } from '../../../src/core/kernel/tables/masquerade.ts'
 import { masqueradeTable } from '../../../src/core/kernel/tables/masquerade.ts'
-import type { OwnNftTableStates } from '../../../src/core/kernel/tables/tables.ts'
+import type { LastWrittenNftTables } from '../../../src/core/kernel/tables/tables.ts'
 import type { Firewall } from '../../../src/ports/firewall.ts'
 import type { NftListenerFactory } from '../../../src/ports/nftables.ts'
 import { addressOf, prefixOf, realClock } from '../../cli/fake-agent.ts'
 import { ownTables } from '../../product.ts'
 import { rerunInNamespace } from '../netlink/in-namespace.ts'
 
-type HostFirewall = OwnNftTableStates & Partial<Pick<DesiredResources, 'opening'>>
+type HostFirewall = LastWrittenNftTables & Partial<Pick<DesiredResources, 'opening'>>
 
 /** Reconciles all resources together, as the agent does. */
 async function configure(wanted: HostFirewall, port: Firewall = firewall) {

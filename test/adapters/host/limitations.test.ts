@@ -81,8 +81,8 @@ function blindness(...within: string[]): MissingPrivilege | undefined {
 /** `paths`: the network namespaces of the agent's leases. */
 function inabilities(paths: readonly string[], within: readonly string[]): MissingPrivilege[] {
   const leases = paths.map((path) => ({ witness: { path } }))
-  const program = `import { readMissingPrivileges } from ${JSON.stringify(module)}
-    console.log(JSON.stringify(await readMissingPrivileges(${JSON.stringify(leases)})))`
+  const program = `import { findMissingPrivileges } from ${JSON.stringify(module)}
+    console.log(JSON.stringify(await findMissingPrivileges(${JSON.stringify(leases)})))`
   const node = [process.execPath, '--input-type=module', '--eval', program]
   return JSON.parse(run('env', '--unset=INVOCATION_ID', ...within, ...node))
 }

@@ -10,7 +10,7 @@ import { emptyTrafficCounters } from '../../../src/ports/traffic.ts'
 import type { Transport, TransportEvent } from '../../../src/ports/transport.ts'
 import { createEntrySigner, type KeyPair, keyPairFromSeed } from '../../../src/wire/signature.ts'
 import { prefixOf } from '../../core/fixtures.ts'
-import { freePort } from '../free-port.ts'
+import { findFreePort } from '../free-port.ts'
 
 export type EventOf<T extends TransportEvent['type']> = Extract<TransportEvent, { type: T }>
 
@@ -136,7 +136,7 @@ export async function startTestNode(
   keys: KeyPair,
   options: Partial<Libp2pOptions> = {},
 ): Promise<TestNode> {
-  const made = new TestNode(keys, options.port ?? (await freePort()), options)
+  const made = new TestNode(keys, options.port ?? (await findFreePort()), options)
   t.after(() => made.transport.stop())
   return made.start()
 }

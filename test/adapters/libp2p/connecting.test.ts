@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { freePort } from '../free-port.ts'
+import { findFreePort } from '../free-port.ts'
 import { keyPairsInIdOrder, startTestNode, waitForGossip } from './cluster.ts'
 
 test('a node finds another through its seed, and each is told once', async (t) => {
@@ -46,7 +46,7 @@ test('a wanted peer must have the wanted identity', async (t) => {
 
 test("two nodes that are each other's seeds and start together connect once", async (t) => {
   const [low, high] = keyPairsInIdOrder(2)
-  const ports = [await freePort(), await freePort()]
+  const ports = [await findFreePort(), await findFreePort()]
   const [a, b] = await Promise.all([
     startTestNode(t, low!, { port: ports[0]!, seeds: [`127.0.0.1:${ports[1]}`] }),
     startTestNode(t, high!, { port: ports[1]!, seeds: [`127.0.0.1:${ports[0]}`] }),
@@ -59,7 +59,7 @@ test("two nodes that are each other's seeds and start together connect once", as
 })
 
 test("a seed's name that stands for many hosts connects to all of them", async (t) => {
-  const port = await freePort()
+  const port = await findFreePort()
   const [low, middle, high] = keyPairsInIdOrder(3)
   const a = await startTestNode(t, low!, { port, listen: ['127.0.0.2'] })
   const b = await startTestNode(t, middle!, { port, listen: ['127.0.0.3'] })
@@ -99,7 +99,7 @@ test('a seed that stops and returns on its port is redialled by the higher node 
 
 test('a seed that is known as a member is left to its watchers once another peer is connected', async (t) => {
   const [own, seedKeys, otherKeys] = keyPairsInIdOrder(3)
-  const port = await freePort()
+  const port = await findFreePort()
   const other = await startTestNode(t, otherKeys!)
   const a = await startTestNode(t, own!, {
     seeds: [`127.0.0.1:${port}`],

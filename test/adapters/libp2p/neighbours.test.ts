@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { prefixOf } from '../../core/fixtures.ts'
-import { freePort } from '../free-port.ts'
+import { findFreePort } from '../free-port.ts'
 import { keyPairsInIdOrder, startTestNode } from './cluster.ts'
 
 const [first, second] = keyPairsInIdOrder(2) as [never, never]
@@ -11,7 +11,7 @@ const address = '127.0.0.1'
 
 describe('a neighbour', () => {
   it('is dialled until it is connected', async (t) => {
-    const port = await freePort()
+    const port = await findFreePort()
     const one = await startTestNode(t, first)
     one.transport.seek([{ address, port }])
     const { report } = await one.event('problem-reported')

@@ -4,7 +4,7 @@ import { suite, test } from 'node:test'
 import type { ProblemReport } from '../../../src/core/event.ts'
 import { CodedError } from '../../../src/ports/errors.ts'
 import { describe } from '../../product.ts'
-import { freePort } from '../free-port.ts'
+import { findFreePort } from '../free-port.ts'
 import { keyPairsInIdOrder, startTestNode, TestNode, testKeyPair } from './cluster.ts'
 
 const keyA = new Uint8Array(32).fill(1)
@@ -67,7 +67,7 @@ suite('troubles', { concurrency: 8 }, () => {
 
   test('a seed that refuses is reported once, and again when it works', async (t) => {
     const [low, high] = keyPairsInIdOrder(2)
-    const port = await freePort()
+    const port = await findFreePort()
     const seed = `127.0.0.1:${port}`
     const b = await startTestNode(t, high!, { seeds: [seed] })
     const { report } = await b.event('problem-reported')
@@ -137,7 +137,7 @@ suite('troubles', { concurrency: 8 }, () => {
   }
 
   test('if all seeds are this node itself, that is reported once', async (t) => {
-    const port = await freePort()
+    const port = await findFreePort()
     // 127.0.0.1 is an address of this host. The node finds out that 127.0.0.2 leads to itself only by dialling it.
     const a = await startTestNode(t, testKeyPair(0), {
       port,
@@ -153,8 +153,8 @@ suite('troubles', { concurrency: 8 }, () => {
 
   test('with another seed beside its own address, a node does not think that it is alone', async (t) => {
     const [low, high] = keyPairsInIdOrder(2)
-    const port = await freePort()
-    const other = await freePort()
+    const port = await findFreePort()
+    const other = await findFreePort()
     const a = await startTestNode(t, low!, {
       port,
       seeds: [`127.0.0.1:${port}`, `127.0.0.1:${other}`],
@@ -181,7 +181,7 @@ suite('troubles', { concurrency: 8 }, () => {
   })
 
   test('an address that the host does not have fails the start', async () => {
-    const made = new TestNode(testKeyPair(0), await freePort(), { listen: ['192.0.2.1'] })
+    const made = new TestNode(testKeyPair(0), await findFreePort(), { listen: ['192.0.2.1'] })
     await assert.rejects(made.start(), /no such address/)
   })
 

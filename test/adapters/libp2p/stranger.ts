@@ -5,7 +5,7 @@ import type { Connection, Stream, StreamMuxer } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
 import { createNode, type Libp2pNode, startNode } from '../../../src/adapters/libp2p/node.ts'
 import type { KeyPair } from '../../../src/wire/signature.ts'
-import { freePort } from '../free-port.ts'
+import { findFreePort } from '../free-port.ts'
 import { TestNode } from './cluster.ts'
 
 export const syncProtocol = '/starling/test/sync/1.0.0'
@@ -52,7 +52,7 @@ export async function connectRoguePeer(
     keys,
     clusterKeys: () => [],
     listen: ['127.0.0.1'],
-    port: await freePort(),
+    port: await findFreePort(),
     topic,
     gater: {},
     handshakes: {

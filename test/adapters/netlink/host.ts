@@ -13,7 +13,7 @@ import { RequestSocket } from '../../../src/adapters/netlink/socket.ts'
 import type { UplinkOptions } from '../../../src/adapters/netlink/uplink.ts'
 import { type Address, parseAddress } from '../../../src/core/ip/address.ts'
 import { type Prefix, parsePrefix } from '../../../src/core/ip/prefix.ts'
-import type { RouteChange, RouteKey, RouteResult } from '../../../src/core/kernel/route.ts'
+import type { RouteChange, RouteChangeResult, RouteKey } from '../../../src/core/kernel/route.ts'
 import type { Kernel, KernelRouteScope } from '../../../src/ports/kernel.ts'
 import type {
   ExternalKernelEditor,
@@ -47,7 +47,7 @@ export class ExternalRouteWriter {
     })
   }
 
-  async write(changes: readonly RouteChange[]): Promise<readonly RouteResult[]> {
+  async write(changes: readonly RouteChange[]): Promise<readonly RouteChangeResult[]> {
     return (await this.#writer.write(changes)).results
   }
 

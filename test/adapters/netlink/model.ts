@@ -4,7 +4,7 @@
  */
 
 import assert from 'node:assert/strict'
-import type { KernelRoute, RouteResult } from '../../../src/core/kernel/route.ts'
+import type { KernelRoute, RouteChangeResult } from '../../../src/core/kernel/route.ts'
 import type { Kernel, KernelEvent } from '../../../src/ports/kernel.ts'
 import { EventLog } from '../../conformance/event-log.ts'
 
@@ -41,7 +41,7 @@ export class RouteModel {
     this.#routes = new Map(routes.map((route) => [keyOf(route), route]))
   }
 
-  answer(results: readonly RouteResult[]): void {
+  answer(results: readonly RouteChangeResult[]): void {
     for (const { change, outcome } of results) {
       if (outcome !== 'done') continue
       if (change.type === 'remove') this.#routes.delete(keyOf(change.key))

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { LogOfOwnRouteWrites } from '../../../src/adapters/netlink/own-write-log.ts'
-import type { KernelRoute, RouteResult } from '../../../src/core/kernel/route.ts'
+import type { KernelRoute, RouteChangeResult } from '../../../src/core/kernel/route.ts'
 import { hostRouteKeys, prefixOf } from './host.ts'
 
 const key = { prefix: prefixOf('172.16.4.0/22'), metric: 0 }
@@ -14,7 +14,7 @@ const alien: KernelRoute = { ...key, target, owned: false }
 function written(
   firstSeq: number,
   type: 'add' | 'remove',
-  outcome: RouteResult['outcome'] = 'done',
+  outcome: RouteChangeResult['outcome'] = 'done',
 ) {
   const change = type === 'add' ? ({ type, key, target } as const) : ({ type, key } as const)
   return { firstSeq, results: [{ change, outcome }] }
@@ -65,7 +65,7 @@ test('sequence numbers wrap', () => {
 test('writes forgotten too early cannot be judged until the monitor has passed them', () => {
   const ledger = new LogOfOwnRouteWrites()
   const results = hostRouteKeys(65_000).map(
-    (one): RouteResult => ({
+    (one): RouteChangeResult => ({
       change: { type: 'remove', key: one },
       outcome: 'done',
     }),

@@ -10,7 +10,7 @@ import {
   formatJoinToken,
   formatOperatorKey,
 } from '../../../src/wire/credential.ts'
-import { certificateFor, operatorKeyPair, testJoinToken } from '../../core/admission/operator.ts'
+import { certificateFor, makeJoinToken, operatorKeyPair } from '../../core/admission/operator.ts'
 import { testClusterName, testNode } from '../../core/fixtures.ts'
 import { textEncodings } from '../../wire/files/text-encodings.ts'
 import { withTempDirectory } from './scratch.ts'
@@ -46,7 +46,7 @@ describe('the papers of a node', () => {
         await writeFile(certificateFile, save(`# h1\n${formatCredential(certificate)}\n`))
         assert.deepEqual(await admitted({ certificateFile }), certificate)
         const joinTokenFile = join(directory, 'token')
-        await writeFile(joinTokenFile, save(`"${formatJoinToken(testJoinToken(1))}" \n`))
+        await writeFile(joinTokenFile, save(`"${formatJoinToken(makeJoinToken(1))}" \n`))
         assert.ok((await admitted({ joinTokenFile })) instanceof Uint8Array)
       }))
   }

@@ -6,13 +6,13 @@ import { connect } from 'node:net'
 import { after, before, describe, test } from 'node:test'
 import { HttpListenError, startHttpServer } from '../../../src/adapters/web/listener.ts'
 import type { ClosableListener } from '../../../src/ports/listener.ts'
-import { freePort } from '../free-port.ts'
+import { findFreePort } from '../free-port.ts'
 
 let port = 0
 let listener: ClosableListener
 
 before(async () => {
-  port = await freePort()
+  port = await findFreePort()
   listener = await startHttpServer(endpoint(port), '--ui-listen', ({ url }, response) => {
     if (url === '/broken') throw new Error('secret <b>')
     response.end('hello')
@@ -63,7 +63,7 @@ describe('the listener', () => {
 })
 
 test('ends at once while somebody still reads', async () => {
-  const own = await freePort()
+  const own = await findFreePort()
   const other = await startHttpServer(endpoint(own), '--ui-listen', (_, response) => {
     response.write('first')
   })

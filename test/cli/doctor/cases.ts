@@ -27,7 +27,7 @@ export const factsWithIptablesRules = (...lines: readonly string[]) => ({
   ]),
 })
 
-export function registerDoctorCheckTests<Known extends DoctorFacts>(
+export function registerTestsForDoctorChecks<Known extends DoctorFacts>(
   checks: readonly DoctorCheck<Known>[],
   sound: () => Known,
   cases: readonly DoctorCase<Known>[],

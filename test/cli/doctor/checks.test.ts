@@ -13,7 +13,7 @@ import { prefixOf } from '../fake-agent.ts'
 import {
   type DoctorCase,
   factsWithIptablesRules,
-  registerDoctorCheckTests,
+  registerTestsForDoctorChecks,
   unreadableFact,
 } from './cases.ts'
 import { agentFacts, doctorSettings, healthyFacts, makeHostRoute } from './facts.ts'
@@ -610,7 +610,7 @@ const linesOf = (code: string, change: Partial<DoctorFacts>): readonly ReportLin
   diagnose({ ...healthyFacts(), ...change }).filter((line) => line.code === code)
 
 describe('the doctor', () => {
-  registerDoctorCheckTests(baseChecks, healthyFacts, cases)
+  registerTestsForDoctorChecks(baseChecks, healthyFacts, cases)
 
   test('has one code for each check', () => {
     assert.equal(new Set(checks.map(({ code }) => code)).size, checks.length)

@@ -43,7 +43,7 @@ export const makeRevocation = (
   by = operatorKeyPair,
 ): Uint8Array => signRevocation({ cluster: testClusterName, serial, subject: node.id }, by)
 
-export const testJoinToken = (
+export const makeJoinToken = (
   number: number,
   more: { names?: string; notAfterMs?: number } = {},
 ): JoinToken =>

@@ -8,8 +8,8 @@ import {
   certificateFor,
   certificateFromToken,
   configRequiringCertificates,
+  makeJoinToken,
   makeRevocation,
-  testJoinToken,
   untrustedOperatorKeyPair,
   verifyTestCredential,
 } from '../admission/operator.ts'
@@ -542,7 +542,7 @@ describe('a revocation', () => {
 
 describe('a join token', () => {
   it('admits one node, the same everywhere, and warns if two used it', () => {
-    const token = testJoinToken(7)
+    const token = makeJoinToken(7)
     const outcomes = [
       [b, c],
       [c, b],
@@ -574,7 +574,7 @@ describe('a join token', () => {
   })
 
   it("admits none once it is revoked, and a node's own certificate takes precedence", () => {
-    const token = testJoinToken(8)
+    const token = makeJoinToken(8)
     const { table, hosts } = cluster([a, b], (node) =>
       node === a ? certificateFor(a) : certificateFromToken(token, node),
     )

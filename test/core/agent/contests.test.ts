@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { earliestValidClockMs } from '../../../src/core/claims/ownership.ts'
+import { earliestValidTimestampMs } from '../../../src/core/claims/ownership.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import { recordLimits } from '../../../src/core/records/record.ts'
 import {
@@ -19,7 +19,7 @@ const minute = 60_000
 /** Long enough to decide a contest: one minute, and the time until all have published what they saw. */
 const decidedMs = 75_000
 
-const earliest = { used: true, confirmedAtMs: earliestValidClockMs + 1 }
+const earliest = { used: true, confirmedAtMs: earliestValidTimestampMs + 1 }
 
 /** Creates hosts that joined one after another and have held their subnets for `heldMs`. */
 function cluster(

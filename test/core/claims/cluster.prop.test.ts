@@ -6,7 +6,7 @@ import { TrustStore } from '../../../src/core/admission/trust.ts'
 import { ClusterState } from '../../../src/core/claims/cluster.ts'
 import type { CoreConfig } from '../../../src/core/config.ts'
 import { packAddresses } from '../../../src/core/ip/address-list.ts'
-import { hostPrefix, type Prefix } from '../../../src/core/ip/prefix.ts'
+import { type Prefix, singleAddressPrefix } from '../../../src/core/ip/prefix.ts'
 import { ConnectedPeers } from '../../../src/core/records/peers.ts'
 import type { Entry, NodeRecord } from '../../../src/core/records/record.ts'
 import { RecordMap } from '../../../src/core/records/record-map.ts'
@@ -86,7 +86,7 @@ class Derived {
 
   get facts(): unknown {
     const { cluster, trust, records } = this
-    const all = [...subnets, ...extras, ...addresses.map(hostPrefix)]
+    const all = [...subnets, ...extras, ...addresses.map(singleAddressPrefix)]
     return {
       excluding: records.excluding().map(({ origin }) => origin),
       members: records.members,

@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import {
-  buildExcludedPrefixTrie,
+  buildTrieOfExcludedPrefixes,
   countFreeSubnetsToSkip,
-  effectivePoolExclusions,
   excludedFractionOfPool,
+  exclusionsThatApplyToPool,
   findFreeSubnet,
   poolUsage,
   subnetsOverlappingHostNetworks,
@@ -25,7 +25,7 @@ import { defaultPool, nodesInIdOrder, poolOf, prefixOf } from '../fixtures.ts'
 const occupied = (...taken: readonly string[]) => occupiedBy(taken.map(prefixOf))
 
 function occupiedBy(taken: readonly Prefix[]) {
-  const trie = buildExcludedPrefixTrie(taken)
+  const trie = buildTrieOfExcludedPrefixes(taken)
   return { holder: (subnet: Prefix) => trie.overlapping(subnet).next().value ?? undefined }
 }
 
@@ -173,7 +173,7 @@ describe('the list of networks that a host excludes', () => {
 
 describe('the exclusions of another host', () => {
   const texts = (...exclusions: string[]) =>
-    effectivePoolExclusions(exclusions.map(prefixOf), defaultPool).map(({ text }) => text)
+    exclusionsThatApplyToPool(exclusions.map(prefixOf), defaultPool).map(({ text }) => text)
 
   it('count only inside the pool', () => {
     assert.deepEqual(texts('172.17.0.0/16', '10.0.0.0/8'), ['172.17.0.0/16'])

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { findProblemCauses, problemCauseRules } from '../../../src/core/codes/causes.ts'
+import { causalLinksBetweenProblems, findProblemCauses } from '../../../src/core/codes/causes.ts'
 import type { Problem, ProblemCode } from '../../../src/core/note.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 
@@ -68,10 +68,10 @@ describe('the causes of problems', () => {
   it('never form a circle', () => {
     const reached = (code: ProblemCode, seen: readonly ProblemCode[]): void => {
       assert.ok(!seen.includes(code), [...seen, code].join(' -> '))
-      for (const { from, to } of problemCauseRules) {
+      for (const { from, to } of causalLinksBetweenProblems) {
         if (from === code) for (const next of to) reached(next, [...seen, code])
       }
     }
-    for (const { from } of problemCauseRules) reached(from, [])
+    for (const { from } of causalLinksBetweenProblems) reached(from, [])
   })
 })

@@ -5,7 +5,7 @@ import { describe, it } from 'node:test'
 import {
   answerBucketDigests,
   answerDigestProbe,
-  answerEntryRequest,
+  answerRequestForEntries,
   answerVersionSummary,
   digestProbeMessage,
 } from '../../../src/core/gossip/anti-entropy-messages.ts'
@@ -71,7 +71,7 @@ function answersOf(set: RecordMap, message: SyncMessage): SyncMessage[] {
       return answerVersionSummary(set, message, 0)
     case 'delta':
       for (const item of message.carried) set.merge(item, 0)
-      return message.want.length > 0 ? answerEntryRequest(set, message, 0) : []
+      return message.want.length > 0 ? answerRequestForEntries(set, message, 0) : []
     case 'clock':
     case 'trust':
     case 'papers':

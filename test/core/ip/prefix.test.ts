@@ -8,11 +8,11 @@ import {
   comparePrefixes,
   contains,
   containsAddress,
-  hostPrefix,
   overlaps,
   parseInterfaceAddress,
   parsePrefix,
   prefix,
+  singleAddressPrefix,
 } from '../../../src/core/ip/prefix.ts'
 import { fc } from '../../seed.ts'
 import { anyAddress, anyOverlappingPrefix, anyPrefix } from '../arbitraries.ts'
@@ -110,7 +110,7 @@ describe('a prefix', () => {
   it('of a host holds that one address', () => {
     fc.assert(
       fc.property(anyAddress, (only) => {
-        const host = hostPrefix(only)
+        const host = singleAddressPrefix(only)
         assert.equal(host.first, only.value)
         assert.equal(host.last, only.value)
         assert.equal(host.text, `${only.text}/${addressBits(only.family)}`)

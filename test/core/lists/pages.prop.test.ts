@@ -11,7 +11,7 @@ import {
   emptyList,
   keyOfListLine,
   listLimits,
-  replaceLines,
+  replaceAllLinesOfList,
   splitPageIntoLines,
 } from '../../../src/core/lists/pages.ts'
 import { ListPageSearchIndex } from '../../../src/core/lists/word-index.ts'
@@ -24,7 +24,7 @@ const line = fc
   .tuple(fc.nat(200), fc.subarray(words))
   .map(([key, some]) => [`k${key}`, ...some].join(' '))
 const lines = fc.uniqueArray(line, { selector: keyOfListLine, maxLength: 150, size: 'max' })
-const listOf = (all: readonly string[]) => replaceLines(emptyList, all, hashText)
+const listOf = (all: readonly string[]) => replaceAllLinesOfList(emptyList, all, hashText)
 const ownList = () =>
   new PublishedList(defineLineBasedList({ name: 'test', bytesMax: 100 }), emptyList, {
     hash: hashText,

@@ -25,7 +25,7 @@ import type { ClosableListener } from '../../../src/ports/listener.ts'
 import { healthyView } from '../../cli/fake-agent.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
 import { until } from './listener-fixture.ts'
-import { ensureNativePluginBuilt, fakePlugin } from './wire/plugins.ts'
+import { ensureNativePluginBuilt, writeFakePlugin } from './wire/plugins.ts'
 
 let directory: string
 let binDir: string
@@ -45,7 +45,7 @@ beforeEach(() => {
   conflist = join(confDir, '10-starling.conflist')
   binary = join(binDir, 'starling-ipam')
   mkdirSync(binDir)
-  for (const name of ['bridge', 'portmap', 'bandwidth']) fakePlugin(binDir, name, cniVersions)
+  for (const name of ['bridge', 'portmap', 'bandwidth']) writeFakePlugin(binDir, name, cniVersions)
   view = { ...healthyView(), uplink: 'lo' }
   clock = new ManualClock()
   reports = []

@@ -1,7 +1,7 @@
 /** Fuzzes the decoder of Docker's requests. */
 
 import { IpamDriverError, parseBody } from '../../../src/features/docker/driver.ts'
-import { callIgnoringErrors, fuzz, stringifyIgnoringBigints } from '../../fuzz/fuzz.ts'
+import { callIgnoringAllowedErrors, fuzz, stringifyIgnoringBigints } from '../../fuzz/fuzz.ts'
 import { mutateBytes, mutateValue } from '../../fuzz/mutate.ts'
 
 fuzz({
@@ -11,6 +11,6 @@ fuzz({
       chance.next() < 0.5
         ? stringifyIgnoringBigints(mutateValue(JSON.parse(text), chance))
         : Buffer.from(mutateBytes(Buffer.from(text), chance)).toString()
-    callIgnoringErrors([IpamDriverError], () => parseBody(changed))
+    callIgnoringAllowedErrors([IpamDriverError], () => parseBody(changed))
   },
 })

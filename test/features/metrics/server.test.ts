@@ -10,11 +10,11 @@ import { parsePrefix } from '../../../src/core/ip/prefix.ts'
 import type { Note } from '../../../src/core/note.ts'
 import type { AgentView } from '../../../src/core/view.ts'
 import { serveMetrics } from '../../../src/features/metrics/server.ts'
-import { emptyHistogram, recordDuration } from '../../../src/ports/durations.ts'
+import { addDurationToHistogram, emptyHistogram } from '../../../src/ports/durations.ts'
 import type { ClosableListener } from '../../../src/ports/listener.ts'
-import { countMessages, emptyTrafficCounters } from '../../../src/ports/traffic.ts'
-import { freePort } from '../../adapters/free-port.ts'
-import { clusterView } from '../../cli/cluster-view.ts'
+import { addToMessageCounts, emptyTrafficCounters } from '../../../src/ports/traffic.ts'
+import { findFreePort } from '../../adapters/free-port.ts'
+import { makeClusterView } from '../../cli/cluster-view.ts'
 import { healthyView, prefixOf, viewWithProblems } from '../../cli/fake-agent.ts'
 import { catalogue } from '../../product.ts'
 import { allMetrics, featureMetrics } from './all.ts'
@@ -34,7 +34,7 @@ const report = (note: Note): void => {
 }
 
 async function open(): Promise<void> {
-  port = await freePort()
+  port = await findFreePort()
   server = await serveMetrics({
     endpoint: { host: '127.0.0.1', port, names: [], tls: undefined },
     operator: {
@@ -134,7 +134,7 @@ describe('/metrics', () => {
   })
 
   it('lists at most 64 paths, silent ones first', async () => {
-    const large = clusterView({ nodes: 200 })
+    const large = makeClusterView({ nodes: 200 })
     const last = large.routes.at(-1)
     assert.ok(last?.path)
     view = {
@@ -152,11 +152,11 @@ describe('/metrics', () => {
     report({ code: 'node-down', node: view.self, name: 'c', state: 'host-down', by: [] })
     report({ code: 'route-drifted', prefix: '172.16.4.0/22', by: 'removed', more: 700 })
     report({ code: 'routes-written', added: 701, removed: 2 })
-    countMessages(traffic.gossip.sent, 900, 3)
-    countMessages(traffic.sync.received.beat, 9)
+    addToMessageCounts(traffic.gossip.sent, 900, 3)
+    addToMessageCounts(traffic.sync.received.beat, 9)
     traffic.verdicts.reject += 1
-    recordDuration(applied, 4)
-    recordDuration(applied, 40)
+    addDurationToHistogram(applied, 4)
+    addDurationToHistogram(applied, 40)
     const after = await numbers()
     const grown = [...after].flatMap(([sample, value]) => {
       const growth = value - (before.get(sample) ?? 0)

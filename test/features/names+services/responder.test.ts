@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { addressOf } from '../../core/fixtures.ts'
-import { createResponderFixture, emptyDockerContainers } from '../names/serve.ts'
+import { createResponderFixture, emptyDockerContainersView } from '../names/serve.ts'
 import {
   createFeatureCore,
   problemsOf,
@@ -19,7 +19,7 @@ test("a service's name gives its address, in its project even before the asker's
     leased: undefined,
     resolve: (name: string) => (name === 'api' ? [addressOf('192.0.2.3')] : []),
   }
-  const docker = { ...emptyDockerContainers, at: () => onOwnNetwork }
+  const docker = { ...emptyDockerContainersView, at: () => onOwnNetwork }
   const { ask, containerOf, table, host } = createResponderFixture(
     '172.20.0.2 api api.shop',
     docker,
@@ -45,7 +45,7 @@ test("a service's name gives its address, in its project even before the asker's
 test('running containers win over an empty service', async () => {
   const { ask, hear, containerOf, table, host } = createResponderFixture(
     '',
-    emptyDockerContainers,
+    emptyDockerContainersView,
     [createFeatureCore],
   )
   const shop = { from: containerOf('shop') }
@@ -59,7 +59,7 @@ test('running containers win over an empty service', async () => {
 test("a container that is called like a project's service does not get that name, which is reported", async () => {
   const { ask, hear, containerOf, table, host } = createResponderFixture(
     '',
-    emptyDockerContainers,
+    emptyDockerContainersView,
     [createFeatureCore],
   )
   const shop = { from: containerOf('shop') }
@@ -80,7 +80,7 @@ test("a container that is called like a project's service does not get that name
 test('tasks.NAME gives all containers of a service, unless a container has that very name', async () => {
   const { ask, hear, containerOf, table, host } = createResponderFixture(
     '172.20.0.2 shop-api-1 api.shop',
-    emptyDockerContainers,
+    emptyDockerContainersView,
     [createFeatureCore],
   )
   const shop = { from: containerOf('shop') }

@@ -9,7 +9,7 @@ import { until } from '../../../simulations/lab/poll.ts'
 import { DnsForwarder } from '../../../src/features/names/forwarder.ts'
 import { rcode, rcodeOf } from '../../../src/features/names/message.ts'
 import type { ResolverOptions } from '../../../src/features/names/resolv-conf.ts'
-import { freePort } from '../../adapters/free-port.ts'
+import { findFreePort } from '../../adapters/free-port.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
 
 const query = packet.encode({ id: 7, questions: [{ type: 'A', name: 'example.test' }] })
@@ -28,7 +28,7 @@ type Manner = number | 'silent' | 'slow' | 'closed' | keyof typeof faults
 
 async function withResolvers(t: TestContext, manners: Manner[], options: ResolverOptions = {}) {
   const clock = new FakeClock()
-  const port = await freePort()
+  const port = await findFreePort()
   const forwarder = new DnsForwarder(clock, port)
   const addresses = manners.map((_, at) => `127.0.53.${at + 1}`)
   const asked: number[] = []

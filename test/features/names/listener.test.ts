@@ -6,11 +6,11 @@ import { it } from 'node:test'
 import { parseAddress } from '../../../src/core/ip/address.ts'
 import { listenForDns } from '../../../src/features/names/listener.ts'
 import { frameForTcp, readTcpMessages } from '../../../src/features/names/message.ts'
-import { freePort } from '../../adapters/free-port.ts'
+import { findFreePort } from '../../adapters/free-port.ts'
 
 it('a slow query does not hold up the next, and is answered after the client has closed its side', async (t) => {
   const host = '127.0.53.100'
-  const port = await freePort()
+  const port = await findFreePort()
   const slow = Promise.withResolvers<Buffer>()
   const listener = await listenForDns(parseAddress(host) ?? assert.fail(), port, {
     admits: () => true,

@@ -8,7 +8,7 @@ import { features } from '../../../src/features/features.ts'
 import { createFeatureCore } from '../../../src/features/names/core/names.ts'
 import { type DnsTransport, rcode, rcodeOf } from '../../../src/features/names/message.ts'
 import { NameResponder } from '../../../src/features/names/responder.ts'
-import type { DockerContainers } from '../../../src/features/offers.ts'
+import type { DockerContainersView } from '../../../src/features/offers.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
 import { formatAllocationResult, makeLeaseRequest } from '../../core/addresses/allocator-fixture.ts'
 import { TestCluster } from '../../core/agent/harness.ts'
@@ -21,7 +21,7 @@ export const sampleNameList =
 
 const tables = features.flatMap((feature) => feature.tables ?? [])
 
-export const emptyDockerContainers: DockerContainers = {
+export const emptyDockerContainersView: DockerContainersView = {
   revision: 0,
   at: () => undefined,
   otherAddresses: () => [],
@@ -30,7 +30,7 @@ export const emptyDockerContainers: DockerContainers = {
 
 export function createResponderFixture(
   list: string,
-  docker = emptyDockerContainers,
+  docker = emptyDockerContainersView,
   more: readonly FeaturePartFactory[] = [],
 ) {
   const cluster = new TestCluster()

@@ -15,7 +15,7 @@ import type { Note } from '../../../src/core/note.ts'
 import type { AgentView, NodeView, RouteView } from '../../../src/core/view.ts'
 import { serveWebPage } from '../../../src/features/page/server.ts'
 import { createSnapshotBuilder } from '../../../src/features/page/snapshot.ts'
-import { clusterView, defaultPool, fakeNodeId } from '../../cli/cluster-view.ts'
+import { defaultPool, fakeNodeId, makeClusterView } from '../../cli/cluster-view.ts'
 import { addressOf, fakeContainerNamesView, realClock } from '../../cli/fake-agent.ts'
 import { catalogue } from '../../product.ts'
 import { launchBrowser } from './browser.ts'
@@ -35,11 +35,11 @@ const containers = ['db', 'web', 'cache'].map((service, at) => ({
   addresses: [addressOf(`172.16.${4 * at}.9`)],
   node: fakeNodeId(at),
 }))
-const small = troubled(clusterView({ nodes: 64, ...common }))
+const small = troubled(makeClusterView({ nodes: 64, ...common }))
 const busy = { ...common, contested: [77, 300] }
-const thousand = troubled(clusterView({ nodes: 1_024, ...busy, excluded: [] }))
+const thousand = troubled(makeClusterView({ nodes: 1_024, ...busy, excluded: [] }))
 const pool4096 = { prefix: defaultPool.prefix, subnetLength: 24 }
-const many = troubled(clusterView({ nodes: 3_000, pool: pool4096, ...busy, excluded: [] }))
+const many = troubled(makeClusterView({ nodes: 3_000, pool: pool4096, ...busy, excluded: [] }))
 
 const notes: readonly Note[] = [
   { code: 'in-sync', by: 'peer' },
@@ -142,7 +142,7 @@ try {
     await shoot(join(directory, 'huge.png'), { width: 2_560, height: 1_400 })
   })
   if (directory !== undefined) {
-    await show(clusterView({ nodes: 4 }), () => shoot(join(directory, '4.png'), wide))
+    await show(makeClusterView({ nodes: 4 }), () => shoot(join(directory, '4.png'), wide))
     await show(thousand, () => shoot(join(directory, '1024.png'), wide))
     await show(many, () => shoot(join(directory, '4096.png'), { ...wide, colorScheme: 'dark' }))
   }

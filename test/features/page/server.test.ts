@@ -9,19 +9,19 @@ import { serveWebPage, type WebPageOptions } from '../../../src/features/page/se
 import { createSnapshotBuilder } from '../../../src/features/page/snapshot.ts'
 import { viewersMax } from '../../../src/features/page/viewers.ts'
 import type { ClosableListener } from '../../../src/ports/listener.ts'
-import { freePort } from '../../adapters/free-port.ts'
-import { clusterView } from '../../cli/cluster-view.ts'
+import { findFreePort } from '../../adapters/free-port.ts'
+import { makeClusterView } from '../../cli/cluster-view.ts'
 import { realClock } from '../../cli/fake-agent.ts'
 import { catalogue } from '../../product.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
 
 let port = 0
 let page: ClosableListener
-const view = clusterView({ nodes: 3 })
+const view = makeClusterView({ nodes: 3 })
 const failures: unknown[] = []
 
 before(async () => {
-  port = await freePort()
+  port = await findFreePort()
   page = await serveWebPage(optionsAt(port))
 })
 after(() => page.close())
@@ -94,7 +94,7 @@ describe('the files', () => {
 })
 
 test('all viewers share a survey of the hosts for five seconds', async () => {
-  const at = await freePort()
+  const at = await findFreePort()
   const clock = new ManualClock()
   const own = await serveWebPage({ ...optionsAt(at), clock })
   const survey = async () => (await fetch(`http://127.0.0.1:${at}/api/health`)).json()
@@ -162,7 +162,7 @@ describe('the stream', () => {
   })
 
   test('drops a viewer that reads nothing, and others continue', async (t) => {
-    const at = await freePort()
+    const at = await findFreePort()
     const clock = new ManualClock()
     let text = ''
     const own = await serveWebPage({
@@ -194,7 +194,7 @@ describe('the stream', () => {
 })
 
 test('ends on close', async () => {
-  const at = await freePort()
+  const at = await findFreePort()
   const own = await serveWebPage(optionsAt(at))
   const stream = await open('/api/watch', {}, at)
   const ended = new Promise((resolve) => stream.once('close', resolve))
@@ -205,7 +205,7 @@ test('ends on close', async () => {
 })
 
 test('a missing page says how to build it', async () => {
-  const options = { ...optionsAt(await freePort()), directory: '/nowhere' }
+  const options = { ...optionsAt(await findFreePort()), directory: '/nowhere' }
   await assert.rejects(serveWebPage(options), /there is no \/nowhere: run npm run build/)
 })
 

@@ -23,11 +23,11 @@ import {
 import { cellRangeOf, layOutPoolMap } from '../../../src/features/page/pool-map.ts'
 import { createSnapshotBuilder } from '../../../src/features/page/snapshot.ts'
 import { summarizeStatus } from '../../../src/messages/status/verdict.ts'
-import { clusterView, defaultPool } from '../../cli/cluster-view.ts'
+import { defaultPool, makeClusterView } from '../../cli/cluster-view.ts'
 import { addressOf, fakeContainerNamesView, nodeB, prefixOf } from '../../cli/fake-agent.ts'
 import { catalogue } from '../../product.ts'
 
-type View = ReturnType<typeof clusterView>
+type View = ReturnType<typeof makeClusterView>
 
 const textOf = (view: View) =>
   serializeSnapshot(
@@ -45,7 +45,7 @@ const cellsIn = (page: ClientSnapshot) =>
   buildPoolMapCells(0, { ...page, pools: page.head?.pools ?? [] })
 
 describe('names', () => {
-  const view = clusterView({ nodes: 3 })
+  const view = makeClusterView({ nodes: 3 })
 
   test('are sent only with dns', () => {
     assert.equal(pageOf(view).lists.names.size, 0)
@@ -71,8 +71,8 @@ describe('names', () => {
 })
 
 describe('changes', () => {
-  const before = clusterView({ nodes: 40 })
-  const after = clusterView({
+  const before = makeClusterView({ nodes: 40 })
+  const after = makeClusterView({
     nodes: 38,
     liveness: new Map([[3, 'host-down']]),
     tentative: [5],
@@ -102,7 +102,7 @@ describe('changes', () => {
   })
 
   test('are empty if nothing has changed', () => {
-    assert.equal(diffSnapshots(textOf(before), textOf(clusterView({ nodes: 40 }))), undefined)
+    assert.equal(diffSnapshots(textOf(before), textOf(makeClusterView({ nodes: 40 }))), undefined)
   })
 
   test('leave unaffected lists alone, so that nothing is drawn again', () => {
@@ -115,7 +115,7 @@ describe('changes', () => {
 
 test('contain no names with characters that move the cursor, reverse the text or hide a part', () => {
   const hostile = 'a\u0007b\u202ec\u2028d\u0085e\u200bf\\u0041\\ng\n"h'
-  const snapshot = pageOf(clusterView({ nodes: 2, name: () => hostile }))
+  const snapshot = pageOf(makeClusterView({ nodes: 2, name: () => hostile }))
   const [node] = snapshot.lists.nodes.values()
   const shown = 'a?b?c?d?e?f\\u0041\\ng?"h'
   assert.equal(node?.name, shown)
@@ -124,7 +124,7 @@ test('contain no names with characters that move the cursor, reverse the text or
 })
 
 describe('the map', () => {
-  const view = clusterView({
+  const view = makeClusterView({
     nodes: 12,
     liveness: new Map([
       [1, 'host-down'],
@@ -162,8 +162,8 @@ describe('the map', () => {
   })
 
   test('remembers nodes that left while it was open, until the subnet is claimed again', () => {
-    const three = clusterView({ nodes: 3 })
-    const two = clusterView({ nodes: 2 })
+    const three = makeClusterView({ nodes: 3 })
+    const two = makeClusterView({ nodes: 2 })
     const left = applySnapshotChange(
       pageOf(three),
       parsed(diffSnapshots(textOf(three), textOf(two))),
@@ -180,7 +180,7 @@ describe('the map', () => {
   })
 
   test('shows the used part wherever it lies, and moves its cells when that grows', () => {
-    const all = clusterView({ nodes: 34 })
+    const all = makeClusterView({ nodes: 34 })
     const snapshot = createSnapshotBuilder(catalogue.describe)
     const placeOfLast = (claims: View['claims']) => {
       const { head, lists } = snapshot({ ...all, claims }, { links: new Map(), inabilities: [] })
@@ -214,7 +214,7 @@ describe('the map', () => {
 })
 
 test('explains a prefix by what overlaps it', () => {
-  const view = clusterView({ nodes: 9, excluded: ['172.17.0.0/16'] })
+  const view = makeClusterView({ nodes: 9, excluded: ['172.17.0.0/16'] })
   const links = new Map([[1, 'eth0']])
   const inside = explainPrefix(view, prefixOf('172.16.5.0/24'), links)
   assert.deepEqual(
@@ -229,7 +229,7 @@ test('explains a prefix by what overlaps it', () => {
 })
 
 describe('the status line', () => {
-  const healthy = pageOf(clusterView({ nodes: 3 })).head
+  const healthy = pageOf(makeClusterView({ nodes: 3 })).head
   assert.ok(healthy)
 
   test('is good if all has converged', () => {

@@ -1,9 +1,11 @@
 /** Builds a fake `links-read` event, which tells the agent's core about the host's bridge and its ports. */
 
 import type { FeatureEvent } from '../../../src/core/event.ts'
-import type { BridgeLinkSnapshot } from '../../../src/features/policy/core/ports.ts'
+import type { ObservedBridgeAndPorts } from '../../../src/features/policy/core/ports.ts'
 
-export const fakeBridgeLinks = (changed: Partial<BridgeLinkSnapshot> = {}): BridgeLinkSnapshot => ({
+export const fakeBridgeLinks = (
+  changed: Partial<ObservedBridgeAndPorts> = {},
+): ObservedBridgeAndPorts => ({
   bridge: 'filtered',
   hasNetfilter: true,
   hasIpvs: false,
@@ -12,7 +14,9 @@ export const fakeBridgeLinks = (changed: Partial<BridgeLinkSnapshot> = {}): Brid
   ...changed,
 })
 
-export const makeLinksReadEvent = (changed: Partial<BridgeLinkSnapshot> = {}): FeatureEvent => ({
+export const makeLinksReadEvent = (
+  changed: Partial<ObservedBridgeAndPorts> = {},
+): FeatureEvent => ({
   type: 'links-read',
   links: fakeBridgeLinks(changed),
 })

@@ -112,7 +112,9 @@ const parts = ['namespaces', 'policies', 'policies', 0, 1] as const
  * Generates a sequence of cluster states, with only one change per step. Two changes at once could hide a bug: the
  * policy compiler might overlook one change, but recompile anyway because of the other.
  */
-export const anyClusterStateSequence = (length: number): fc.Arbitrary<KubernetesClusterState[]> =>
+export const anySequenceOfClusterStates = (
+  length: number,
+): fc.Arbitrary<KubernetesClusterState[]> =>
   fc
     .array(fc.tuple(scene, fc.constantFrom(...parts)), {
       minLength: length,
@@ -132,7 +134,7 @@ export const anyClusterStateSequence = (length: number): fc.Arbitrary<Kubernetes
     })
 
 /** Returns the connections to test between all pairs of Pod addresses and the addresses in `others`. */
-export function connectionProbesFor(
+export function connectionAttemptsBetweenAllPairs(
   { pods }: KubernetesClusterState,
   others: readonly string[] = [],
 ): ConnectionAttempt[] {

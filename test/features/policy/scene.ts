@@ -7,7 +7,7 @@ import { isEqual } from '../../../src/core/step/equal.ts'
 import {
   type ContainerIsolation,
   type Protocol,
-  rulesAllowing,
+  rulesThatAllowConnection,
 } from '../../../src/features/policy/core/isolation.ts'
 import type { PolicyRuleInputs } from '../../../src/features/policy/core/layout.ts'
 import type { Pod } from '../../../src/features/policy/core/objects.ts'
@@ -122,7 +122,10 @@ export class PolicyCompilerFixture {
     const allows = (own: string, direction: 'ingress' | 'egress', peer: string): boolean => {
       const rules = this.containers.find(({ pod }) => pod.addresses.includes(own))?.[direction]
         .rules
-      return !rules || rulesAllowing(rules, { ...connection, peer: addressOf(peer) }).length > 0
+      return (
+        !rules ||
+        rulesThatAllowConnection(rules, { ...connection, peer: addressOf(peer) }).length > 0
+      )
     }
     return allows(from, 'egress', to) && allows(to, 'ingress', from)
   }

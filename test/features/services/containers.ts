@@ -5,10 +5,10 @@ import { CniRuntime } from '../../../simulations/lab/cni-runtime.ts'
 import type { LabHost } from '../../../simulations/lab/host.ts'
 import { addNamespace, runInNamespace } from '../../../simulations/lab/iproute.ts'
 import { fetchProblems, until } from '../../e2e/lab.ts'
-import { ServiceTestPeer } from './peer.ts'
+import { PeerForServiceTests } from './peer.ts'
 
 export interface ServiceTestContainer {
-  readonly peer: ServiceTestPeer
+  readonly peer: PeerForServiceTests
   readonly namespace: string
   /** The container's addresses, IPv4 first. */
   readonly addresses: readonly string[]
@@ -46,7 +46,7 @@ export async function startServiceContainer(
     : `NOMAD_JOB_ID=${job};NOMAD_GROUP_NAME=${group}`
   const args = ['IgnoreUnknown=1', naming, labels].filter(Boolean).join(';')
   const attachment = { id, ifname: 'eth0', netns: `/run/netns/${namespace}`, args }
-  const peer = await ServiceTestPeer.start(namespace, name, checkedAt)
+  const peer = await PeerForServiceTests.start(namespace, name, checkedAt)
   const result = await cni.add(attachment)
   const addresses = result.ips.map(({ address }) => address.replace(/\/.*/, ''))
   // `stop` removes the interface first, so that the container cannot close its connections cleanly.
@@ -100,7 +100,10 @@ export async function waitForBackends(
 }
 
 /** Polls `ask` until it returns `expected`. Use it when there is no event to wait for. */
-export async function waitForResult(ask: () => Promise<string>, expected: string): Promise<void> {
+export async function pollUntilResultIs(
+  ask: () => Promise<string>,
+  expected: string,
+): Promise<void> {
   let last = ''
   await until(
     () => `${expected}, not ${last}`,

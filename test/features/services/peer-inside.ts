@@ -7,7 +7,7 @@ import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { connect, createServer, type Socket } from 'node:net'
 import { createInterface } from 'node:readline'
-import type { PeerCommand, PeerRequest } from './peer.ts'
+import type { CommandForTestPeer, RequestSentByTestPeer } from './peer.ts'
 
 const [name = '', everywhere = '::'] = process.argv.slice(2)
 const ignore = (): void => undefined
@@ -41,7 +41,7 @@ console.log('ready')
 for await (const line of createInterface({ input: process.stdin })) void perform(JSON.parse(line))
 process.exit()
 
-async function perform({ id, call, isListening }: PeerCommand): Promise<void> {
+async function perform({ id, call, isListening }: CommandForTestPeer): Promise<void> {
   const answers = new Set<string>()
   if (isListening === true) await once(checked.listen(8080, everywhere), 'listening')
   if (isListening === false) checked.close()
@@ -49,7 +49,7 @@ async function perform({ id, call, isListening }: PeerCommand): Promise<void> {
   console.log(id, ...[...answers].sort())
 }
 
-async function ask(call: PeerRequest): Promise<string> {
+async function ask(call: RequestSentByTestPeer): Promise<string> {
   const channel = kept.get(call.kept ?? '') ?? (call.isUdp ? udpTo(call) : tcpTo(call))
   if (call.kept) kept.set(call.kept, channel)
   const silence = Promise.withResolvers<string>()
@@ -63,7 +63,7 @@ async function ask(call: PeerRequest): Promise<string> {
   return answer
 }
 
-function tcpTo({ to, port = 80 }: PeerRequest): Channel {
+function tcpTo({ to, port = 80 }: RequestSentByTestPeer): Channel {
   const socket: Socket = connect(port, to).on('error', ignore)
   const lines = createInterface({ input: socket }).on('error', ignore)
   return {
@@ -76,7 +76,7 @@ function tcpTo({ to, port = 80 }: PeerRequest): Channel {
   }
 }
 
-function udpTo({ to, port = 80 }: PeerRequest): Channel {
+function udpTo({ to, port = 80 }: RequestSentByTestPeer): Channel {
   const socket = createSocket(to.includes(':') ? 'udp6' : 'udp4').on('error', ignore)
   const connected = new Promise<void>((resolve) => socket.connect(port, to, resolve))
   return {

@@ -4,7 +4,7 @@
 
 import { LineBasedProcess } from '../../../simulations/lab/line-program.ts'
 
-export interface PeerRequest {
+export interface RequestSentByTestPeer {
   readonly to: string
   /** The destination port, 80 by default. Peers serve TCP on 80, 81 and 8080, and UDP on 80. */
   readonly port?: number
@@ -17,21 +17,25 @@ export interface PeerRequest {
   readonly withinMs?: number
 }
 
-export interface PeerCommand {
+export interface CommandForTestPeer {
   readonly id: number
-  readonly call?: PeerRequest
+  readonly call?: RequestSentByTestPeer
   readonly isListening?: boolean
 }
 
 const inside = new URL('./peer-inside.ts', import.meta.url).pathname
 
-export class ServiceTestPeer {
+export class PeerForServiceTests {
   readonly #waiting = new Map<number, (answers: string) => void>()
   #program: LineBasedProcess | undefined
 
   /** Starts a peer. `checkedAt` is the address on which its health check port, 8080, listens. */
-  static async start(namespace: string, name: string, checkedAt = '::'): Promise<ServiceTestPeer> {
-    const peer = new ServiceTestPeer()
+  static async start(
+    namespace: string,
+    name: string,
+    checkedAt = '::',
+  ): Promise<PeerForServiceTests> {
+    const peer = new PeerForServiceTests()
     peer.#program = await LineBasedProcess.startIn(
       namespace,
       [process.execPath, inside, name, checkedAt],
@@ -44,12 +48,12 @@ export class ServiceTestPeer {
    * Sends requests and returns the distinct results, sorted. Each is `NAME<CALLER` (the server's name and the source
    * address that it saw), `silent`, or an error such as ECONNREFUSED.
    */
-  call(to: string, more: Omit<PeerRequest, 'to'> = {}): Promise<string> {
+  call(to: string, more: Omit<RequestSentByTestPeer, 'to'> = {}): Promise<string> {
     return this.#order({ call: { to, ...more } })
   }
 
   /** Like `call`, but omits the source addresses from the result. */
-  async reaches(to: string, more: Omit<PeerRequest, 'to'> = {}): Promise<string> {
+  async reaches(to: string, more: Omit<RequestSentByTestPeer, 'to'> = {}): Promise<string> {
     return (await this.call(to, more)).replace(/<\S*/g, '')
   }
 
@@ -62,7 +66,7 @@ export class ServiceTestPeer {
     await this.#program?.stop()
   }
 
-  #order(order: Omit<PeerCommand, 'id'>): Promise<string> {
+  #order(order: Omit<CommandForTestPeer, 'id'>): Promise<string> {
     const id = this.#waiting.size
     this.#program?.send(JSON.stringify({ id, ...order }))
     return new Promise((resolve) => this.#waiting.set(id, resolve))

@@ -19,9 +19,9 @@ import {
   addressOf,
   failingPeerRpc,
   fakeHostInspector,
+  fakeMissingPrivileges,
   healthyView,
   realClock,
-  sampleMissingPrivileges,
 } from '../../cli/fake-agent.ts'
 
 const network = readProto(
@@ -105,7 +105,7 @@ function serve(
     remote: failingPeerRpc,
     readKeyring: () => 'this agent has no key file',
     inspection: fakeHostInspector,
-    inabilities: sampleMissingPrivileges,
+    inabilities: fakeMissingPrivileges,
     settings: [],
     features: [],
     offers: {},

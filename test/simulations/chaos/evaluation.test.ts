@@ -11,11 +11,11 @@ import {
 } from '../../../simulations/chaos/evaluation/record.ts'
 import { renderChaosReport } from '../../../simulations/chaos/evaluation/report-page.ts'
 import type { FaultName } from '../../../simulations/chaos/plan/catalogue.ts'
-import { logWithOneFault } from './one-fault.ts'
+import { makeLogWithOneFault } from './one-fault.ts'
 
 /** One round, in which one fault hits hosts 1 and 2 from second 10 to second 20. */
 const run = (name: FaultName, more: readonly ChaosLogLine[], witnessed = 1): ChaosLogLine[] => [
-  ...logWithOneFault(name, { hosts: [1, 2], forMs: 10_000, witnessed }),
+  ...makeLogWithOneFault(name, { hosts: [1, 2], forMs: 10_000, witnessed }),
   ...more,
 ]
 

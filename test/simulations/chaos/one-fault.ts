@@ -7,7 +7,7 @@ import type { FaultName } from '../../../simulations/chaos/plan/catalogue.ts'
  * Returns the log of a run with four hosts. The fault starts on `hosts` at 10 s, takes effect at 11 s and ends at 10 s
  * + `forMs`. `witnessed` is how often its effect was observed.
  */
-export function logWithOneFault(
+export function makeLogWithOneFault(
   name: FaultName,
   { hosts, forMs, witnessed = 1 }: { hosts: readonly number[]; forMs: number; witnessed?: number },
 ): ChaosLogLine[] {

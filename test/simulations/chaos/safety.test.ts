@@ -8,11 +8,11 @@ import { describe, it } from 'node:test'
 import { evaluateRun } from '../../../simulations/chaos/evaluation/evaluate.ts'
 import type { ChaosLogLine } from '../../../simulations/chaos/evaluation/record.ts'
 import type { FaultName } from '../../../simulations/chaos/plan/catalogue.ts'
-import { logWithOneFault } from './one-fault.ts'
+import { makeLogWithOneFault } from './one-fault.ts'
 
 /** One fault of host 1, from second 10 to second 30. */
 const run = (name: FaultName, more: readonly ChaosLogLine[]): ChaosLogLine[] => [
-  ...logWithOneFault(name, { hosts: [1], forMs: 20_000 }),
+  ...makeLogWithOneFault(name, { hosts: [1], forMs: 20_000 }),
   ...more,
 ]
 

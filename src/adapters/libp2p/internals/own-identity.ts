@@ -10,7 +10,9 @@ import QuickLRU from 'quick-lru'
 import { type Address, parseAddress } from '../../../core/ip/address.ts'
 import { toMultiaddrConnection } from './connection.ts'
 
-export type Encrypter = (components: Parameters<ReturnType<typeof noise>>[0]) => ConnectionEncrypter
+export type EncrypterFactory = (
+  components: Parameters<ReturnType<typeof noise>>[0],
+) => ConnectionEncrypter
 
 /** The error message used to abort a connection when this process has dialled itself. */
 export const selfConnectionErrorMessage = 'this process has reached itself'
@@ -20,7 +22,7 @@ export const selfConnectionErrorMessage = 'this process has reached itself'
  * a WebTransport extension that TCP peers ignore. Receiving one of our own nonces reveals a self-connection. Each nonce
  * is fresh, because a clone made from a snapshot of the running machine would share a fixed one.
  */
-export function noiseWithSelfDialDetection(copyMet: (address: Address) => void): Encrypter {
+export function noiseWithSelfDialDetection(copyMet: (address: Address) => void): EncrypterFactory {
   // The nonces that we sent recently. The cache is large enough for the maximum number of concurrent handshakes.
   const sent = new QuickLRU<string, true>({ maxSize: 1_024 })
   const nonces: Uint8Array[] = []

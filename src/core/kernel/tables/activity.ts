@@ -9,7 +9,7 @@ import {
   nftFamilyKeyword,
 } from './table.ts'
 
-export interface TrafficActivityTableConfig {
+export interface ConfigForTrafficActivityTable {
   /**
    * The address ranges to track. Each range in `within` is divided into prefixes of `length` bits, such as /24s, and
    * traffic is recorded per prefix. A group never mixes IPv4 and IPv6.
@@ -27,7 +27,7 @@ export const activityWindowSeconds = 5
 /** The size limit of each set. When a set is full, the kernel adds no prefix until an entry expires. */
 const prefixesMax = 16_384
 
-export const trafficActivityTable: NftTableDefinition<TrafficActivityTableConfig> = {
+export const trafficActivityTable: NftTableDefinition<ConfigForTrafficActivityTable> = {
   name: 'activity',
   suffix: '-paths',
   part: 'paths',
@@ -39,7 +39,11 @@ const directions = [
   { name: 'heard', hook: 'prerouting', link: 'iifname', port: 'dport', address: 'saddr' },
 ] as const
 
-function contentsOf({ groups, bridge, probePort }: TrafficActivityTableConfig): NftTableContents {
+function contentsOf({
+  groups,
+  bridge,
+  probePort,
+}: ConfigForTrafficActivityTable): NftTableContents {
   return {
     sets: directions.flatMap(({ name }) =>
       families.map((v) => ({

@@ -14,7 +14,7 @@ export const baseNftTables: readonly NftTableDefinition[] = [
 ]
 
 /** The tables that `starling explain` reads, as they were last written. */
-export interface OwnNftTableStates {
+export interface LastWrittenNftTables {
   readonly masquerade?: DesiredMasqueradeState | undefined
   readonly guard?: TunnelGuardConfig | undefined
   readonly killSwitch?: DesiredKillSwitchState | undefined

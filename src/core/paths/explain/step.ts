@@ -23,7 +23,7 @@ export interface TraceStep {
   readonly mend: string
 }
 
-export const traceStep = (
+export const makeTraceStep = (
   code: TraceStep['code'],
   verdict: StepVerdict,
   message: string,

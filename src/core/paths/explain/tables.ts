@@ -3,11 +3,11 @@
 import { type Address, includesAddress } from '../../ip/address.ts'
 import { containsAddress, type Prefix } from '../../ip/prefix.ts'
 import type { DesiredKillSwitchState } from '../../kernel/tables/kill-switch.ts'
-import type { OwnNftTableStates } from '../../kernel/tables/tables.ts'
+import type { LastWrittenNftTables } from '../../kernel/tables/tables.ts'
 import type { RouteLookup } from './lookup.ts'
-import { type TraceStep, traceStep } from './step.ts'
+import { makeTraceStep, type TraceStep } from './step.ts'
 
-export interface NftTraceContext extends OwnNftTableStates {
+export interface NftTraceContext extends LastWrittenNftTables {
   /**
    * True if the packet is a reply. Replies skip the SNAT rules, which apply only to the first packet of a connection.
    */
@@ -29,14 +29,15 @@ export function tracePacketThroughTunnelGuard(
   { guard }: NftTraceContext,
 ): TraceStep[] {
   if (back.type !== 'tunnel' || !back.nextHop) return []
-  if (!guard) return [traceStep('guard', 'unknown', "the agent has not written the tunnel's guard")]
+  if (!guard)
+    return [makeTraceStep('guard', 'unknown', "the agent has not written the tunnel's guard")]
   const sender = back.nextHop.text
   const own = guard.senders.filter(({ address }) => address.text === sender)
   const packets = `packets of ${from.text} from ${sender}`
   return [
     own.some(({ prefix }) => containsAddress(prefix, from))
-      ? traceStep('guard', 'ok', `the tunnel's guard admits ${packets}`)
-      : traceStep(
+      ? makeTraceStep('guard', 'ok', `the tunnel's guard admits ${packets}`)
+      : makeTraceStep(
           'guard',
           'wrong',
           `the tunnel's guard drops ${packets}`,
@@ -52,7 +53,7 @@ export function traceOutboundNat(passage: Passage, tables: NftTraceContext): Tra
   if (ahead.type === 'tunnel') return enteringSteps(passage, tables)
   if (killSwitch && ahead.type !== 'own' && isKilled(passage, killSwitch)) {
     return [
-      traceStep(
+      makeTraceStep(
         'guard',
         'wrong',
         `the kill switch drops it, because it would leave ${ahead.interface} in plaintext`,
@@ -62,7 +63,7 @@ export function traceOutboundNat(passage: Passage, tables: NftTraceContext): Tra
   }
   if (isReply || ahead.type === 'own') return []
   const masqueraded = (why: string) => [
-    traceStep('nat', 'ok', `it leaves ${ahead.interface} with this host's address: ${why}`),
+    makeTraceStep('nat', 'ok', `it leaves ${ahead.interface} with this host's address: ${why}`),
   ]
   if (
     [guard, killSwitch].some(
@@ -76,7 +77,7 @@ export function traceOutboundNat(passage: Passage, tables: NftTraceContext): Tra
   }
   if (masquerade || !leavesCluster) return []
   return [
-    traceStep(
+    makeTraceStep(
       'nat',
       'unknown',
       `${to.text} is outside the cluster, and may have no route back to ${from.text}`,
@@ -103,11 +104,15 @@ function enteringSteps(
   const gateway = guard.gateways.find(({ family }) => family === from.family)
   if (gateway && !isReply) {
     return [
-      traceStep('nat', 'ok', `it enters the tunnel with the gateway ${gateway.text} as its source`),
+      makeTraceStep(
+        'nat',
+        'ok',
+        `it enters the tunnel with the gateway ${gateway.text} as its source`,
+      ),
     ]
   }
   return [
-    traceStep(
+    makeTraceStep(
       'guard',
       'wrong',
       `the guard at the tunnel's far end drops it: ${from.text} is in no prefix of this node`,

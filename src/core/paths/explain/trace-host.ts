@@ -10,7 +10,7 @@ import {
   type NeighbourState,
   type RouteLookup,
 } from './lookup.ts'
-import { type TraceStep, traceStep } from './step.ts'
+import { makeTraceStep, type TraceStep } from './step.ts'
 import { type NftTraceContext, traceOutboundNat, tracePacketThroughTunnelGuard } from './tables.ts'
 
 export interface PacketTraceContext {
@@ -67,7 +67,7 @@ export function tracePacketOnHost(facts: PacketTraceContext): TraceStep[] {
   const { ends, back, ahead, from, to, tables } = facts
   if (!ends.from && !ends.to) {
     const message = `neither ${from.text} nor ${to.text} belongs to this host`
-    return [traceStep('subnet', 'wrong', message, 'starling status there: has it converged?')]
+    return [makeTraceStep('subnet', 'wrong', message, 'starling status there: has it converged?')]
   }
   const steps: TraceStep[] = [ends.to ? subnetStep(facts) : sourceStep(facts), routeStep(facts)]
   if (tables && !ends.from) steps.unshift(...tracePacketThroughTunnelGuard(facts, tables))
@@ -77,7 +77,7 @@ export function tracePacketOnHost(facts: PacketTraceContext): TraceStep[] {
   const isForwarded = back.type !== 'own' && ahead.type !== 'own' && back.ifindex !== ahead.ifindex
   if (isForwarded && back.ifindex === 0) {
     const message = `cannot tell on which link it arrives: no route leads back to ${from.text}`
-    steps.push(traceStep('input', 'unknown', message))
+    steps.push(makeTraceStep('input', 'unknown', message))
   } else if (isForwarded) steps.push(forwardingStep(facts), inputStep(facts), firewallStep(facts))
   if (tables && !ends.to) steps.push(...traceOutboundNat(facts, tables))
   if (facts.subnet !== '' && ahead.type !== 'own') steps.push(leaseStep(facts))
@@ -85,7 +85,7 @@ export function tracePacketOnHost(facts: PacketTraceContext): TraceStep[] {
   if (facts.reply) steps.push(replyStep(facts.to, facts.reply))
   if (facts.isPathSilent && !ends.to) {
     steps.push(
-      traceStep(
+      makeTraceStep(
         'path',
         'wrong',
         `probes to the host of ${to.text} get no answer`,
@@ -98,12 +98,12 @@ export function tracePacketOnHost(facts: PacketTraceContext): TraceStep[] {
 
 function sourceStep({ from, back }: PacketTraceContext): TraceStep {
   if (back.type === 'own')
-    return traceStep('source', 'ok', `${from.text} is an address of this host`)
+    return makeTraceStep('source', 'ok', `${from.text} is an address of this host`)
   if (back.type === 'link' && isRouteUsable(back)) {
-    return traceStep('source', 'ok', `${from.text} is on ${back.interface}`)
+    return makeTraceStep('source', 'ok', `${from.text} is on ${back.interface}`)
   }
   const where = back.route === '' ? 'no route of this host leads to it' : `it has ${back.route}`
-  return traceStep(
+  return makeTraceStep(
     'source',
     'wrong',
     `${from.text} is on no link of this host: ${where}`,
@@ -113,19 +113,19 @@ function sourceStep({ from, back }: PacketTraceContext): TraceStep {
 
 function subnetStep({ to, subnet, ahead, lease }: PacketTraceContext): TraceStep {
   if (ahead.type === 'own')
-    return traceStep('subnet', 'ok', `${to.text} is an address of this host`)
-  if (subnet !== '') return traceStep('subnet', 'ok', `${to.text} lies in its subnet ${subnet}`)
+    return makeTraceStep('subnet', 'ok', `${to.text} is an address of this host`)
+  if (subnet !== '') return makeTraceStep('subnet', 'ok', `${to.text} lies in its subnet ${subnet}`)
   // The address is outside this host's subnet, but is leased to a local container. That happens when the subnet passes
   // to another node, because containers keep their addresses.
-  if (lease !== '') return traceStep('subnet', 'ok', lease)
-  return traceStep('subnet', 'ok', `${to.text} lies in a further prefix that it announces`)
+  if (lease !== '') return makeTraceStep('subnet', 'ok', lease)
+  return makeTraceStep('subnet', 'ok', `${to.text} lies in a further prefix that it announces`)
 }
 
 function routeStep(facts: PacketTraceContext): TraceStep {
   const { ends, to, ahead, routing, isRouted, subnet } = facts
   if (ahead.type === 'none') {
     const why = routing.reason === '' ? `the kernel says ${ahead.error}` : routing.reason
-    return traceStep(
+    return makeTraceStep(
       'route',
       'wrong',
       `no route leads to ${to.text}: ${why}`,
@@ -136,20 +136,20 @@ function routeStep(facts: PacketTraceContext): TraceStep {
     const fix = ends.to
       ? 'attach a container, or set the link up: ip link, bridge link'
       : 'plug the cable in, or set the link up: ip link'
-    return traceStep('route', 'wrong', `${ahead.route}: its link is down`, fix)
+    return makeTraceStep('route', 'wrong', `${ahead.route}: its link is down`, fix)
   }
   if (ends.to && subnet !== '' && ahead.type === 'gateway') {
     const message = `packets for its own subnet leave this host: ${ahead.route}`
-    return traceStep(
+    return makeTraceStep(
       'route',
       'wrong',
       message,
       'starling resync gives the bridge its address again; starling routes shows what else is in the way',
     )
   }
-  if (ends.to || ahead.isOwned || !isRouted) return traceStep('route', 'ok', ahead.route)
+  if (ends.to || ahead.isOwned || !isRouted) return makeTraceStep('route', 'ok', ahead.route)
   const why = routing.reason === '' ? '' : ` (${routing.reason})`
-  return traceStep(
+  return makeTraceStep(
     'route',
     'wrong',
     `packets for ${to.text} do not take a route of starling, but ${ahead.route}${why}`,
@@ -161,33 +161,33 @@ function forwardingStep({ from, back, forwarding }: PacketTraceContext): TraceSt
   const setting = sysctlName(`net/ipv${from.family}/conf/${back.interface}/forwarding`)
   switch (forwarding) {
     case 'on':
-      return traceStep('forwarding', 'ok', `${back.interface} forwards`)
+      return makeTraceStep('forwarding', 'ok', `${back.interface} forwards`)
     case 'off':
-      return traceStep(
+      return makeTraceStep(
         'forwarding',
         'wrong',
         `${back.interface} does not forward: ${setting} is 0`,
         `sysctl -w ${setting}=1`,
       )
     default:
-      return traceStep('forwarding', 'unknown', `nobody can read ${setting}`)
+      return makeTraceStep('forwarding', 'unknown', `nobody can read ${setting}`)
   }
 }
 
 function inputStep({ from, back, input }: PacketTraceContext): TraceStep {
-  if (input === undefined) return traceStep('input', 'unknown', 'the kernel was not asked')
+  if (input === undefined) return makeTraceStep('input', 'unknown', 'the kernel was not asked')
   if (input.ok) {
-    return traceStep('input', 'ok', `the kernel takes it in from ${back.interface}`)
+    return makeTraceStep('input', 'ok', `the kernel takes it in from ${back.interface}`)
   }
   if (input.error === 'EXDEV') {
-    return traceStep(
+    return makeTraceStep(
       'input',
       'wrong',
       `the reverse path filter drops packets from ${from.text} that arrive on ${back.interface}`,
       `sysctl -w ${sysctlName(`net/ipv4/conf/${back.interface}/rp_filter`)}=2`,
     )
   }
-  return traceStep(
+  return makeTraceStep(
     'input',
     'wrong',
     `the kernel drops packets from ${from.text} that arrive on ${back.interface}: ${input.error}`,
@@ -198,9 +198,9 @@ function inputStep({ from, back, input }: PacketTraceContext): TraceStep {
 function firewallStep({ firewall }: PacketTraceContext): TraceStep {
   switch (firewall.verdict) {
     case 'pass':
-      return traceStep('firewall', 'ok', `the firewall lets it pass: ${firewall.by}`)
+      return makeTraceStep('firewall', 'ok', `the firewall lets it pass: ${firewall.by}`)
     case 'drop':
-      return traceStep(
+      return makeTraceStep(
         'firewall',
         'wrong',
         `the firewall drops it: ${firewall.by}`,
@@ -209,24 +209,28 @@ function firewallStep({ firewall }: PacketTraceContext): TraceStep {
           : 'let it pass there: docs/guides/firewall.md',
       )
     default:
-      return traceStep('firewall', 'unknown', `cannot tell what the firewall does: ${firewall.by}`)
+      return makeTraceStep(
+        'firewall',
+        'unknown',
+        `cannot tell what the firewall does: ${firewall.by}`,
+      )
   }
 }
 
 const leaseStep = ({ to, lease }: PacketTraceContext): TraceStep =>
   lease === ''
-    ? traceStep(
+    ? makeTraceStep(
         'lease',
         'unknown',
         `${to.text} has no lease: whatever uses it did not ask the agent`,
       )
-    : traceStep('lease', 'ok', lease)
+    : makeTraceStep('lease', 'ok', lease)
 
 function replyStep(to: Address, reply: ContainerProbeResult): TraceStep {
   if (reply.type === 'answered')
-    return traceStep('reply', 'ok', `${to.text} answers ${reply.asker.text}`)
+    return makeTraceStep('reply', 'ok', `${to.text} answers ${reply.asker.text}`)
   const { asker, gateway, missing } = reply
-  return traceStep(
+  return makeTraceStep(
     'reply',
     'wrong',
     `${to.text} answers its gateway, but not ${asker.text}: its default route is missing, or is on another network and a strict rp_filter drops the packets`,
@@ -237,7 +241,7 @@ function replyStep(to: Address, reply: ContainerProbeResult): TraceStep {
 function neighbourStep({ to, ahead, neighbour, ends }: PacketTraceContext): TraceStep {
   const who = (ahead.nextHop ?? to).text
   if (ahead.type === 'tunnel') {
-    return traceStep(
+    return makeTraceStep(
       'neighbour',
       'ok',
       `${ahead.interface} ${ahead.nextHop ? `sends it to ${who}, wrapped` : 'encrypts it'}`,
@@ -245,13 +249,13 @@ function neighbourStep({ to, ahead, neighbour, ends }: PacketTraceContext): Trac
   }
   switch (neighbour) {
     case 'answers':
-      return traceStep('neighbour', 'ok', `${who} answers on ${ahead.interface}`)
+      return makeTraceStep('neighbour', 'ok', `${who} answers on ${ahead.interface}`)
     case 'stale':
-      return traceStep('neighbour', 'ok', `${who} answered on ${ahead.interface} some time ago`)
+      return makeTraceStep('neighbour', 'ok', `${who} answered on ${ahead.interface} some time ago`)
     case 'none':
-      return traceStep('neighbour', 'ok', `${ahead.interface} needs no neighbours`)
+      return makeTraceStep('neighbour', 'ok', `${ahead.interface} needs no neighbours`)
     case 'silent':
-      return traceStep(
+      return makeTraceStep(
         'neighbour',
         'wrong',
         `nobody answers for ${who} on ${ahead.interface}`,
@@ -260,6 +264,6 @@ function neighbourStep({ to, ahead, neighbour, ends }: PacketTraceContext): Trac
           : `check that ${who} is up, and on the same LAN as ${ahead.interface}`,
       )
     default:
-      return traceStep('neighbour', 'unknown', `whether ${who} answers on ${ahead.interface}`)
+      return makeTraceStep('neighbour', 'unknown', `whether ${who} answers on ${ahead.interface}`)
   }
 }

@@ -21,7 +21,7 @@ import {
   uninstallCniPluginAndNetworks as removeAll,
 } from '../installation.ts'
 import { cniSocketPathUnlessDefault } from '../socket-path.ts'
-import { cniNameRuleText, isCniName } from '../wire/netconf.ts'
+import { descriptionOfValidCniName, isCniName } from '../wire/netconf.ts'
 
 export type InstallOptions = CommonOptions &
   CniDirectories & { readonly network: readonly string[]; readonly pluginOnly?: true }
@@ -33,7 +33,7 @@ export async function install(options: InstallOptions): Promise<number> {
     return reportFailure(
       options,
       'usage',
-      `${JSON.stringify(wrong)} is not a network name: ${cniNameRuleText}`,
+      `${JSON.stringify(wrong)} is not a network name: ${descriptionOfValidCniName}`,
     )
   }
   const cniSocket = cniSocketPathUnlessDefault(options.socket)

@@ -4,7 +4,7 @@ import { readFile } from 'node:fs/promises'
 import {
   type ContainerRuntime,
   type InstalledAgent,
-  isInstalled,
+  isProgramInstalled,
   type RuntimeLeftovers,
   type RuntimeSetupPlan,
 } from '../../../cli/runtime.ts'
@@ -29,7 +29,8 @@ export const runtime: ContainerRuntime<CniSettings> = {
 async function find({
   cniConfDir,
 }: InstalledAgent<CniSettings>['config']): Promise<RuntimeSetupPlan | false> {
-  if (cniConfDir || !['containerd', 'crio', 'nomad', 'podman'].some(isInstalled)) return false
+  if (cniConfDir || !['containerd', 'crio', 'nomad', 'podman'].some(isProgramInstalled))
+    return false
   const found = await inspectCniInstallation({ confDir: '/etc/cni/net.d' }).catch(errorMessageOf)
   if (typeof found === 'string') return { skipped: found }
   const [first] = found.files

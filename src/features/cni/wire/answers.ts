@@ -59,11 +59,11 @@ function oldIpOf(lease: Lease, routes: readonly RouteSpec[]) {
 const textOf = ({ address, subnet }: Lease): string => `${address.text}/${subnet.length}`
 
 /** The addresses in `prevResult`, or undefined if the runtime sent none. */
-export type PrevResultAddresses = readonly Address[] | undefined
+export type AddressesInPrevResult = readonly Address[] | undefined
 
 export function parsePrevResultAddresses({
   prevResult,
-}: JsonObject): PrevResultAddresses | CniFailure {
+}: JsonObject): AddressesInPrevResult | CniFailure {
   if (prevResult === undefined || prevResult === null) return undefined
   const ips = asObject(prevResult)?.ips ?? []
   if (!Array.isArray(ips)) return new CniFailure('config', 'prevResult.ips is not a list')
@@ -104,7 +104,7 @@ export function checkAddressesStillOwned(
  */
 export function checkAgainstPrevResult(
   leases: readonly Lease[],
-  previous: PrevResultAddresses,
+  previous: AddressesInPrevResult,
 ): CniFailure | undefined {
   if (leases.length === 0) {
     return new CniFailure('leaseDiffers', 'no address is leased to this container and interface')

@@ -53,7 +53,7 @@ export function parseNetconf(config: string): Netconf | CniFailure {
   if (typeof network !== 'string' || (network !== '' && !isCniName(network))) {
     return new CniFailure(
       'config',
-      `the network's name ${quoteAndTruncate(network)} is invalid: ${cniNameRuleText}`,
+      `the network's name ${quoteAndTruncate(network)} is invalid: ${descriptionOfValidCniName}`,
     )
   }
   const ipam = json.ipam === undefined ? {} : asObject(json.ipam)
@@ -67,7 +67,7 @@ export function parseNetconf(config: string): Netconf | CniFailure {
   return { version, network, dns, routes, json }
 }
 
-export const cniNameRuleText =
+export const descriptionOfValidCniName =
   'a letter or digit, then letters, digits, dots, dashes and underscores, at most 256'
 
 export const isCniName = (text: string): boolean =>

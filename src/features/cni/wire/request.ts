@@ -4,7 +4,7 @@ import type { ContainerAttachment, NamespaceIdentity } from '../../../core/addre
 import type { Address } from '../../../core/ip/address.ts'
 import { asObject, type JsonObject, quoteAndTruncate } from '../../../wire/files/foreign-json.ts'
 import {
-  type PrevResultAddresses,
+  type AddressesInPrevResult,
   parsePrevResultAddresses,
   parseValidAttachments,
   type ValidAttachments,
@@ -14,7 +14,7 @@ import type { UptimeTimestamp } from './call-time.ts'
 import { type ContainerDescription, parseContainerDescription } from './description.ts'
 import { CniFailure, rewordNotFoundErrors } from './failure.ts'
 import {
-  cniNameRuleText,
+  descriptionOfValidCniName,
   isCniName,
   isVersionAtLeast,
   type Netconf,
@@ -59,7 +59,7 @@ export interface DelRequest {
 export interface CheckRequest {
   readonly type: 'check'
   readonly attachment: ContainerAttachment
-  readonly previous: PrevResultAddresses
+  readonly previous: AddressesInPrevResult
 }
 
 export interface GcRequest {
@@ -157,7 +157,7 @@ function attachmentOf(
   if (!isCniName(id)) {
     return new CniFailure(
       'environment',
-      `CNI_CONTAINERID ${quoteAndTruncate(id)} is invalid: ${cniNameRuleText}`,
+      `CNI_CONTAINERID ${quoteAndTruncate(id)} is invalid: ${descriptionOfValidCniName}`,
     )
   }
   if (!isInterface(ifname)) {

@@ -36,7 +36,12 @@ async function onBridge(place: NetworkParameters, options: DockerOptions): Promi
   }
   const wanted = desiredDockerNetwork({ ...place, version })
   if (options.print)
-    return printOutcomeOfCreatingNetwork(options, place, formatCreateCommand(wanted), 'printed')
+    return printOutcomeOfCreatingNetwork(
+      options,
+      place,
+      formatCommandToCreateNetwork(wanted),
+      'printed',
+    )
   return make(engine, wanted, place, options)
 }
 
@@ -74,8 +79,13 @@ async function make(
   const networks = await engine.networks()
   const existing = networks.find((each) => each.name === name)
   if (existing) {
-    assertNetworkMatches('docker', place, compareNetworks(existing, wanted))
-    return printOutcomeOfCreatingNetwork(options, place, formatCreateCommand(wanted), 'existed')
+    assertNetworkMatches('docker', place, pairActualAndWantedProperties(existing, wanted))
+    return printOutcomeOfCreatingNetwork(
+      options,
+      place,
+      formatCommandToCreateNetwork(wanted),
+      'existed',
+    )
   }
   const user = networks.find((each) => sharesPlace(each, wanted))?.name
   if (user !== undefined) {
@@ -92,7 +102,12 @@ async function make(
       `Docker refuses network ${name}: ${refusal(thrown.message)}`,
     )
   }
-  return printOutcomeOfCreatingNetwork(options, place, formatCreateCommand(wanted), 'created')
+  return printOutcomeOfCreatingNetwork(
+    options,
+    place,
+    formatCommandToCreateNetwork(wanted),
+    'created',
+  )
 }
 
 /** Adds advice to the Docker error messages that we recognize. */
@@ -148,7 +163,7 @@ export function desiredDockerNetwork(
 /** From version 28, Docker supports networks without IPv4. */
 const canLackIPv4 = (version: string): boolean => majorOf(version) >= 28
 
-export function formatCreateCommand(network: DockerNetwork): string {
+export function formatCommandToCreateNetwork(network: DockerNetwork): string {
   const { name, driver, subnets, families, options } = network
   return [
     'docker network create',
@@ -167,7 +182,7 @@ const sharesPlace = (one: DockerNetwork, other: DockerNetwork): boolean =>
   one.subnets.some((subnet) => other.subnets.includes(subnet))
 
 /** Pairs each property of an existing network with its required value. Additional options are ignored. */
-export function compareNetworks(
+export function pairActualAndWantedProperties(
   is: DockerNetwork,
   wanted: DockerNetwork,
 ): ActualAndWantedProperty[] {

@@ -7,7 +7,7 @@ import {
   type ContainerRuntime,
   defaultNetworkName,
   type InstalledAgent,
-  isInstalled,
+  isProgramInstalled,
   type RuntimeLeftovers,
   type RuntimeSetupPlan,
 } from '../../../cli/runtime.ts'
@@ -42,7 +42,7 @@ async function find({ dockerPlugin }: Config): Promise<RuntimeSetupPlan | false>
   // variable.
   const ofUser = (await findRootlessDockerSocket()) !== undefined && refusal
   // Skip a host that has only podman. It can answer on Docker's socket, but does not support IPAM drivers.
-  if (isInstalled('podman') && !isInstalled('dockerd')) return ofUser
+  if (isProgramInstalled('podman') && !isProgramInstalled('dockerd')) return ofUser
   try {
     const engine = createDockerClient(host)
     if (await engine.isRootless()) return refusal
@@ -54,7 +54,7 @@ async function find({ dockerPlugin }: Config): Promise<RuntimeSetupPlan | false>
   } catch (thrown) {
     if (!(thrown instanceof DockerEngineError)) throw thrown
     const skipped = 'dockerd does not answer; start it, and run starling up again'
-    return ofUser || (isInstalled('dockerd') && { skipped })
+    return ofUser || (isProgramInstalled('dockerd') && { skipped })
   }
 }
 

@@ -10,7 +10,7 @@ import type { InboundTraffic } from '../../../core/kernel/resources.ts'
 import type { HostAddress } from '../../../core/kernel/route.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 
-export type ClientNetwork = Pick<InboundTraffic, 'bridge' | 'from'>
+export type NetworkOfDnsClients = Pick<InboundTraffic, 'bridge' | 'from'>
 
 /**
  * Matches the bridges of container runtimes. A DNS query follows the container's default route, so it may arrive on any
@@ -27,7 +27,7 @@ export const isLocalClient = (host: InterfacesView, client: Address): boolean =>
 export function networksContainingClients(
   host: InterfacesView,
   clients: readonly Address[],
-): ClientNetwork[] {
+): NetworkOfDnsClients[] {
   return host.routableAddresses().flatMap((held) => {
     const link = host.link(held.ifindex)
     const from = networkOf(held)

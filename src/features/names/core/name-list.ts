@@ -13,7 +13,7 @@ import { memoized } from '../../../core/step/memoized.ts'
 
 export const dnsNameListDefinition = defineLineBasedList({ name: 'names', bytesMax: 12_288 })
 
-export interface NamedContainer {
+export interface ContainerWithDnsNames {
   readonly addresses: readonly Address[]
   readonly names: readonly string[]
 }
@@ -75,7 +75,7 @@ export function linesContainingWord(list: string, word: string): string[] {
 const isBorder = (character = ' '): boolean => ' ,\n'.includes(character)
 
 /** Parses a line. Ignores unrecognized words, which later versions may add. */
-export const parseNameLine = (line: string): NamedContainer => ({
+export const parseNameLine = (line: string): ContainerWithDnsNames => ({
   addresses: addressesInLine(line),
   names: line
     .split(' ', wordsMax + 1)

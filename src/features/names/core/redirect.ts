@@ -4,7 +4,7 @@
  */
 
 import type { FeatureEvent } from '../../../core/event.ts'
-import type { FeatureKernelAccess } from '../../../core/host/feature-kernel.ts'
+import type { KernelAccessForFeatures } from '../../../core/host/feature-kernel.ts'
 import { nftTableResource } from '../../../core/host/firewall.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { gatewayOf } from '../../../core/ip/pool.ts'
@@ -12,7 +12,7 @@ import type { InboundTraffic } from '../../../core/kernel/resources.ts'
 import type { HostAddress } from '../../../core/kernel/route.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { memoized } from '../../../core/step/memoized.ts'
-import { type ClientNetwork, networksContainingClients } from './local-networks.ts'
+import { type NetworkOfDnsClients, networksContainingClients } from './local-networks.ts'
 import { dnsRedirectTable } from './table.ts'
 
 declare module '../../../core/event.ts' {
@@ -38,15 +38,15 @@ export class DnsRedirector {
    */
   isMissing = false
   readonly #bridge: string
-  readonly #kernel: FeatureKernelAccess
+  readonly #kernel: KernelAccessForFeatures
   #fallbacks: readonly Address[] = []
   /**
    * Returns the host's networks, other than starling's, that contain DNS clients. Memoized on the list of the host's
    * addresses.
    */
-  #clientNetworks: (addresses: readonly HostAddress[]) => ClientNetwork[] = () => []
+  #clientNetworks: (addresses: readonly HostAddress[]) => NetworkOfDnsClients[] = () => []
 
-  constructor(context: Context, kernel: FeatureKernelAccess) {
+  constructor(context: Context, kernel: KernelAccessForFeatures) {
     const { bridge } = context.config
     this.#bridge = bridge
     this.#kernel = kernel

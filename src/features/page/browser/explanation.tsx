@@ -18,9 +18,9 @@ import {
   formatLeaseHolder,
   formatLocalTime,
 } from './format.ts'
-import { ExplainLink, PeerState } from './lists.tsx'
+import { ExplainLink, PeerStateLabel } from './lists.tsx'
 
-export function Search() {
+export function SearchForm() {
   return (
     <search>
       <form
@@ -184,7 +184,7 @@ function AddressFacts({ answer }: { readonly answer: api.ExplainResponse }) {
       {announcers.map(announcerFact)}
       {owner && (
         <Fact term="Node">
-          <ExplainLink of={owner.node}>{owner.name}</ExplainLink>: <PeerState peer={owner} />
+          <ExplainLink of={owner.node}>{owner.name}</ExplainLink>: <PeerStateLabel peer={owner} />
         </Fact>
       )}
       {route ? (
@@ -237,7 +237,7 @@ function NodeFacts({ peer }: { readonly peer: api.PeerMessage }) {
     <dl>
       <Fact term="Name">{peer.name}</Fact>
       <Fact term="State">
-        <PeerState peer={peer} />
+        <PeerStateLabel peer={peer} />
       </Fact>
       {peer.subnets.map((subnet) => (
         <Fact key={subnet} term="Subnet">

@@ -139,7 +139,7 @@ const nodeColumns: readonly WebPageTableColumn<PeerMessage>[] = [
       </>
     ),
   },
-  { title: 'State', cell: (peer) => <PeerState peer={peer} /> },
+  { title: 'State', cell: (peer) => <PeerStateLabel peer={peer} /> },
   { title: 'Path', cell: (peer) => <Paths peer={peer} /> },
   {
     title: 'Subnet',
@@ -161,7 +161,7 @@ function Paths({ peer: { paths, nextHops } }: { readonly peer: PeerMessage }) {
   ))
 }
 
-export function PeerState({ peer }: { readonly peer: PeerMessage }) {
+export function PeerStateLabel({ peer }: { readonly peer: PeerMessage }) {
   const tone =
     peer.self || peer.liveness === 'alive'
       ? peer.digest === 'different'

@@ -11,7 +11,7 @@ import { type StatusSummary, summarizeStatus } from '../../../messages/status/ve
 import type { SnapshotHeader } from '../messages.ts'
 import { EventsSection } from './events.tsx'
 import { watchUrlFragment } from './explained.ts'
-import { Explanation, Search } from './explanation.tsx'
+import { Explanation, SearchForm } from './explanation.tsx'
 import { agentWallClock, snapshotHeader, streamState, subscribeToAgent } from './follow.ts'
 import { formatCount, formatLocalTime, formatWithThousandsSeparators } from './format.ts'
 import { HealthSection, pollClusterHealth } from './health.tsx'
@@ -36,7 +36,7 @@ function Page() {
           {snapshotHeader.value &&
             `cluster ${snapshotHeader.value.cluster}, ${snapshotHeader.value.uplink || 'no uplink'} ${snapshotHeader.value.nextHops.join(' ')}`}
         </p>
-        <Search />
+        <SearchForm />
       </header>
       <main>
         <LinkState />

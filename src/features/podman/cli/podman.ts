@@ -15,7 +15,7 @@ import { findStandardPlugins, installPlugin, removePlugin } from '../../cni/inst
 import { cniSocketPathUnlessDefault } from '../../cni/socket-path.ts'
 import {
   createNetwork,
-  formatPodmanCommand,
+  formatCommandToCreatePodmanNetwork,
   listNetworks,
   listStarlingNetworks,
   networkBackend,
@@ -38,7 +38,12 @@ export const createPodmanNetwork = (name: string, options: NetworkOptions): Prom
   withNetworkParameters(name, options, async (place) => {
     const wanted = wantedNetwork(place, options)
     if (options.print)
-      return printOutcomeOfCreatingNetwork(options, place, formatPodmanCommand(wanted), 'printed')
+      return printOutcomeOfCreatingNetwork(
+        options,
+        place,
+        formatCommandToCreatePodmanNetwork(wanted),
+        'printed',
+      )
     return make(wanted, place, options)
   })
 
@@ -98,7 +103,12 @@ async function make(
     console.error('starling: there is no CNI plugin portmap: containers get no published ports')
   await installDriver(options)
   if (existing)
-    return printOutcomeOfCreatingNetwork(options, place, formatPodmanCommand(wanted), 'existed')
+    return printOutcomeOfCreatingNetwork(
+      options,
+      place,
+      formatCommandToCreatePodmanNetwork(wanted),
+      'existed',
+    )
   try {
     await createNetwork(wanted)
   } catch (thrown) {
@@ -106,7 +116,12 @@ async function make(
     const message = `podman does not find the plugin in ${options.pluginDir}: use podman 5 or later, with that directory in netavark_plugin_dirs of containers.conf`
     return reportFailure(options, thrown.code, message)
   }
-  return printOutcomeOfCreatingNetwork(options, place, formatPodmanCommand(wanted), 'created')
+  return printOutcomeOfCreatingNetwork(
+    options,
+    place,
+    formatCommandToCreatePodmanNetwork(wanted),
+    'created',
+  )
 }
 
 const compared = (is: PodmanNetwork, wanted: PodmanNetwork): ActualAndWantedProperty[] => [

@@ -6,7 +6,7 @@ import {
   type ContainerRuntime,
   defaultNetworkName,
   type InstalledAgent,
-  isInstalled,
+  isProgramInstalled,
   type RuntimeLeftovers,
   type RuntimeSetupPlan,
 } from '../../../cli/runtime.ts'
@@ -26,7 +26,8 @@ import { podmanPluginDir } from './commands.ts'
 
 export const runtime: ContainerRuntime = {
   name: 'podman',
-  find: async () => isInstalled('podman') && { command: ['podman', 'network', defaultNetworkName] },
+  find: async () =>
+    isProgramInstalled('podman') && { command: ['podman', 'network', defaultNetworkName] },
   refresh,
   findLeftovers,
 }

@@ -15,7 +15,7 @@ import {
 } from './blocks.ts'
 import type { GatewayAndNodeAddress } from './gateways.ts'
 import type { AllowRule, PolicyPeer, PolicyPort } from './isolation.ts'
-import { type HashedNftSet, hashNftSet, type SharedNftObjects } from './shared-objects.ts'
+import { makeNftSetWithHash, type NftSetWithHash, type SharedNftObjects } from './shared-objects.ts'
 
 export const clientAddressExpr = (v: Family): string => `ct original ${nftFamilyKeyword[v]} saddr`
 export const serverAddressExpr = (v: Family): string => `ct reply ${nftFamilyKeyword[v]} saddr`
@@ -34,8 +34,8 @@ export interface RuleCompilerContext {
   readonly pool: string
 }
 
-export const gatewaySetName = (v: Family): string => `gateways${v}`
-export const hostSetName = (v: Family): string => `host${v}`
+export const nameOfGatewaySet = (v: Family): string => `gateways${v}`
+export const nameOfHostAddressSet = (v: Family): string => `host${v}`
 
 /** Takes the policy rules of each container, and returns the nftables rules of each container's chain. */
 export function compileAllowRules(
@@ -84,7 +84,7 @@ function peerMatches(peer: PolicyPeer, scope: RuleCompilerContext): string[] {
   // address outside the container pool. Connections to services also go through DNAT, but do not match, because
   // service addresses are inside the pool.
   const called = `ct status dnat ct original ${nftFamilyKeyword[scope.v]} daddr`
-  return [`${called} != ${scope.pool}`, `${called} @${hostSetName(scope.v)}`]
+  return [`${called} != ${scope.pool}`, `${called} @${nameOfHostAddressSet(scope.v)}`]
 }
 
 function blockMatches(
@@ -99,7 +99,7 @@ function blockMatches(
   const { admitted, isAnyWrong } = evaluateGateways(networks, gateways)
   if (!isAnyWrong) return [inside]
   const set = admitted.elements.length > 0 && shared.set('hosts', admitted)
-  return [`${inside} ${peer} != @${gatewaySetName(v)}`, ...(set ? [`${peer} @${set}`] : [])]
+  return [`${inside} ${peer} != @${nameOfGatewaySet(v)}`, ...(set ? [`${peer} @${set}`] : [])]
 }
 
 interface Networks {
@@ -107,13 +107,13 @@ interface Networks {
   readonly intervals: readonly Interval<bigint>[]
   /** The addresses that the policy names individually, as /32 or /128 blocks. */
   readonly singles: ReadonlySet<bigint>
-  readonly contents: HashedNftSet
+  readonly contents: NftSetWithHash
   evaluation?: GatewayEvaluation
 }
 
 interface GatewayEvaluation {
   readonly gateways: readonly GatewayAndNodeAddress[]
-  readonly admitted: HashedNftSet
+  readonly admitted: NftSetWithHash
   /**
    * A policy must treat a host's gateway address (on its container bridge) like the host's main address. True if the
    * policy's IP blocks treat the two differently for any host. Gateway addresses are then matched by a separate rule.
@@ -139,7 +139,7 @@ function networksOf(blocks: readonly IpBlock[], v: Family): Networks {
     v,
     intervals,
     singles: new Set(singles.map(({ prefix }) => prefix.first)),
-    contents: hashNftSet(`type ipv${v}_addr; flags interval`, elements),
+    contents: makeNftSetWithHash(`type ipv${v}_addr; flags interval`, elements),
   }
   knownNetworks[v].set(blocks, networks)
   return networks
@@ -159,7 +159,7 @@ function evaluateGateways(
     if (isAdmitted) admitted.push(gateway.text)
     isAnyWrong ||= isAdmitted !== isWithin(intervals, gateway.value)
   }
-  const contents = hashNftSet(`type ipv${v}_addr`, isAnyWrong ? admitted : [])
+  const contents = makeNftSetWithHash(`type ipv${v}_addr`, isAnyWrong ? admitted : [])
   networks.evaluation = { gateways, admitted: contents, isAnyWrong }
   return networks.evaluation
 }
@@ -186,7 +186,7 @@ function portMatches(ports: readonly PolicyPort[], { v, shared }: RuleCompilerCo
     const texts = mergeIntervals(all).map(formatPortRange)
     const set =
       texts.length > 1 &&
-      shared.set('ports', hashNftSet('type inet_service; flags interval', texts))
+      shared.set('ports', makeNftSetWithHash('type inet_service; flags interval', texts))
     return `meta l4proto ${protocol} ${serverPort} ${set ? `@${set}` : texts[0]}`
   })
   const named = ports

@@ -20,8 +20,8 @@ import {
 import {
   clientAddressExpr,
   compileAllowRules,
-  gatewaySetName,
-  hostSetName,
+  nameOfGatewaySet,
+  nameOfHostAddressSet,
   serverAddressExpr,
 } from './admitting-rules.ts'
 import {
@@ -51,7 +51,7 @@ const ends = {
 } as const
 
 /** The name of the set of isolated addresses. Each element counts the packets dropped for its address. */
-export const isolatedAddressSetName = (direction: PolicyDirection, v: Family): string =>
+export const nameOfIsolatedAddressSet = (direction: PolicyDirection, v: Family): string =>
   `${direction}_isolated${v}`
 
 export function buildPolicyTable(given: PolicyRuleInputs): NftTableContents {
@@ -77,12 +77,12 @@ export function buildPolicyTable(given: PolicyRuleInputs): NftTableContents {
   const gateways = layout.gateways.map(({ gateway }) => gateway)
   const addressSets = served.flatMap((v) => [
     {
-      name: gatewaySetName(v),
+      name: nameOfGatewaySet(v),
       type: `type ipv${v}_addr`,
       elements: [...new Set(addressStringsOfFamily(v, gateways))],
     },
     {
-      name: hostSetName(v),
+      name: nameOfHostAddressSet(v),
       type: `type ipv${v}_addr`,
       elements: addressStringsOfFamily(v, layout.hostAddresses),
     },
@@ -219,7 +219,7 @@ function isolationOf(
       elements: isolatedIn(v).map(({ text }) => `${text} : jump ${chainOf(text)}`),
     },
     {
-      name: isolatedAddressSetName(direction, v),
+      name: nameOfIsolatedAddressSet(direction, v),
       type: `type ipv${v}_addr; counter`,
       elements: isolatedIn(v).map(({ text }) => text),
     },
@@ -263,7 +263,7 @@ function filter(layout: PolicyRuleInputs, direction: PolicyDirection): NftTableC
     rules: [
       `${nftMatchForNeighbourDiscovery} accept`,
       ...served.map(
-        (v) => `${nftFamilyKeyword[v]} ${header} @${isolatedAddressSetName(direction, v)} drop`,
+        (v) => `${nftFamilyKeyword[v]} ${header} @${nameOfIsolatedAddressSet(direction, v)} drop`,
       ),
     ],
   }
@@ -272,7 +272,7 @@ function filter(layout: PolicyRuleInputs, direction: PolicyDirection): NftTableC
     ...served.map((v) => `${own(v)} vmap @${direction}${v}`),
     ...(direction === 'ingress' ? unleasedDrops(layout) : []),
     'ct state related accept',
-    ...served.map((v) => `${own(v)} @${isolatedAddressSetName(direction, v)} drop`),
+    ...served.map((v) => `${own(v)} @${nameOfIsolatedAddressSet(direction, v)} drop`),
     `ct state invalid,untracked goto ${untracked.name}`,
   ]
   const base = 'type filter hook forward priority filter'

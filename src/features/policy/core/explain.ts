@@ -1,10 +1,10 @@
 /** Explains whether one of this host's containers lets a connection pass, and what decides that. */
 
 import { type Address, includesAddress } from '../../../core/ip/address.ts'
-import { type TraceStep, traceStep } from '../../../core/paths/explain/step.ts'
+import { makeTraceStep, type TraceStep } from '../../../core/paths/explain/step.ts'
 import { formatShortList } from '../../../core/text/listed.ts'
 import type { PolicyDirection } from './connection-rules.ts'
-import { type ConnectionToEvaluate, formatPorts, rulesAllowing } from './isolation.ts'
+import { type ConnectionToEvaluate, formatPorts, rulesThatAllowConnection } from './isolation.ts'
 import type { PolicyView } from './policy.ts'
 
 interface Question extends ConnectionToEvaluate {
@@ -24,10 +24,10 @@ export function explainPolicy(view: PolicyView, question: Question): TraceStep |
   if (!container) return undefined
   const { name, addresses } = container
   const { rules, reason } = container[direction]
-  const passes = (why: string) => traceStep('policy', 'ok', why)
+  const passes = (why: string) => makeTraceStep('policy', 'ok', why)
   if (view.isStaged) return passes(`${name} is open until all hosts can isolate their projects`)
   if (!view.written)
-    return traceStep(
+    return makeTraceStep(
       'policy',
       'unknown',
       `the rules for ${name} are not written`,
@@ -35,7 +35,7 @@ export function explainPolicy(view: PolicyView, question: Question): TraceStep |
     )
   if (!container.port) {
     const message = `${name} is cut off, because the agent knows no port of the bridge for it`
-    return traceStep(
+    return makeTraceStep(
       'policy',
       'wrong',
       message,
@@ -43,7 +43,7 @@ export function explainPolicy(view: PolicyView, question: Question): TraceStep |
     )
   }
   if (container.isHeld)
-    return traceStep(
+    return makeTraceStep(
       'policy',
       'unknown',
       `${name} has a reused address, and waits until other hosts know that`,
@@ -56,10 +56,15 @@ export function explainPolicy(view: PolicyView, question: Question): TraceStep |
   const target = port ? `${peer.text} on port ${port.number}/${port.protocol}` : peer.text
   const gateways = direction === 'ingress' ? view.gateways : []
   const node = gateways.find(({ gateway }) => gateway.text === peer.text)?.node
-  const allowing = rulesAllowing(rules, { ...question, node })
+  const allowing = rulesThatAllowConnection(rules, { ...question, node })
   if (allowing.length === 0) {
     const message = `nothing lets ${name} ${verb} ${target}; it is isolated because ${reason}`
-    return traceStep('policy', 'wrong', message, 'starling policy on that host lists what passes')
+    return makeTraceStep(
+      'policy',
+      'wrong',
+      message,
+      'starling policy on that host lists what passes',
+    )
   }
   const isLimited = !port && allowing.every(({ ports }) => ports !== 'all')
   const ports = isLimited

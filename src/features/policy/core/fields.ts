@@ -9,4 +9,4 @@ import type { LegacyListField } from '../../../core/records/record.ts'
  * The legacy record field that lists which of a node's containers belong to which project. A node publishes it if it
  * isolates projects from each other.
  */
-export const legacyProjectMembersField: LegacyListField = { name: 'members', bytesMax: 20_480 }
+export const legacyFieldForProjectMembers: LegacyListField = { name: 'members', bytesMax: 20_480 }

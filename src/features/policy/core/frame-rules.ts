@@ -6,7 +6,12 @@
  */
 
 import type { Family } from '../../../core/ip/address.ts'
-import { contains, hostPrefix, outermostPrefixes, type Prefix } from '../../../core/ip/prefix.ts'
+import {
+  contains,
+  outermostPrefixes,
+  type Prefix,
+  singleAddressPrefix,
+} from '../../../core/ip/prefix.ts'
 import {
   buildNftPrefixSets,
   families,
@@ -61,7 +66,9 @@ export function buildBridgeRules(layout: PolicyRuleInputs): NftTableObjects {
 export function buildAntiSpoofingRules(layout: PolicyRuleInputs, suffix: string): NftTableObjects {
   const advertised = [
     ...layout.containers.flatMap(({ port, addresses }) =>
-      port ? addresses.map((address) => ({ port: port.name, prefix: hostPrefix(address) })) : [],
+      port
+        ? addresses.map((address) => ({ port: port.name, prefix: singleAddressPrefix(address) }))
+        : [],
     ),
     ...routesOf(layout).filter(({ pools }) => pools.length === 0),
   ].filter(({ prefix }) => prefix.family === 6)

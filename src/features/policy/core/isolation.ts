@@ -84,7 +84,7 @@ export const formatNftAddressPortPair = (server: string, port: number | string):
   `${server} . ${port}`
 
 /** Returns the rules that let a connection between two addresses pass. */
-export const rulesAllowing = (
+export const rulesThatAllowConnection = (
   rules: readonly AllowRule[],
   connection: ConnectionToEvaluate,
 ): AllowRule[] =>
@@ -100,7 +100,7 @@ export function allowedPorts(
   connection: ConnectionToEvaluate,
 ): PortRange[] | 'all' {
   const ports = rules
-    ? rulesAllowing(rules, connection).map((rule) => rule.ports)
+    ? rulesThatAllowConnection(rules, connection).map((rule) => rule.ports)
     : ['all' as const]
   if (ports.includes('all')) return 'all'
   return ports.flat().filter((port) => port !== 'all' && port.kind === 'range')

@@ -1,7 +1,7 @@
 /** Parses a container's `starling.allow` and `starling.routes` labels. */
 
 import {
-  isPort,
+  isPortOrPortRange,
   type PortRange,
   parsePortRange,
   splitHostAndPort,
@@ -10,7 +10,7 @@ import {
 import { clusterDomain } from '../../../core/addresses/naming.ts'
 import type { Label } from '../../../core/addresses/workload.ts'
 import { parseAddress } from '../../../core/ip/address.ts'
-import { hostPrefix, type Prefix, parseInterfaceAddress } from '../../../core/ip/prefix.ts'
+import { type Prefix, parseInterfaceAddress, singleAddressPrefix } from '../../../core/ip/prefix.ts'
 import { labelKeysByFeature } from '../../offers.ts'
 import { isValidNameInAllowLabel } from './member-tokens.ts'
 
@@ -61,7 +61,7 @@ export function parseLabels(labels: readonly Label[]): PolicyLabels | LabelError
 function addAllowed(allowed: AllowedClient[], entry: string): string | undefined {
   const last = allowed.at(-1)
   // An entry that is just a port extends the previous entry: `web:80,443` allows `web` on both ports.
-  if (isPort(entry)) {
+  if (isPortOrPortRange(entry)) {
     const port = parsePortRange(entry)
     if (!last || last.ports === 'all') return `a port needs a caller, as in web.shop:${entry}`
     if (typeof port === 'string') return port
@@ -101,7 +101,7 @@ export function withoutClusterDomain(text: string): string {
 
 function parseBlock(text: string): Prefix | LabelError {
   const address = parseAddress(text)
-  if (address) return hostPrefix(address)
+  if (address) return singleAddressPrefix(address)
   const parsed = parseInterfaceAddress(text)
   if (!parsed) return { mistake: 'write an address or a prefix, such as 10.0.1.0/24' }
   if (parsed.address.value === parsed.prefix.first) return parsed.prefix

@@ -4,13 +4,13 @@
  * project's containers on this host must therefore admit all project-less containers on those hosts.
  */
 
-import { hostPrefix } from '../../../core/ip/prefix.ts'
+import { singleAddressPrefix } from '../../../core/ip/prefix.ts'
 import type { NodeId, NodeRecord } from '../../../core/records/record.ts'
-import { readLegacyListField } from '../../../core/records/record.ts'
+import { readListFromLegacyField } from '../../../core/records/record.ts'
 import type { IpBlock } from './blocks.ts'
-import { legacyProjectMembersField } from './fields.ts'
+import { legacyFieldForProjectMembers } from './fields.ts'
 import type { AllowRule } from './isolation.ts'
-import { hasExactProjectNames, parseLegacyProjectMembers } from './member-text.ts'
+import { hasExactProjectNames, parseMembersFromLegacyText } from './member-text.ts'
 
 export class HostsRunningLegacyAgent {
   readonly #records = new Map<NodeId, NodeRecord>()
@@ -22,7 +22,7 @@ export class HostsRunningLegacyAgent {
    * invalidates cached rules that a container uses.
    */
   update(node: NodeId, record: NodeRecord | undefined): boolean {
-    const members = readLegacyListField(record, legacyProjectMembersField)
+    const members = readListFromLegacyField(record, legacyFieldForProjectMembers)
     if (record && members !== undefined && !hasExactProjectNames(members))
       this.#records.set(node, record)
     else if (!this.#records.delete(node)) return false
@@ -46,12 +46,12 @@ export class HostsRunningLegacyAgent {
 }
 
 function blocksOf(record: NodeRecord): IpBlock[] {
-  const members = readLegacyListField(record, legacyProjectMembersField) ?? ''
-  const inProjects = parseLegacyProjectMembers(members, (word) => word.startsWith('@')).flatMap(
+  const members = readListFromLegacyField(record, legacyFieldForProjectMembers) ?? ''
+  const inProjects = parseMembersFromLegacyText(members, (word) => word.startsWith('@')).flatMap(
     ([, all]) => all,
   )
   return record.claims.map(({ prefix }) => ({
     prefix,
-    except: inProjects.filter(({ family }) => family === prefix.family).map(hostPrefix),
+    except: inProjects.filter(({ family }) => family === prefix.family).map(singleAddressPrefix),
   }))
 }

@@ -21,7 +21,7 @@ import {
  * Marks a line of the member list that came from an older agent. Older agents publish only the DNS form of project and
  * container names, not the originals.
  */
-export const prefixOfLinesFromOldAgents = '~'
+export const markerForLinesFromOlderAgents = '~'
 
 export interface ProjectMember {
   /** The addresses, which are parsed only when needed. */
@@ -47,13 +47,15 @@ export const formatProjectMemberLines = memoized((leases: readonly Lease[]): str
 
 export function parseProjectMemberLine(line: string): ProjectMember {
   const [addresses = '', ...all] = line.split(' ')
-  const plain = all.filter((word) => !word.startsWith('=') && word !== prefixOfLinesFromOldAgents)
+  const plain = all.filter(
+    (word) => !word.startsWith('=') && word !== markerForLinesFromOlderAgents,
+  )
   const exact = all.flatMap((word) => (word.startsWith('=') ? word.slice(1) : []))
   const isReplaced = (word: string) =>
     exact.some((each) => isEncodedProjectName(each) === isEncodedProjectName(word))
   return {
     addresses: addresses.split(','),
-    isExact: all[0] !== prefixOfLinesFromOldAgents,
+    isExact: all[0] !== markerForLinesFromOlderAgents,
     words: exact.length === 0 ? plain : [...exact, ...plain.filter((word) => !isReplaced(word))],
     plain,
   }
@@ -68,7 +70,7 @@ export const isEncodedProjectName = (word: string): boolean => word.startsWith('
 export const indexKeyForProject = (
   word: string,
   { isExact }: Pick<ProjectMember, 'isExact'>,
-): string => (isExact ? word : `${prefixOfLinesFromOldAgents}${word}`)
+): string => (isExact ? word : `${markerForLinesFromOlderAgents}${word}`)
 
 /**
  * Returns the case-insensitive index key of a container or project name, for looking up the names in `starling.allow`
@@ -81,7 +83,7 @@ export function indexKeysOfMembersInPage(page: string): string[] {
   const keys: string[] = []
   for (const line of page.split('\n')) {
     const [, ...words] = line.split(' ')
-    const isExact = words[0] !== prefixOfLinesFromOldAgents
+    const isExact = words[0] !== markerForLinesFromOlderAgents
     for (const each of words) {
       const word = each.startsWith('=') ? each.slice(1) : each
       if (isEncodedProjectName(word)) keys.push(indexKeyForProject(word, { isExact }))
@@ -92,7 +94,7 @@ export function indexKeysOfMembersInPage(page: string): string[] {
 }
 
 /** Returns the container's project in its DNS spelling, such as `@shop`. Older agents know only this form. */
-export const formatLegacyProjectTag = ({ naming }: Lease): string | undefined =>
+export const formatProjectForOlderAgents = ({ naming }: Lease): string | undefined =>
   naming?.project ? `@${naming.project}` : undefined
 
 export const encodeProjectAndContainerNames = memoized((lease: Lease): readonly string[] => [
@@ -102,7 +104,7 @@ export const encodeProjectAndContainerNames = memoized((lease: Lease): readonly 
 
 function projectWords(lease: Lease): string[] {
   const exact = encodeProjectName(lease.workload ?? {})
-  const plain = formatLegacyProjectTag(lease)
+  const plain = formatProjectForOlderAgents(lease)
   return [...(exact && exact !== plain ? [`=${exact}`] : []), ...(plain ? [plain] : [])]
 }
 

@@ -15,8 +15,8 @@ import { type Address, address, compareAddresses, parseAddress } from '../../../
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { ReplicatedListDefinition } from '../../../core/lists/list-kind.ts'
 import { truncateLinesToLimit } from '../../../core/lists/pages.ts'
-import { legacyProjectMembersField } from './fields.ts'
-import { prefixOfLinesFromOldAgents } from './member-list.ts'
+import { legacyFieldForProjectMembers } from './fields.ts'
+import { markerForLinesFromOlderAgents } from './member-list.ts'
 
 /**
  * The legacy format encodes addresses as offsets from a base address per subnet. This limits the number of base
@@ -34,22 +34,22 @@ type TextLine = readonly [word: string, addresses: readonly Address[]]
 export const projectMemberListDefinition = (
   subnetOf: (address: Address) => Prefix | undefined,
 ): ReplicatedListDefinition => ({
-  ...legacyProjectMembersField,
+  ...legacyFieldForProjectMembers,
   toText(lines) {
     const all = textLines(lines, subnetOf)
-    const fitting = truncateLinesToLimit(all, legacyProjectMembersField.bytesMax)
+    const fitting = truncateLinesToLimit(all, legacyFieldForProjectMembers.bytesMax)
     return { text: fitting.join('\n'), leftOut: all.length - fitting.length }
   },
   fromText(text) {
     const wordsByAddress = new Map<string, string[]>()
-    for (const [word, addresses] of parseLegacyProjectMembers(
+    for (const [word, addresses] of parseMembersFromLegacyText(
       text,
       ({ length }) => length <= wordLengthMax,
     )) {
       for (const each of addresses) {
         const words =
           wordsByAddress.get(each.text) ??
-          (hasExactProjectNames(text) ? [] : [prefixOfLinesFromOldAgents])
+          (hasExactProjectNames(text) ? [] : [markerForLinesFromOlderAgents])
         wordsByAddress.set(each.text, words)
         words.push(word)
       }
@@ -68,7 +68,7 @@ export const hasExactProjectNames = (text: string): boolean => !text.startsWith(
  * Parses a member list in the legacy text format. After the header, each line holds a key followed by addresses.
  * Returns the lines whose key passes `isWanted`, and skips malformed addresses.
  */
-export function parseLegacyProjectMembers(
+export function parseMembersFromLegacyText(
   text: string,
   isWanted: (word: string) => boolean,
 ): TextLine[] {

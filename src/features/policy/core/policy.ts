@@ -27,21 +27,21 @@ import { memoized } from '../../../core/step/memoized.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import { buildPolicyTable } from './connection-rules.ts'
 import { ContainerProblemReporter } from './container-problems.ts'
-import { legacyProjectMembersField } from './fields.ts'
+import { legacyFieldForProjectMembers } from './fields.ts'
 import { type GatewayAndNodeAddress, gatewaysOfOtherNodes } from './gateways.ts'
 import type { AddressGroups } from './groups.ts'
 import { allowedPorts, type ContainerIsolation } from './isolation.ts'
 import type { LocalContainer } from './layout.ts'
 import type { EnforcementObstacle } from './obstacles.ts'
 import { ContainerToBridgePortMatcher } from './placement.ts'
-import { type BridgeLinkSnapshot, matchLeasesToNewBridgePorts } from './ports.ts'
+import { matchLeasesToNewBridgePorts, type ObservedBridgeAndPorts } from './ports.ts'
 import { AddressReuseGuard } from './reuse.ts'
-import { type PolicyTableState, policyTable } from './table.ts'
+import { type DesiredPolicyTable, policyTable } from './table.ts'
 
 declare module '../../../core/event.ts' {
   interface FeatureEvents {
     policy:
-      | { readonly type: 'links-read'; readonly links: BridgeLinkSnapshot }
+      | { readonly type: 'links-read'; readonly links: ObservedBridgeAndPorts }
       | { readonly type: 'links-unreadable'; readonly error: string }
       /** `lack` names the missing kernel module, or is undefined if conntrack works. */
       | { readonly type: 'conntrack-checked'; readonly lack: string | undefined }
@@ -132,8 +132,8 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
   readonly #placement: ContainerToBridgePortMatcher
   readonly #problems: ContainerProblemReporter
   readonly #reuse: AddressReuseGuard
-  readonly #containersOf = new WeakMap<PolicyTableState, readonly LocalContainer[]>()
-  #links: BridgeLinkSnapshot | undefined
+  readonly #containersOf = new WeakMap<DesiredPolicyTable, readonly LocalContainer[]>()
+  #links: ObservedBridgeAndPorts | undefined
   #gateways = { all: [] as readonly GatewayAndNodeAddress[], isStale: true }
   #coveredOtherAddresses = new Set<string>()
   #readError: string | undefined
@@ -143,7 +143,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
   #conntrackLack: string | undefined
   /** The leases from which `containers` was computed. Set this to undefined to force a recomputation. */
   #classified: readonly ContainerLeases[] | undefined
-  #state: { readonly value: PolicyTableState; readonly inputs: readonly unknown[] } | undefined
+  #state: { readonly value: DesiredPolicyTable; readonly inputs: readonly unknown[] } | undefined
 
   constructor(context: Context, base: Base, source: PolicySource) {
     const unready = () =>
@@ -172,7 +172,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
     base.kernel.keepTable({
       ...resource,
       spacingMs,
-      applied: (state: PolicyTableState | undefined, outcome) => {
+      applied: (state: DesiredPolicyTable | undefined, outcome) => {
         this.#applied(state, outcome)
         resource.applied?.(state, outcome)
       },
@@ -182,7 +182,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
       setting: 'isolate',
       value: source.mode,
       isReadyHere: () => this.#isReadyToEnforce,
-      canFollow: (record) => base.lists.has(record, legacyProjectMembersField),
+      canFollow: (record) => base.lists.has(record, legacyFieldForProjectMembers),
       takeEffect: () => this.#reclassify(),
     })
   }
@@ -273,7 +273,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
     this.#context.wake('leases')
   }
 
-  #linksRead(links: BridgeLinkSnapshot): void {
+  #linksRead(links: ObservedBridgeAndPorts): void {
     this.#readError = undefined
     this.#needsFlags ||= links.bridge === 'unfiltered' && links.hasNetfilter
     if (isEqual(links, this.#links)) return
@@ -282,7 +282,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
     this.#placement.portsRead(links.ports)
   }
 
-  #desired(): PolicyTableState | undefined | 'undecided' {
+  #desired(): DesiredPolicyTable | undefined | 'undecided' {
     const links = this.#links
     const source = this.source
     this.#reuse.noticeSync()
@@ -352,7 +352,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
   }
 
   #applied(
-    state: PolicyTableState | undefined,
+    state: DesiredPolicyTable | undefined,
     { error, isProgramMissing }: ResourceReconcileResult,
   ): void {
     const before = this.written

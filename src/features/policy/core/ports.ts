@@ -3,7 +3,7 @@
 import { type BridgePort, containerKey, type Lease } from '../../../core/addresses/lease.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 
-export interface BridgeLinkSnapshot {
+export interface ObservedBridgeAndPorts {
   readonly bridge: 'absent' | 'unfiltered' | 'filtered'
   readonly hasNetfilter: boolean
   readonly hasIpvs: boolean
@@ -35,7 +35,7 @@ export interface ObservedBridgePort {
 
 export function matchLeasesToNewBridgePorts(
   leases: readonly Lease[],
-  { ports, answers }: BridgeLinkSnapshot,
+  { ports, answers }: ObservedBridgeAndPorts,
 ): (readonly [Lease, BridgePort])[] {
   const present = namesOf(ports)
   const isBound = ({ port }: Lease): boolean => port !== undefined && present.has(port.name)

@@ -15,7 +15,7 @@ import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { diffByIdentity } from '../../../core/step/difference.ts'
 import { fastFlatMap } from '../../../core/step/memoized.ts'
-import { legacyProjectMembersField } from './fields.ts'
+import { legacyFieldForProjectMembers } from './fields.ts'
 import type { AddressGroups } from './groups.ts'
 import {
   type AllowRule,
@@ -27,7 +27,7 @@ import { type AllowedClient, parseLabels, withoutClusterDomain } from './labels.
 import { HostsRunningLegacyAgent } from './legacy-hosts.ts'
 import {
   encodeProjectAndContainerNames,
-  formatLegacyProjectTag,
+  formatProjectForOlderAgents,
   formatProjectMemberLines,
 } from './member-list.ts'
 import { projectMemberListDefinition } from './member-text.ts'
@@ -105,7 +105,7 @@ class Projects implements PolicySource {
     this.#context.wake('leases')
     if (node === this.#context.config.self) return false
     const record = recordOfEntry(after)
-    if (record && !hasPublishedList(record, legacyProjectMembersField))
+    if (record && !hasPublishedList(record, legacyFieldForProjectMembers))
       this.#differing.set(node, record.name)
     else this.#differing.delete(node)
     const isChanged = this.#earlier.update(node, record)
@@ -218,9 +218,9 @@ function isolationOf(
   const facts = { name, identity: identityOf(lease), egress, ignored }
   const rules: AllowRule[] = [published]
   if (project) {
-    const peers = [groups.project(project, formatLegacyProjectTag(lease))]
+    const peers = [groups.project(project, formatProjectForOlderAgents(lease))]
     rules.unshift({ peers, ports: 'all', by: 'its project' })
-    if (!formatLegacyProjectTag(lease)) rules.push(...earlier.rules)
+    if (!formatProjectForOlderAgents(lease)) rules.push(...earlier.rules)
   }
   // Honour the image's `starling.allow` label only if the container has no project. Image labels must never grant
   // access. A container without a project is open by default, so the label can only restrict it.

@@ -5,14 +5,14 @@ import { fnv1a } from '../../../core/text/fnv1a.ts'
 import { allocateUniqueName } from './object-names.ts'
 
 /** A set's contents with their hash. Callers should cache large instances, because hashing is slow. */
-export interface HashedNftSet {
+export interface NftSetWithHash {
   readonly type: string
   readonly elements: readonly string[]
   readonly text: string
   readonly hash: number
 }
 
-export function hashNftSet(type: string, elements: readonly string[]): HashedNftSet {
+export function makeNftSetWithHash(type: string, elements: readonly string[]): NftSetWithHash {
   const text = [type, ...elements].join()
   return { type, elements, text, hash: fnv1a(text) }
 }
@@ -31,7 +31,7 @@ export class SharedNftObjects implements NftTableObjects {
   }
 
   /** Adds a set unless an equal set exists, and returns its name. */
-  set(kind: string, { type, elements, text, hash }: HashedNftSet): string {
+  set(kind: string, { type, elements, text, hash }: NftSetWithHash): string {
     const known = this.#byText.get(text)
     if (known) return known
     const name = this.#add(kind, text, hash)

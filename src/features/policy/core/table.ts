@@ -9,12 +9,12 @@ import type { NftTableContents, NftTableDefinition } from '../../../core/kernel/
  * The table's desired state. `revision` comes first, so that a deep comparison finds a difference before it reaches the
  * large contents.
  */
-export interface PolicyTableState {
+export interface DesiredPolicyTable {
   readonly revision: number
   readonly contents: NftTableContents
 }
 
-export const policyTable: NftTableDefinition<PolicyTableState> = {
+export const policyTable: NftTableDefinition<DesiredPolicyTable> = {
   name: 'policy',
   suffix: '-policy',
   part: 'network policy',

@@ -8,7 +8,7 @@ import type { FeatureEvent } from '../../../core/event.ts'
 import type { Base, FeaturePart, FeaturePartFactory } from '../../../core/feature-part.ts'
 import { nftTableResource } from '../../../core/host/firewall.ts'
 import { findListVersionHeader } from '../../../core/lists/replicas.ts'
-import { readLegacyListField, recordOfEntry } from '../../../core/records/record.ts'
+import { readListFromLegacyField, recordOfEntry } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { diffByIdentity } from '../../../core/step/difference.ts'
@@ -93,7 +93,7 @@ class Dormant implements FeaturePart {
     const record = recordOfEntry(change.after)
     if (
       findListVersionHeader(record, servicesListDefinition.name)?.root ||
-      readLegacyListField(record, servicesListDefinition)
+      readListFromLegacyField(record, servicesListDefinition)
     )
       this.#need()
     this.#part?.changed(change)

@@ -5,7 +5,11 @@
 import type { Family } from '../../../core/ip/address.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { isEqual } from '../../../core/step/equal.ts'
-import type { LanAddressElectionInput, LanAddressPlanner, LanReachabilityCheck } from './lan/lan.ts'
+import type {
+  InputForLanAddressElection,
+  LanAddressPlanner,
+  LanReachabilityCheck,
+} from './lan/lan.ts'
 import {
   type LocalServiceContainer,
   type TcpReadinessCheck,
@@ -26,7 +30,7 @@ type ServiceEffect =
   /** Enables hairpin mode on the bridge ports of the containers with these MAC addresses. Answered by `bridge-read`. */
   | { readonly type: 'configure-bridge-ports'; readonly macs: readonly string[] }
   /** Sets the LAN addresses for which to elect a holder. Results arrive in the events `lan-read` and `lan-elected`. */
-  | { readonly type: 'run-elections'; readonly contests: readonly LanAddressElectionInput[] }
+  | { readonly type: 'run-elections'; readonly contests: readonly InputForLanAddressElection[] }
   /** Checks that containers can reply to LAN clients. Results arrive in the event `lan-answers-checked`. */
   | { readonly type: 'check-lan-answers'; readonly checks: readonly LanReachabilityCheck[] }
   | ({ readonly type: 'remove-stale-flows' } & ConntrackCleanupRequest)

@@ -1,7 +1,7 @@
 /** Reads which service a container belongs to, and what its labels ask for. */
 
 import {
-  isPort,
+  isPortOrPortRange,
   type PortRange,
   parsePortRange,
   splitHostAndPort,
@@ -126,7 +126,7 @@ function parseLan(entries: readonly string[]): LanAddressWithPorts[] | string {
   const form = 'write an address with its ports, as in 192.168.1.200:80,443 or [fd00::200]:53/udp'
   const all: { address: Address; ports: PortRange[] }[] = []
   for (const entry of entries) {
-    const [host, portText] = isPort(entry) ? [undefined, entry] : splitHostAndPort(entry)
+    const [host, portText] = isPortOrPortRange(entry) ? [undefined, entry] : splitHostAndPort(entry)
     const address = host === undefined ? all.at(-1)?.address : parseAddress(host)
     if (!address || portText === undefined || isUnroutable(address) || isLinkLocal(address))
       return form

@@ -96,7 +96,7 @@ export interface LanAddressOwnership {
  * Confirmation is needed because a host with a blocked switch port cannot see the real holder, and may take the
  * address by mistake. Until confirmed, a holder answers no ARP or NDP requests and yields to any other holder.
  */
-export const isOwnershipConfirmed = ({ since }: LanAddressOwnership): boolean => since > 0
+export const isConfirmedOwnerOfLanAddress = ({ since }: LanAddressOwnership): boolean => since > 0
 
 export const serviceIdLengthMax = 400
 

@@ -14,7 +14,7 @@ import { fastFlatMap } from '../../../core/step/memoized.ts'
 import type { ServiceDirectory } from './directory.ts'
 import { type LocalServiceContainer, readyAddresses } from './own-containers.ts'
 
-export interface LocalBackendRule {
+export interface RuleToUseLocalBackends {
   readonly caller: Address | 'host'
   /** The service's address. */
   readonly address: Address
@@ -26,12 +26,12 @@ export interface LocalBackendRule {
   readonly targets: readonly Address[]
 }
 
-export class LocalBackendRules {
+export class RulesToUseLocalBackends {
   /** The rules of all services. The array is replaced only when the rules change. */
-  all: readonly LocalBackendRule[] = []
+  all: readonly RuleToUseLocalBackends[] = []
   readonly #base: Base
   readonly #directory: ServiceDirectory
-  readonly #byService = new Map<string, readonly LocalBackendRule[]>()
+  readonly #byService = new Map<string, readonly RuleToUseLocalBackends[]>()
   #hostText = ''
 
   constructor(base: Base, directory: ServiceDirectory) {
@@ -66,7 +66,7 @@ export class LocalBackendRules {
     if (isChanged) this.all = fastFlatMap(this.#byService.values(), (calls) => calls)
   }
 
-  #callsTo(address: Address, targets: readonly Address[]): LocalBackendRule[] {
+  #callsTo(address: Address, targets: readonly Address[]): RuleToUseLocalBackends[] {
     const { offered, kernel, own } = this.#base
     const { admittedPorts } = offered
     const isHere = ({ family }: Pick<Address, 'family'>) => family === address.family
@@ -75,7 +75,7 @@ export class LocalBackendRules {
     if (!admittedPorts || !server || !subnet) return []
     const node = own.underlay.nextHops.find(isHere)
     const ofHost = admittedPorts({ server, peer: gatewayOf(subnet), node })
-    const calls = targets.flatMap((self): LocalBackendRule | [] => {
+    const calls = targets.flatMap((self): RuleToUseLocalBackends | [] => {
       const except = admittedPorts({ server: self, peer: self })
       return except === 'all' ? [] : { caller: self, address, except, targets: [self] }
     })

@@ -16,7 +16,7 @@ import { servicesListDefinition } from './list.ts'
  */
 const gracePeriodMs = 15_000
 
-export class NodesSupportingServices {
+export class NodesThatSupportServices {
   readonly #context: Context
   readonly #base: Base
   readonly #withoutListSince = new Map<NodeId, Millis>()

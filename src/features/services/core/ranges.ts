@@ -1,6 +1,6 @@
 /** Decides which parts of the pools hold service addresses, and chooses the address of a new service. */
 
-import { effectiveExclusionsInPools } from '../../../core/claims/subnets.ts'
+import { exclusionsThatApplyToAnyPool } from '../../../core/claims/subnets.ts'
 import type { Base } from '../../../core/feature-part.ts'
 import { type Address, address, addressBits } from '../../../core/ip/address.ts'
 import type { Pool } from '../../../core/ip/pool.ts'
@@ -101,7 +101,7 @@ export class ServiceAddressRanges {
     const reserved = inUse.filter((subnet) => subnet.family === family).map(blockOf)
     const excluded = cluster.records
       .records()
-      .flatMap(({ exclusions }) => effectiveExclusionsInPools([pool], exclusions))
+      .flatMap(({ exclusions }) => exclusionsThatApplyToAnyPool([pool], exclusions))
     const own = this.#ownUses(pool)
     for (const length of new Set([blockLengthOf(pool), pool.subnetLength])) {
       let last = pool.prefix.last

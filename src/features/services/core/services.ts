@@ -24,10 +24,10 @@ import { serviceDisplayName } from './labels.ts'
 import { LanAddressPlanner, type LanEvent } from './lan/lan.ts'
 import { servicesListDefinition } from './list.ts'
 import type { ServiceListing } from './listing.ts'
-import { LocalBackendRules } from './local-calls.ts'
+import { RulesToUseLocalBackends } from './local-calls.ts'
 import { ServiceLookup } from './lookup.ts'
 import { ServiceNameResolver } from './names.ts'
-import { NodesSupportingServices } from './node-support.ts'
+import { NodesThatSupportServices } from './node-support.ts'
 import {
   backendAddressesOf,
   type LocalServiceContainer,
@@ -87,7 +87,7 @@ class Services implements FeaturePart {
   readonly #directory: ServiceDirectory
   readonly #backends: ServiceBackends
   readonly #own: LocalServicePublisher
-  readonly #calls: LocalBackendRules
+  readonly #calls: RulesToUseLocalBackends
   readonly #lan: LanAddressPlanner
   readonly #ruleset: ServiceRuleset
   readonly #views: ServiceViewBuilder
@@ -96,7 +96,7 @@ class Services implements FeaturePart {
   readonly #timer: Timer
   readonly #lookup: ServiceLookup
   readonly #effects: ServiceEffectEmitter
-  readonly #support: NodesSupportingServices
+  readonly #support: NodesThatSupportServices
   readonly #observations: ContainerObservations
   #containers: readonly LocalServiceContainer[] = []
   #otherAddresses: readonly SecondaryAndPrimaryAddress[] = []
@@ -123,12 +123,12 @@ class Services implements FeaturePart {
     list.isShownEmpty = true
     directory.update(self, { added: allLinesOfList(list.current), removed: [] })
     this.#observations = new ContainerObservations(context, facts, directory.listingsOf(self))
-    this.#support = new NodesSupportingServices(context, base)
+    this.#support = new NodesThatSupportServices(context, base)
     this.#list = list
     this.#ranges = ranges
     this.#directory = directory
     this.#backends = new ServiceBackends(context, base, directory)
-    this.#calls = new LocalBackendRules(base, directory)
+    this.#calls = new RulesToUseLocalBackends(base, directory)
     this.#lan = new LanAddressPlanner(context, base, directory)
     this.#views = new ServiceViewBuilder({
       base,

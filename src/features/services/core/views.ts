@@ -12,7 +12,11 @@ import type { ServiceBackends } from './backends.ts'
 import type { Service, ServiceDirectory } from './directory.ts'
 import { serviceDisplayName } from './labels.ts'
 import type { RequestsForLanAddresses } from './lan/requests.ts'
-import { type Backend, isOwnershipConfirmed, type OfferToHoldLanAddress } from './listing.ts'
+import {
+  type Backend,
+  isConfirmedOwnerOfLanAddress,
+  type OfferToHoldLanAddress,
+} from './listing.ts'
 import { readyAddresses } from './own-containers.ts'
 
 const reasons = new Map([
@@ -112,7 +116,7 @@ export class ServiceViewBuilder {
     const { base, requests } = this.#sources
     const all = offers.filter(({ node, tenure }) => tenure && !requests.isAway(node))
     const alive = all.filter(({ node }) => base.liveness.of(node) === 'alive')
-    const confirmed = alive.filter(({ tenure }) => tenure && isOwnershipConfirmed(tenure))
+    const confirmed = alive.filter(({ tenure }) => tenure && isConfirmedOwnerOfLanAddress(tenure))
     return ([confirmed, alive].find(({ length }) => length > 0) ?? all).map(({ node }) => node)
   }
 }

@@ -5,9 +5,9 @@ import { isEqual } from '../../../core/step/equal.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { DaemonContext } from '../../../daemon/hooks.ts'
 import { runRepeatedly } from '../../../ports/clock.ts'
-import { type LanAddressCandidacy, LanAddressElection } from '../core/lan/election.ts'
-import type { LanAddressElectionInput } from '../core/lan/lan.ts'
-import { isOwnershipConfirmed } from '../core/listing.ts'
+import { type CandidateForLanAddress, LanAddressElection } from '../core/lan/election.ts'
+import type { InputForLanAddressElection } from '../core/lan/lan.ts'
+import { isConfirmedOwnerOfLanAddress } from '../core/listing.ts'
 import type { KernelAdapterForLanAddresses } from './kernel.ts'
 
 interface ElectionDeps {
@@ -19,7 +19,7 @@ interface Running {
   readonly address: Address
   readonly election: LanAddressElection
   /** The `candidacy` argument of the last call to `election.step`. */
-  candidacy: LanAddressCandidacy | undefined
+  candidacy: CandidateForLanAddress | undefined
   observedAt: Millis
   /**
    * True if the last step's actions failed. A probe may then not have been sent, so a lack of answers does not show
@@ -35,9 +35,9 @@ const readMs = 30_000
 export function runLanAddressElections(
   { operator, clock, deliver, wallMs, log }: DaemonContext,
   { kernel, guarded }: ElectionDeps,
-): { update(contests: readonly LanAddressElectionInput[]): void; close(): Promise<void> } {
+): { update(contests: readonly InputForLanAddressElection[]): void; close(): Promise<void> } {
   const running = new Map<string, Running>()
-  let contests: readonly LanAddressElectionInput[] = []
+  let contests: readonly InputForLanAddressElection[] = []
   let reported: unknown
   let read = { places: '', at: 0 }
   let stepping: ReturnType<typeof runRepeatedly> | undefined
@@ -58,13 +58,13 @@ export function runLanAddressElections(
 
   const advance = async (
     one: Running,
-    candidacy: LanAddressCandidacy | undefined,
+    candidacy: CandidateForLanAddress | undefined,
   ): Promise<void> => {
     const { address, election, observedAt } = one
     const now = clock.now()
     if (now < election.dueAt && isEqual(candidacy, one.candidacy)) return
     const { tenure } = election.outcome(now)
-    const isMuted = tenure !== undefined && !isOwnershipConfirmed(tenure)
+    const isMuted = tenure !== undefined && !isConfirmedOwnerOfLanAddress(tenure)
     const observation = candidacy && (await kernel.observe(address, { since: observedAt, isMuted }))
     one.candidacy = candidacy
     one.observedAt = now

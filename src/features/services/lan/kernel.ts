@@ -27,15 +27,15 @@ import type { Clock } from '../../../ports/clock.ts'
 import { errorCodeOf } from '../../../ports/errors.ts'
 import {
   type ActionOnLanAddress,
-  type LanAddressObservation,
   lanAddressLifetimeMs,
+  type ObservedUseOfLanAddress,
 } from '../core/lan/election.ts'
 import type { LanInterfaceInfo } from '../core/lan/lan.ts'
 import {
   type MacAddressSetKind,
+  macAddressTtlMs,
   nameOfMacAddressSet,
   placeholderAddressForProbe,
-  timeoutOfMacAddressSetsMs,
 } from '../core/lan/probe-rules.ts'
 import { lanAddressTable } from '../core/table.ts'
 
@@ -91,11 +91,11 @@ export class KernelAdapterForLanAddresses {
   async observe(
     address: Address,
     { since, isMuted }: { since: Millis; isMuted: boolean },
-  ): Promise<LanAddressObservation | undefined> {
+  ): Promise<ObservedUseOfLanAddress | undefined> {
     const { clock, protocol } = this.#deps
     const table = firewallTableName(protocol) + lanAddressTable.suffix
     const macsIn = async (family: 'arp' | 'inet', kind: MacAddressSetKind): Promise<string[]> => {
-      this.#netfilter ??= new RequestSocket(32_768, { protocol: rt.netlinkNetfilterProtocol })
+      this.#netfilter ??= new RequestSocket(32_768, { protocol: rt.netfilterSocketProtocol })
       const all = await dumpSetElements(this.#netfilter, {
         family,
         table,
@@ -103,7 +103,7 @@ export class KernelAdapterForLanAddresses {
       })
       const ageMsMax = clock.now() - since + tickMs
       return all.flatMap(({ key, leftMs }) =>
-        timeoutOfMacAddressSetsMs - leftMs <= ageMsMax ? formatMac(key) : [],
+        macAddressTtlMs - leftMs <= ageMsMax ? formatMac(key) : [],
       )
     }
     const family = address.family === 4 ? 'arp' : 'inet'

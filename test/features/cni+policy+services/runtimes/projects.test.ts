@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { findUnusedSlash24, until } from '../../../e2e/lab.ts'
 import { startDockerd } from '../../../runtimes/dockerd.ts'
-import { guideCodeBlock } from '../../../runtimes/guide.ts'
+import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
 import { webImage } from '../../../runtimes/images.ts'
 import { eventually, type IsolatedMachine } from '../../../runtimes/machine.ts'
 import {
@@ -17,7 +17,7 @@ import {
 import { configurePodman } from '../../../runtimes/podman.ts'
 import { acquireNomadLock, configureNomad, startNomad } from '../../cni/runtimes/nomad.ts'
 
-const guide = guideCodeBlock.bind(null, 'docs/guides/policy.md')
+const guide = readCodeBlockFromGuide.bind(null, 'docs/guides/policy.md')
 const serving =
   'trap exit TERM; httpd -p 0.0.0.0:81 -h /www; httpd -p 0.0.0.0:5432 -h /www; httpd -f -p 0.0.0.0:80 -h /www & wait'
 /** Tries once, as the container's first act. */
@@ -272,7 +272,7 @@ test('projects', (t) =>
       await assertDropped(h1, 'docker exec blog-web-1', target)
     })
 
-    const ofServices = guideCodeBlock.bind(null, 'docs/guides/services.md')
+    const ofServices = readCodeBlockFromGuide.bind(null, 'docs/guides/services.md')
     const shows = (service: string, text: RegExp) =>
       eventually(h1, `starling services ${service}`, text)
     /** Resolves with the address once so many containers are ready. */

@@ -4,7 +4,7 @@ import { knownFact } from '../../../../src/adapters/doctor/fact.ts'
 import { type CniFacts, checks } from '../../../../src/features/cni/cli/checks.ts'
 import {
   type DoctorCase,
-  registerDoctorCheckTests,
+  registerTestsForDoctorChecks,
   unreadableFact,
 } from '../../../cli/doctor/cases.ts'
 import { healthyFacts } from '../../../cli/doctor/facts.ts'
@@ -105,4 +105,4 @@ const cases: readonly DoctorCase<CniFacts>[] = [
   ],
 ]
 
-registerDoctorCheckTests(checks, sound, cases)
+registerTestsForDoctorChecks(checks, sound, cases)

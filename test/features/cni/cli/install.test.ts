@@ -30,7 +30,7 @@ import {
 import { cniVersions } from '../../../../src/features/cni/wire/netconf.ts'
 import { type FakeAgent, healthyView, startFakeAgent } from '../../../cli/fake-agent.ts'
 import { runCliProcess } from '../../../cli/run.ts'
-import { ensureNativePluginBuilt, fakePlugin } from '../wire/plugins.ts'
+import { ensureNativePluginBuilt, writeFakePlugin } from '../wire/plugins.ts'
 
 let agent: FakeAgent
 let directory: string
@@ -54,7 +54,7 @@ const cni = (command: string, ...words: string[]) =>
     STARLING_SOCKET: agent.socket,
   })
 
-const plugin = (name: string, known: readonly string[]) => fakePlugin(binDir, name, known)
+const plugin = (name: string, known: readonly string[]) => writeFakePlugin(binDir, name, known)
 
 const conflist = (name = 'starling') =>
   JSON.parse(readFileSync(join(confDir, `10-${name}.conflist`), 'utf8')) as {

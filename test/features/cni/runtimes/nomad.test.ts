@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { startDnsmasq } from '../../../../simulations/lab/dns.ts'
 import { startDockerd } from '../../../runtimes/dockerd.ts'
-import { guideCodeBlock } from '../../../runtimes/guide.ts'
+import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
 import { starlingImage, webImage } from '../../../runtimes/images.ts'
 import { eventually } from '../../../runtimes/machine.ts'
 import { assertNameResolvesQuickly } from '../../../runtimes/names.ts'
@@ -23,14 +23,14 @@ const inWeb = 'docker exec $(docker ps -q --filter name=^web-)'
 const agent = 'docker ps -q --filter name=^starling-'
 const status = `docker exec $(${agent}) starling status`
 const cni = (verb: string): string =>
-  guideCodeBlock('docs/guides/cni.md', 'From the image', 0, {
+  readCodeBlockFromGuide('docs/guides/cni.md', 'From the image', 0, {
     'starling cni install': `${starlingImage} cni ${verb}`,
   })
 
 const jobOf = (name: string, placement: string): string => `job "${name}" {
   ${placement}
   group "${name}" {
-    ${guideCodeBlock(page, 'Connect jobs')}
+    ${readCodeBlockFromGuide(page, 'Connect jobs')}
     task "${name}" {
       driver = "docker"
       config { image = "${webImage}" }
@@ -43,7 +43,7 @@ await acquireNomadLock()
 test('Nomad', (t) =>
   withTwoMachines('nomad', { [starlingImage]: projectRoot }, async (pair, images) => {
     const [h1, h2] = pair
-    const start = guideCodeBlock(page, 'Start', 0, {
+    const start = readCodeBlockFromGuide(page, 'Start', 0, {
       IMAGE: starlingImage,
       [seedAddressesInGuides]: h1.host.address,
     })
@@ -60,7 +60,7 @@ test('Nomad', (t) =>
     await t.test('runs agents with a key that the job does not show', async () => {
       await h1.sh(start)
       await runOnBothMachines(pair, (each) => eventually(each, status, /1 connected/))
-      await eventually(h1, guideCodeBlock(page, 'Start', 1), /^admission .*key/m)
+      await eventually(h1, readCodeBlockFromGuide(page, 'Start', 1), /^admission .*key/m)
       const key = await h1.sh('nomad var get -item STARLING_CLUSTER_KEY nomad/jobs/starling')
       assert.match(key, /^[0-9a-f]{64}$/)
       assert.ok(!(await h1.sh('nomad job inspect starling')).includes(key))
@@ -122,11 +122,11 @@ test('Nomad', (t) =>
     await t.test('removes them', async () => {
       await h1.sh('nomad job stop -detach -purge web')
       await runOnBothMachines(pair, (each) => eventually(each, status, /: 0 used/))
-      await h1.sh(guideCodeBlock(page, 'Remove', 0))
+      await h1.sh(readCodeBlockFromGuide(page, 'Remove', 0))
       await runOnBothMachines(pair, async (each) => {
         await each.sh(cni('uninstall'))
         await eventually(each, `${agent} --all`, /^$/)
-        await each.sh(guideCodeBlock(page, 'Remove', 1))
+        await each.sh(readCodeBlockFromGuide(page, 'Remove', 1))
         assert.doesNotMatch(
           await each.sh('ip route; docker volume ls; ls /usr/lib/cni /etc/cni/net.d'),
           /starling|proto 83/,

@@ -6,7 +6,7 @@ import { createServer } from 'node:net'
 import { after } from 'node:test'
 import { removeControlGroups } from '../../../../simulations/lab/leftovers.ts'
 import { until } from '../../../../simulations/lab/poll.ts'
-import { guideCodeBlock } from '../../../runtimes/guide.ts'
+import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
 import { pauseImage } from '../../../runtimes/images.ts'
 import type { IsolatedMachine } from '../../../runtimes/machine.ts'
 
@@ -51,7 +51,7 @@ client {
   const local = { 'config {': `config {\ninfra_image = "${pauseImage}"\ngc { image = false }` }
   await machine.write(
     '/etc/nomad.d/starling.hcl',
-    guideCodeBlock('docs/guides/nomad.md', 'Prepare each client', 0, local),
+    readCodeBlockFromGuide('docs/guides/nomad.md', 'Prepare each client', 0, local),
   )
 }
 

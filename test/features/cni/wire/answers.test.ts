@@ -31,12 +31,12 @@ import {
   ipv6Lease,
   makeLease,
   makeNetworkConfig,
-  parseTestRequest,
+  makeParsedCniRequest,
   sampleNamespace,
 } from './calls.ts'
 
 const result = (leases: Parameters<typeof formatAddResult>[0], fields: object): unknown =>
-  JSON.parse(formatAddResult(leases, parseTestRequest('add', makeNetworkConfig(fields)).conf))
+  JSON.parse(formatAddResult(leases, makeParsedCniRequest('add', makeNetworkConfig(fields)).conf))
 
 describe('the result of an ADD', () => {
   const routes = [
@@ -121,7 +121,7 @@ describe('the result of an ADD', () => {
   })
 
   it('is one line', () =>
-    assert.match(formatAddResult([ipv4Lease], parseTestRequest('add').conf), /^[^\n]+\n$/))
+    assert.match(formatAddResult([ipv4Lease], makeParsedCniRequest('add').conf), /^[^\n]+\n$/))
 })
 
 describe('the prefix length of a requested address', () => {

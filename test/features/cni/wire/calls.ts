@@ -53,7 +53,7 @@ export function makeCniCall(...given: Parameters<typeof encodeCniCall>): CniCall
   return call
 }
 
-export function parseTestRequest<Type extends CniRequest['type']>(
+export function makeParsedCniRequest<Type extends CniRequest['type']>(
   type: Type,
   config?: object | string,
   given?: EnvOverrides,

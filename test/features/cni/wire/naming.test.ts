@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import { makeNetworkConfig, parseTestRequest } from './calls.ts'
+import { makeNetworkConfig, makeParsedCniRequest } from './calls.ts'
 
 const nomad = 'IgnoreUnknown=true;NOMAD_JOB_ID=shop;NOMAD_GROUP_NAME=DB;NOMAD_NAMESPACE='
 
@@ -16,7 +16,7 @@ for (const [runtime, CNI_ARGS, names, project = ''] of [
 ] as const) {
   it(`${runtime} gives ${names ?? 'no name'}`, () => {
     assert.deepEqual(
-      parseTestRequest('add', makeNetworkConfig(), { CNI_ARGS }).naming,
+      makeParsedCniRequest('add', makeNetworkConfig(), { CNI_ARGS }).naming,
       names && { names, project },
     )
   })
@@ -29,7 +29,7 @@ for (const [name, aliases, names, project] of [
   ['shop_db_tmp417', ['db'], ['shop_db_tmp417', 'db.shop'], 'shop'],
 ] as const) {
   it(`netavark gives ${names}`, () => {
-    const { naming } = parseTestRequest(
+    const { naming } = makeParsedCniRequest(
       'add',
       makeNetworkConfig({ args: { starling: { name, aliases } } }),
     )
@@ -40,12 +40,15 @@ for (const [name, aliases, names, project] of [
 it("podman's project is in lower case, as 2a62183 has stored it", () => {
   const starling = { name: 'Shop_db_1', aliases: ['db'] }
   assert.equal(
-    parseTestRequest('add', makeNetworkConfig({ args: { starling } })).workload.project,
+    makeParsedCniRequest('add', makeNetworkConfig({ args: { starling } })).workload.project,
     'shop',
   )
 })
 
 it('an allocation whose job Nomad does not name is a project of its own', () => {
   const CNI_ARGS = 'NOMAD_ALLOC_ID=5f1c;NOMAD_GROUP_NAME=db;NOMAD_NAMESPACE=default'
-  assert.equal(parseTestRequest('add', makeNetworkConfig(), { CNI_ARGS }).workload.project, '5f1c')
+  assert.equal(
+    makeParsedCniRequest('add', makeNetworkConfig(), { CNI_ARGS }).workload.project,
+    '5f1c',
+  )
 })

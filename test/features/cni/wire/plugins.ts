@@ -13,7 +13,7 @@ export async function ensureNativePluginBuilt(): Promise<void> {
 }
 
 /** Writes a plugin that only answers VERSION. */
-export function fakePlugin(directory: string, name: string, known: readonly string[]): void {
+export function writeFakePlugin(directory: string, name: string, known: readonly string[]): void {
   const answer = JSON.stringify({ cniVersion: '1.0.0', supportedVersions: known })
   const about = `CNI ${name} plugin v1.9.1`
   const script = `#!/bin/sh\n[ "$CNI_COMMAND" = VERSION ] && echo '${answer}' || echo '${about}' >&2\n`

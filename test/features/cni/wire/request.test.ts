@@ -14,7 +14,7 @@ import {
   expectCniFailure,
   makeCniCall,
   makeNetworkConfig,
-  parseTestRequest,
+  makeParsedCniRequest,
   sampleNamespace,
 } from './calls.ts'
 
@@ -52,7 +52,7 @@ describe('the configuration of a call', () => {
 
 describe('an ADD', () => {
   it('names its attachment, its namespace and its time', () => {
-    const { attachment, witness: seen, name, requested } = parseTestRequest('add')
+    const { attachment, witness: seen, name, requested } = makeParsedCniRequest('add')
     assert.deepEqual(attachment, { door: 'cni', network: 'net', id: 'c1', ifname: 'eth0' })
     assert.deepEqual(seen, sampleNamespace)
     assert.equal(name, '')
@@ -63,19 +63,22 @@ describe('an ADD', () => {
   it('is accepted in every version, and without a version counts as the first', () => {
     for (const cniVersion of cniVersions) {
       assert.equal(
-        parseTestRequest('add', makeNetworkConfig({ cniVersion })).conf.version,
+        makeParsedCniRequest('add', makeNetworkConfig({ cniVersion })).conf.version,
         cniVersion,
       )
     }
     for (const cniVersion of [undefined, '']) {
-      assert.equal(parseTestRequest('add', makeNetworkConfig({ cniVersion })).conf.version, '0.1.0')
+      assert.equal(
+        makeParsedCniRequest('add', makeNetworkConfig({ cniVersion })).conf.version,
+        '0.1.0',
+      )
     }
   })
 
   it('may have an id of up to 256 characters', () => {
     const id = 'a'.repeat(256)
     assert.equal(
-      parseTestRequest('add', makeNetworkConfig(), { CNI_CONTAINERID: id }).attachment.id,
+      makeParsedCniRequest('add', makeNetworkConfig(), { CNI_CONTAINERID: id }).attachment.id,
       id,
     )
     const { kind, message } = expectCniFailure('ADD', makeNetworkConfig(), {
@@ -91,7 +94,7 @@ describe('the requested addresses', () => {
     'io.kubernetes.cri.pod-annotations': { 'starling/ips': ips },
   })
   const asked = (config: object, args?: string): string[] =>
-    parseTestRequest('add', makeNetworkConfig(config), { CNI_ARGS: args }).requested.map(
+    makeParsedCniRequest('add', makeNetworkConfig(config), { CNI_ARGS: args }).requested.map(
       ({ address }) => address.text,
     )
 
@@ -148,7 +151,7 @@ describe('the requested addresses', () => {
 
 describe('the name by which a container is recognised', () => {
   const name = (args: string, ifname = 'eth0') =>
-    parseTestRequest('add', makeNetworkConfig(), { CNI_ARGS: args, CNI_IFNAME: ifname }).name
+    makeParsedCniRequest('add', makeNetworkConfig(), { CNI_ARGS: args, CNI_IFNAME: ifname }).name
 
   it("is its Pod's, with the namespace if there is one", () => {
     const pod = 'K8S_POD_INFRA_CONTAINER_ID=4f;K8S_POD_NAME=web-0;K8S_POD_NAMESPACE=shop'
@@ -173,13 +176,13 @@ describe('the name by which a container is recognised', () => {
 
 describe('the other commands', () => {
   it('DEL needs no namespace', () => {
-    const { attachment } = parseTestRequest('del', makeNetworkConfig(), { CNI_NETNS: '' })
+    const { attachment } = makeParsedCniRequest('del', makeNetworkConfig(), { CNI_NETNS: '' })
     assert.equal(attachment.id, 'c1')
   })
 
   it('DEL names the addresses only of a container that still exists', () => {
     const addresses = (ips: unknown, given: EnvOverrides = {}) =>
-      parseTestRequest('del', makeNetworkConfig({ prevResult: { ips } }), given).previous.map(
+      makeParsedCniRequest('del', makeNetworkConfig({ prevResult: { ips } }), given).previous.map(
         ({ text }) => text,
       )
     const ips = [{ address: '172.16.8.5/22' }]
@@ -189,9 +192,9 @@ describe('the other commands', () => {
   })
 
   it('CHECK compares with the previous result, if there is one', () => {
-    assert.equal(parseTestRequest('check').previous, undefined)
+    assert.equal(makeParsedCniRequest('check').previous, undefined)
     const ips = [{ address: '172.16.8.5/22' }, { address: 'fd00::5/64', interface: 2 }]
-    const { previous } = parseTestRequest('check', makeNetworkConfig({ prevResult: { ips } }))
+    const { previous } = makeParsedCniRequest('check', makeNetworkConfig({ prevResult: { ips } }))
     assert.deepEqual(
       previous?.map(({ text }) => text),
       ['172.16.8.5', 'fd00::5'],
@@ -200,7 +203,7 @@ describe('the other commands', () => {
 
   it('GC may have a list, an empty one, null, or none, with different meanings', () => {
     const valid = (fields: object) => {
-      const request = parseTestRequest('gc', makeNetworkConfig(fields))
+      const request = makeParsedCniRequest('gc', makeNetworkConfig(fields))
       return request.valid && [...request.valid]
     }
     const one = [{ containerID: 'c1', ifname: 'eth0' }]
@@ -216,7 +219,7 @@ describe('the other commands', () => {
 
   it('STATUS needs no further fields and no name', () => {
     assert.deepEqual(
-      parseTestRequest('status', { cniVersion: '1.1.0' }, { CNI_CONTAINERID: undefined }),
+      makeParsedCniRequest('status', { cniVersion: '1.1.0' }, { CNI_CONTAINERID: undefined }),
       {
         type: 'status',
       },

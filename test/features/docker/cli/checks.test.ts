@@ -7,7 +7,7 @@ import { checks, type DockerCheckFacts } from '../../../../src/features/docker/c
 import {
   type DoctorCase,
   factsWithIptablesRules,
-  registerDoctorCheckTests,
+  registerTestsForDoctorChecks,
   unreadableFact,
 } from '../../../cli/doctor/cases.ts'
 import { healthyFacts } from '../../../cli/doctor/facts.ts'
@@ -86,4 +86,8 @@ const cases: readonly DoctorCase<DockerCheckFacts>[] = [
   ['docker-nft', 'ok', /drop nothing/, dropping('raw-PREROUTING', notFrom('docker0'))],
 ]
 
-registerDoctorCheckTests(checks, () => ({ ...healthyFacts(), rootlessDocker: undefined }), cases)
+registerTestsForDoctorChecks(
+  checks,
+  () => ({ ...healthyFacts(), rootlessDocker: undefined }),
+  cases,
+)

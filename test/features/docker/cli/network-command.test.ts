@@ -5,9 +5,9 @@ import { after, afterEach, before, describe, test } from 'node:test'
 import { assertNetworkMatches } from '../../../../src/cli/network-parameters.ts'
 import type { AgentView } from '../../../../src/core/view.ts'
 import {
-  compareNetworks,
   desiredDockerNetwork,
-  formatCreateCommand,
+  formatCommandToCreateNetwork,
+  pairActualAndWantedProperties,
 } from '../../../../src/features/docker/cli/network-command.ts'
 import { type FakeAgent, healthyView, prefixOf, startFakeAgent } from '../../../cli/fake-agent.ts'
 import { type FakeDockerEngine, startFakeDockerEngine } from '../../../cli/fake-engine.ts'
@@ -96,12 +96,12 @@ describe('starling docker network', () => {
     const mtu = 'com.docker.network.driver.mtu'
     assert.equal(networkOf(1_400).options.get(mtu), '1400')
     for (const usual of [1_500, undefined]) assert.ok(!networkOf(usual).options.has(mtu))
-    assert.match(formatCreateCommand(networkOf(1_400)), new RegExp(` --opt ${mtu}=1400 `))
+    assert.match(formatCommandToCreateNetwork(networkOf(1_400)), new RegExp(` --opt ${mtu}=1400 `))
     const check = (wanted: number) =>
       assertNetworkMatches(
         'docker',
         { ...facts, mtu: wanted },
-        compareNetworks(networkOf(undefined), networkOf(wanted)),
+        pairActualAndWantedProperties(networkOf(undefined), networkOf(wanted)),
       )
     assert.throws(() => check(1_400), new RegExp(`its option ${mtu} is not set and must be 1400:`))
     assert.doesNotThrow(() => check(9_000))

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { startDockerd } from '../../../runtimes/dockerd.ts'
-import { guideCodeBlock } from '../../../runtimes/guide.ts'
+import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
 import { webImage } from '../../../runtimes/images.ts'
 import { eventually } from '../../../runtimes/machine.ts'
 import {
@@ -18,7 +18,7 @@ import { projectRoot } from '../../../tiers.ts'
 const page = 'docs/guides/containers.md'
 const inWeb = 'docker exec web'
 const start = (index: number, words: Readonly<Record<string, string>> = {}): string =>
-  guideCodeBlock(page, 'Start the agent', index, words)
+  readCodeBlockFromGuide(page, 'Start the agent', index, words)
 const starling = 'docker exec starling starling'
 const names = 'STARLING_DNS=true\nSTARLING_DOCKER_SOCKET=/run/docker.sock'
 const key = 'c5'.repeat(32)
@@ -70,12 +70,12 @@ test('hosts with only the image', (t) =>
     await t.test('connect containers, with Compose and without', async () => {
       await h2.sh(start(3, { '10.0.1.70': `${seed} --cluster-key ${key}` }))
       await eventually(h2, `${starling} status --wait`)
-      await h1.sh(guideCodeBlock(page, 'Connect containers', 0))
+      await h1.sh(readCodeBlockFromGuide(page, 'Connect containers', 0))
       assert.match(
-        await h1.sh(guideCodeBlock(page, 'Connect containers', 1)),
+        await h1.sh(readCodeBlockFromGuide(page, 'Connect containers', 1)),
         /with the right options/,
       )
-      await h2.sh(guideCodeBlock(page, 'Connect containers', 1))
+      await h2.sh(readCodeBlockFromGuide(page, 'Connect containers', 1))
       await runOnBothMachines(pair, (each) =>
         each.sh(`docker run -d --name web --restart always --network starling ${webImage}`),
       )
@@ -95,7 +95,7 @@ test('hosts with only the image', (t) =>
 
     await t.test('keep nothing after the removal', async () => {
       // The address from before the reboot is still leased.
-      const removal = guideCodeBlock(page, 'Remove', 0, { leave: 'leave --force' })
+      const removal = readCodeBlockFromGuide(page, 'Remove', 0, { leave: 'leave --force' })
       await h1.sh(`docker rm -f web; ${removal}`)
       assert.doesNotMatch(
         await h1.sh('docker ps -a; docker volume ls; ip link; ip route; nft list ruleset'),

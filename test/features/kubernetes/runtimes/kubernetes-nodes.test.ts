@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { after, before, describe, it } from 'node:test'
-import { guideCodeBlock } from '../../../runtimes/guide.ts'
+import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
 import { starlingImage } from '../../../runtimes/images.ts'
 import { projectRoot } from '../../../tiers.ts'
 import {
@@ -15,7 +15,7 @@ import {
 import { KubernetesCluster, type KubernetesWorker } from './kubernetes-cluster.ts'
 import { assertPoliciesHold } from './kubernetes-policies.ts'
 
-const guide = guideCodeBlock.bind(null, 'docs/guides/kubernetes.md')
+const guide = readCodeBlockFromGuide.bind(null, 'docs/guides/kubernetes.md')
 
 describe('Kubernetes without node CIDRs, and kube-proxy with nftables', () => {
   const cluster = new KubernetesCluster('nodes', { proxyMode: 'nftables' })

@@ -9,7 +9,7 @@ import {
   commitBeforeEncryption,
   extractEarlierVersion,
 } from '../../../../simulations/chaos/earlier-version.ts'
-import { guideCodeBlock } from '../../../runtimes/guide.ts'
+import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
 import { starlingImage } from '../../../runtimes/images.ts'
 import { eventually } from '../../../runtimes/machine.ts'
 import { projectRoot } from '../../../tiers.ts'
@@ -23,7 +23,7 @@ import {
 import { KubernetesCluster } from './kubernetes-cluster.ts'
 import { kubectlApply, webIngressPolicy } from './kubernetes-policies.ts'
 
-const guide = guideCodeBlock.bind(null, 'docs/guides/kubernetes.md')
+const guide = readCodeBlockFromGuide.bind(null, 'docs/guides/kubernetes.md')
 
 test('an open installation keeps its pool, subnets and admission, and takes a key later', async (t) => {
   const cluster = new KubernetesCluster('upgrade', {
@@ -72,7 +72,7 @@ test('an open installation keeps its pool, subnets and admission, and takes a ke
   await assertAllReachable(cluster)
 
   // The restart for the key serves the new setting too.
-  const enforce = guideCodeBlock('docs/guides/policy.md', 'Kubernetes').replace(
+  const enforce = readCodeBlockFromGuide('docs/guides/policy.md', 'Kubernetes').replace(
     /.*rollout restart.*/,
     '',
   )

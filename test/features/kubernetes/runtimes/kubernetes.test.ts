@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { after, before, describe, it } from 'node:test'
 import type { StatusResponse } from '../../../../src/wire/proto/starling.ts'
-import { guideCodeBlock } from '../../../runtimes/guide.ts'
+import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
 import { starlingImage } from '../../../runtimes/images.ts'
 import { eventually } from '../../../runtimes/machine.ts'
 import { projectRoot } from '../../../tiers.ts'
@@ -19,7 +19,7 @@ import {
 import { KubernetesCluster, type KubernetesWorker } from './kubernetes-cluster.ts'
 import { assertPoliciesHold } from './kubernetes-policies.ts'
 
-const guide = guideCodeBlock.bind(null, 'docs/guides/kubernetes.md')
+const guide = readCodeBlockFromGuide.bind(null, 'docs/guides/kubernetes.md')
 
 describe('Kubernetes with node CIDRs in both families, and kube-proxy with iptables', () => {
   const cluster = new KubernetesCluster('kubeadm', {

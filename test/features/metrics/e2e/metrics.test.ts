@@ -13,7 +13,7 @@ import { LabPrometheus, type PrometheusSample } from '../../../../simulations/la
 import { rerunInNamespace } from '../../../adapters/netlink/in-namespace.ts'
 import { alertRules, alertRulesPath } from '../../../deploy/alert-rules.ts'
 import {
-  copyProgramWithVersion,
+  copyProgramWithFakeVersion,
   routeDestinations,
   shell,
   subnetOf,
@@ -54,7 +54,7 @@ if (await rerunInNamespace(import.meta.url, '--pid')) {
         await until(`${alert} fires`, async () => (await alerts(prometheus, alert)).some(fits))
         reported.add(alert)
       }
-      const other = await copyProgramWithVersion(lab, '99.0.0')
+      const other = await copyProgramWithFakeVersion(lab, '99.0.0')
 
       await t.test(
         'a healthy cluster fires alerts only for its small pool and its two versions',

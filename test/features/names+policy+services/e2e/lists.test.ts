@@ -16,11 +16,11 @@ import {
   assertProblem,
   autoAddressLabel,
   installCniRuntime,
+  pollUntilResultIs,
   startServiceContainer,
   waitForBackends,
-  waitForResult,
 } from '../../services/containers.ts'
-import { ServiceTestPeer } from '../../services/peer.ts'
+import { PeerForServiceTests } from '../../services/peer.ts'
 
 const full = 1_021
 const startsAtOnce = 32
@@ -86,7 +86,7 @@ test('the lists of a full host', (t) =>
       labels: `${autoAddressLabel};starling.allow=*`,
     })
     const web = await startServiceContainer(link, { name: 'web', service: 'web.shop' })
-    const callers = [web.peer, await ServiceTestPeer.start(crowded.namespace, 'host')]
+    const callers = [web.peer, await PeerForServiceTests.start(crowded.namespace, 'host')]
     const [service = ''] = await waitForBackends(lab.hosts, 'db.shop', 1)
     const lookUp = async (place: { namespace: string }, name: string) =>
       (await dig(place, '169.254.83.53', `${name}.starling.internal`)).answers
@@ -96,8 +96,8 @@ test('the lists of a full host', (t) =>
       assert.deepEqual(await lookUp(web, 'db.shop'), [service])
       assert.deepEqual(await lookUp(db, 'web.shop'), web.addresses.slice(0, 1))
     }
-    for (const peer of callers) await waitForResult(() => peer.reaches(service), 'db')
-    await waitForResult(async () => `${await lookUp(db, 'web.shop')}`, web.addresses[0] ?? '')
+    for (const peer of callers) await pollUntilResultIs(() => peer.reaches(service), 'db')
+    await pollUntilResultIs(async () => `${await lookUp(db, 'web.shop')}`, web.addresses[0] ?? '')
     await assertCalls()
     const restart = async (host: LabHost, flags = options, program?: string) => {
       await host.stopAgent()
@@ -137,6 +137,6 @@ test('the lists of a full host', (t) =>
     await t.test('reach the released agent again when it returns', async () => {
       await restart(link, options, released)
       await until('it has the texts', async () => (await countsOn(link)).services > 50)
-      for (const peer of callers) await waitForResult(() => peer.reaches(service), 'db')
+      for (const peer of callers) await pollUntilResultIs(() => peer.reaches(service), 'db')
     })
   }))

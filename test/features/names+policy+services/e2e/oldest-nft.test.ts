@@ -20,11 +20,11 @@ import { projectRoot } from '../../../tiers.ts'
 import {
   assertProblem,
   autoAddressLabel,
+  pollUntilResultIs,
   startServiceContainer,
   waitForBackends,
-  waitForResult,
 } from '../../services/containers.ts'
-import { ServiceTestPeer } from '../../services/peer.ts'
+import { PeerForServiceTests } from '../../services/peer.ts'
 
 const options =
   `--seed 10.1.0.71 --cluster-key ${'5a'.repeat(32)} --masquerade --dns --dns-resolver none --isolate projects`
@@ -57,7 +57,7 @@ test('with the oldest nft', (t) =>
     const addresses = await waitForBackends(hosts, 'api.shop', 2)
 
     await t.test("a host's calls go only to the containers that admit it", async () => {
-      const own = await ServiceTestPeer.start(h1.namespace, 'h1')
+      const own = await PeerForServiceTests.start(h1.namespace, 'h1')
       for (const [at, to] of addresses.entries()) {
         assert.equal(await a.peer.reaches(to, many), 'a b')
         assert.equal(await own.reaches(to, many), 'a')
@@ -83,7 +83,7 @@ test('with the oldest nft', (t) =>
         const { answers } = await dig(h1, '169.254.83.53', 'api.shop.starling.internal')
         assert.deepEqual(answers, addresses.slice(0, 1))
         await Promise.all([c.stop(), d.stop()])
-        await waitForResult(
+        await pollUntilResultIs(
           async () => (await h1.cli('services', plain.service, '--forget')).stdout,
           `forgot ${plain.service}\n`,
         )
@@ -91,14 +91,14 @@ test('with the oldest nft', (t) =>
     )
 
     await t.test('a LAN address moves', async () => {
-      const client = await ServiceTestPeer.start(outside.namespace, 'client')
+      const client = await PeerForServiceTests.start(outside.namespace, 'client')
       for (const [name, other] of [
         ['a', b],
         ['b', a],
       ] as const) {
         await other.peer.listen(false)
         for (const to of ['10.1.0.200', 'fd00:1::200'])
-          await waitForResult(() => client.reaches(to, { withinMs: 300 }), name)
+          await pollUntilResultIs(() => client.reaches(to, { withinMs: 300 }), name)
         await other.peer.listen(true)
       }
     })

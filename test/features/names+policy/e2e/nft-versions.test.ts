@@ -7,7 +7,7 @@ import { runInNamespace } from '../../../../simulations/lab/iproute.ts'
 import { fetchProblems, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
 import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import { writeLauncherWithCustomNft } from '../../../e2e/with-nft.ts'
-import { assertOpenPorts, PolicyTestRuntime } from '../../policy/e2e/containers.ts'
+import { assertOpenPorts, CniRuntimeForPolicyTests } from '../../policy/e2e/containers.ts'
 
 const everyTable = [
   ...dualStackPoolFlags,
@@ -34,8 +34,8 @@ test('versions of nft', (t) =>
     await waitUntilAllHealthy(lab)
 
     await t.test('a newer one isolates, and an older one still reads all sets', async () => {
-      const here = await PolicyTestRuntime.on(recent)
-      const there = await PolicyTestRuntime.on(old)
+      const here = await CniRuntimeForPolicyTests.on(recent)
+      const there = await CniRuntimeForPolicyTests.on(old)
       const db = await here.run('db.shop')
       const web = await there.run('web.shop')
       const blog = await here.run('web.blog')

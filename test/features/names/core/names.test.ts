@@ -6,7 +6,7 @@ import { toDnsNames } from '../../../../src/core/addresses/naming.ts'
 import type { ResourceReconcileResult } from '../../../../src/core/kernel/resources.ts'
 import {
   type NodeRecord,
-  readLegacyListField,
+  readListFromLegacyField,
   recordLimits,
   recordOfEntry,
 } from '../../../../src/core/records/record.ts'
@@ -73,7 +73,7 @@ const named = (list: string): Partial<NodeRecord> => ({
 })
 
 const listOf = (host: Parameters<typeof published>[0]) =>
-  readLegacyListField(published(host), dnsNameListDefinition)
+  readListFromLegacyField(published(host), dnsNameListDefinition)
 
 /** Lets the host receive a record of b or c. */
 function publish(

@@ -5,7 +5,7 @@ import { basename } from 'node:path'
 import { test } from 'node:test'
 import { findUnusedSlash24 } from '../../../e2e/lab.ts'
 import { startDockerd } from '../../../runtimes/dockerd.ts'
-import { guideCodeBlock } from '../../../runtimes/guide.ts'
+import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
 import { webImage } from '../../../runtimes/images.ts'
 import type { IsolatedMachine } from '../../../runtimes/machine.ts'
 import { eventually } from '../../../runtimes/machine.ts'
@@ -29,10 +29,15 @@ test('podman', (t) =>
   withTwoMachines('podman', { starling: projectRoot }, async (pair, images) => {
     const [h1, h2] = pair
     const seed = h1.host.address
-    const [agent, ...dockerSteps] = guideCodeBlock('docs/guides/docker.md', 'The network', 0, {
-      '10.0.1.71,10.0.1.72': `${seed} ${pools}`,
-      IMAGE: `-d ${named.IMAGE}`,
-    }).split('\n')
+    const [agent, ...dockerSteps] = readCodeBlockFromGuide(
+      'docs/guides/docker.md',
+      'The network',
+      0,
+      {
+        '10.0.1.71,10.0.1.72': `${seed} ${pools}`,
+        IMAGE: `-d ${named.IMAGE}`,
+      },
+    ).split('\n')
     const startAgent = async (): Promise<void> => {
       await h1.start('agent', agent ?? '')
       await eventually(h1, 'starling status --wait')
@@ -44,7 +49,7 @@ test('podman', (t) =>
 
     await t.test('gets its network from one command, which is safe to repeat', async () => {
       await fails(h1, 'starling podman network starling --plugin-dir /opt', /netavark_plugin_dirs/)
-      await h1.sh(guideCodeBlock(page, 'podman', 0, named))
+      await h1.sh(readCodeBlockFromGuide(page, 'podman', 0, named))
       assert.match(await h1.sh('starling podman network starling --json'), /"created": false/)
       assert.equal(await h1.sh('find /etc -name "*.conflist"'), '')
     })
@@ -53,9 +58,9 @@ test('podman', (t) =>
       await prepareHost(h2)
       await h2.sh('sysctl -w net.ipv6.conf.all.forwarding=1')
       const words = { 'docker run': 'podman run', '10.0.1.70': `${seed} ${pools}` }
-      await h2.sh(guideCodeBlock('docs/guides/containers.md', 'Start the agent', 3, words))
+      await h2.sh(readCodeBlockFromGuide('docs/guides/containers.md', 'Start the agent', 3, words))
       await eventually(h2, 'podman exec starling starling status --wait')
-      await h2.sh(`${guideCodeBlock(page, 'From the image')}; ${run} -d ${named.IMAGE}`)
+      await h2.sh(`${readCodeBlockFromGuide(page, 'From the image')}; ${run} -d ${named.IMAGE}`)
     })
 
     await t.test("reaches other hosts in both families, and Docker's containers", async () => {
@@ -137,7 +142,7 @@ test('podman', (t) =>
     })
 
     await t.test("leaves Docker's network working when it is removed", async () => {
-      await h1.sh(guideCodeBlock(page, 'Remove'))
+      await h1.sh(readCodeBlockFromGuide(page, 'Remove'))
       assert.equal(await h1.sh('ls -A /usr/local/libexec/netavark'), '')
       await observedSourceAddress(h2, {
         exec,

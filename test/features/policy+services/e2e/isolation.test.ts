@@ -11,7 +11,7 @@ import {
   startServiceContainer,
   waitForBackends,
 } from '../../services/containers.ts'
-import { ServiceTestPeer } from '../../services/peer.ts'
+import { PeerForServiceTests } from '../../services/peer.ts'
 
 test('isolation judges the callers of a service as those of its container', () =>
   withLab('services-policy', async (lab) => {
@@ -38,7 +38,7 @@ test('isolation judges the callers of a service as those of its container', () =
       labels: `${autoAddressLabel};starling.allow=web.blog:81`,
     })
     const addresses = await waitForBackends(lab.hosts, 'db.shop', 1)
-    const own = await ServiceTestPeer.start(home.namespace, 'home')
+    const own = await PeerForServiceTests.start(home.namespace, 'home')
     for (const to of addresses)
       for (const caller of [db.peer, own]) assert.equal(await caller.reaches(to), 'db')
     await own.stop()

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import type { LeaseRequest } from '../../../../src/core/addresses/lease.ts'
 import { containerDnsNames, nomadJobDnsNames } from '../../../../src/core/addresses/naming.ts'
 import { nomadWorkload, type Workload } from '../../../../src/core/addresses/workload.ts'
-import { rulesAllowing } from '../../../../src/features/policy/core/isolation.ts'
+import { rulesThatAllowConnection } from '../../../../src/features/policy/core/isolation.ts'
 import type { LocalContainer } from '../../../../src/features/policy/core/layout.ts'
 import { createFeatureCore } from '../../../../src/features/policy/core/projects.ts'
 import { policyTable } from '../../../../src/features/policy/core/table.ts'
@@ -93,7 +93,7 @@ export function isConnectionAllowed(host: TestHost, name: string, from: string):
   const { ingress, addresses } =
     installedPolicyOf(host, name) ?? assert.fail(`no rules for ${name}`)
   const connection = { peer: addressOf(from), server: addresses[0] ?? addressOf(from) }
-  return !ingress.rules || rulesAllowing(ingress.rules, connection).length > 0
+  return !ingress.rules || rulesThatAllowConnection(ingress.rules, connection).length > 0
 }
 
 export const makeRecordWithProjectMembers = (

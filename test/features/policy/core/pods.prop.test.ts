@@ -3,18 +3,18 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { fc } from '../../../seed.ts'
-import { anyClusterStateSequence, connectionProbesFor } from '../random-scenes.ts'
+import { anySequenceOfClusterStates, connectionAttemptsBetweenAllPairs } from '../random-scenes.ts'
 import { isAllowedBySpec } from '../reference-evaluator.ts'
 import { PolicyCompilerFixture } from '../scene.ts'
 
 test('after each change, both nodes together pass what the policies allow', () => {
   const verdicts = { true: 0, false: 0 }
   fc.assert(
-    fc.property(anyClusterStateSequence(6), (scenes) => {
+    fc.property(anySequenceOfClusterStates(6), (scenes) => {
       const nodes = [new PolicyCompilerFixture(0), new PolicyCompilerFixture(1)]
       for (const scene of scenes) {
         for (const node of nodes) node.show(scene)
-        for (const probe of connectionProbesFor(scene, ['10.0.0.1', 'fd00:2::1'])) {
+        for (const probe of connectionAttemptsBetweenAllPairs(scene, ['10.0.0.1', 'fd00:2::1'])) {
           const expected = isAllowedBySpec(scene, probe)
           verdicts[`${expected}`] += 1
           if (nodes.every((node) => node.passes(probe)) !== expected)

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { toDnsNames } from '../../../../src/core/addresses/naming.ts'
-import { readLegacyListField, recordOfEntry } from '../../../../src/core/records/record.ts'
-import { legacyProjectMembersField } from '../../../../src/features/policy/core/fields.ts'
+import { readListFromLegacyField, recordOfEntry } from '../../../../src/core/records/record.ts'
+import { legacyFieldForProjectMembers } from '../../../../src/features/policy/core/fields.ts'
 import { decideContainerStart } from '../../../../src/features/policy/core/start.ts'
 import { policyTable } from '../../../../src/features/policy/core/table.ts'
 import {
@@ -87,9 +87,9 @@ test('a full subnet fits into the record by project, and a flood is published wi
   }
   cluster.pass(1_000)
   const lines =
-    readLegacyListField(
+    readListFromLegacyField(
       recordOfEntry(host.of('publish').at(-1)?.entry),
-      legacyProjectMembersField,
+      legacyFieldForProjectMembers,
     )?.split('\n') ?? []
   assert.equal(lines[1]?.split(',').length, 1_000)
   assert.equal(lines.filter((line) => line.startsWith('service')).length, 20)

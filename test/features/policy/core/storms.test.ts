@@ -10,7 +10,7 @@ import { leasesOf } from '../../../../simulations/sim/stored.ts'
 import { type FaultStormHooks, faultStormScenario } from '../../../../simulations/sim/storm.ts'
 import type { FeaturePartFactory } from '../../../../src/core/feature-part.ts'
 import type { Address } from '../../../../src/core/ip/address.ts'
-import { rulesAllowing } from '../../../../src/features/policy/core/isolation.ts'
+import { rulesThatAllowConnection } from '../../../../src/features/policy/core/isolation.ts'
 import { createFeatureCore } from '../../../../src/features/policy/core/projects.ts'
 import { seed as first } from '../../../seed.ts'
 import { makeLinksReadEvent } from '../links.ts'
@@ -105,7 +105,8 @@ class IsolationRollout implements FaultStormHooks {
       if (!ingress.rules || !server || !identity) continue
       const { rules } = ingress
       const refused = members.filter(
-        (peer) => isLeased(swarm, peer) && rulesAllowing(rules, { peer, server }).length === 0,
+        (peer) =>
+          isLeased(swarm, peer) && rulesThatAllowConnection(rules, { peer, server }).length === 0,
       )
       swarm.expect(refused.length === 0, `it refuses ${refused[0]?.text}`, host.name)
     }

@@ -10,7 +10,7 @@ import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { addNamespace, runInNamespace } from '../../../../simulations/lab/iproute.ts'
 import { until } from '../../../e2e/lab.ts'
 
-export interface PolicyTestContainer {
+export interface ContainerForPolicyTests {
   readonly caller: ConnectivityTester
   readonly namespace: string
   /** The container's addresses, IPv4 first. */
@@ -22,7 +22,7 @@ export const testedPorts = [80, 5432]
 
 let count = 0
 
-export class PolicyTestRuntime {
+export class CniRuntimeForPolicyTests {
   readonly #cni: CniRuntime
 
   private constructor(host: LabHost) {
@@ -33,14 +33,14 @@ export class PolicyTestRuntime {
    * Installs CNI on the host. Turns the global bridge-netfilter sysctls off, so that filtering depends on the bridge's
    * own flags.
    */
-  static async on(host: LabHost): Promise<PolicyTestRuntime> {
+  static async on(host: LabHost): Promise<CniRuntimeForPolicyTests> {
     await runInNamespace(
       host.namespace,
       'sysctl',
       '-w',
       ...['ip', 'ip6'].map((each) => `net.bridge.bridge-nf-call-${each}tables=0`),
     )
-    const runtime = new PolicyTestRuntime(host)
+    const runtime = new CniRuntimeForPolicyTests(host)
     await runtime.#cni.install()
     return runtime
   }
@@ -49,7 +49,11 @@ export class PolicyTestRuntime {
    * Starts a container. A `name` of the form GROUP.JOB makes it part of a Nomad job. A name without a dot gives a
    * standalone container.
    */
-  run(name: string, args = '', more: Partial<CniAttachment> = {}): Promise<PolicyTestContainer> {
+  run(
+    name: string,
+    args = '',
+    more: Partial<CniAttachment> = {},
+  ): Promise<ContainerForPolicyTests> {
     const [group, job] = name.split('.')
     const naming = job
       ? `NOMAD_JOB_ID=${job};NOMAD_GROUP_NAME=${group}`
@@ -58,7 +62,7 @@ export class PolicyTestRuntime {
   }
 
   /** Starts a container with these CNI arguments. Rejects if the ADD fails, without retrying. */
-  async attach(args: string, more: Partial<CniAttachment> = {}): Promise<PolicyTestContainer> {
+  async attach(args: string, more: Partial<CniAttachment> = {}): Promise<ContainerForPolicyTests> {
     count += 1
     const id = `c${count}`
     const namespace = `${this.#cni.host.namespace}-cni${count}`
@@ -88,8 +92,8 @@ export class PolicyTestRuntime {
  * through. `passing` is `all`, `none`, or a list such as `80/tcp 5432/udp`.
  */
 export async function assertOpenPorts(
-  from: Pick<PolicyTestContainer, 'caller'>,
-  to: Pick<PolicyTestContainer, 'addresses'>,
+  from: Pick<ContainerForPolicyTests, 'caller'>,
+  to: Pick<ContainerForPolicyTests, 'addresses'>,
   passing: string,
 ): Promise<void> {
   const calls = to.addresses.flatMap((address) =>
@@ -111,7 +115,7 @@ export async function assertOpenPorts(
 }
 
 export async function canConnect(
-  { caller }: Pick<PolicyTestContainer, 'caller'>,
+  { caller }: Pick<ContainerForPolicyTests, 'caller'>,
   call: TestConnection,
   isExpected: boolean,
 ): Promise<boolean> {

@@ -5,8 +5,8 @@ import { test } from 'node:test'
 import { withLab } from '../../../e2e/lab.ts'
 import { fc } from '../../../seed.ts'
 import {
-  anyClusterStateSequence,
-  connectionProbesFor,
+  anySequenceOfClusterStates,
+  connectionAttemptsBetweenAllPairs,
   maxGeneratedPods,
   podAddressesForIndex,
 } from '../random-scenes.ts'
@@ -21,9 +21,9 @@ test('packets pass exactly where the policies allow', () =>
     }))
     const stage = await PolicyTestbed.build(lab, places)
     const verdicts = { true: 0, false: 0 }
-    for (const scene of fc.sample(anyClusterStateSequence(40), { numRuns: 1 }).flat()) {
+    for (const scene of fc.sample(anySequenceOfClusterStates(40), { numRuns: 1 }).flat()) {
       await stage.show(scene)
-      const probes = connectionProbesFor(scene).map((probe) => ({
+      const probes = connectionAttemptsBetweenAllPairs(scene).map((probe) => ({
         ...probe,
         isExpected: isAllowedBySpec(scene, probe),
       }))

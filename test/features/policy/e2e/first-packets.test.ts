@@ -9,7 +9,7 @@ import { ConnectivityTester } from '../../../../simulations/lab/connectivity-tes
 import { addNamespace } from '../../../../simulations/lab/iproute.ts'
 import { fetchOwnSubnets, shell, waitUntilReady, withLab } from '../../../e2e/lab.ts'
 import { dualStackPoolFlags } from '../../../e2e/pair.ts'
-import { assertOpenPorts, PolicyTestRuntime, testedPorts } from './containers.ts'
+import { assertOpenPorts, CniRuntimeForPolicyTests, testedPorts } from './containers.ts'
 
 const mac = '02:42:00:00:00:07'
 
@@ -34,8 +34,8 @@ test("Docker's container calls out before the agent has found its port, and nobo
     await h1.startAgent([...options, '--docker-plugin', plugin, '--docker-socket', 'none'])
     await h2.startAgent(options)
     await waitUntilReady([h1, h2])
-    const near = await PolicyTestRuntime.on(h1)
-    const far = await PolicyTestRuntime.on(h2)
+    const near = await CniRuntimeForPolicyTests.on(h1)
+    const far = await CniRuntimeForPolicyTests.on(h2)
     const free = await near.run('free')
     const db = await near.run('db.shop')
     const remote = await far.run('remote')

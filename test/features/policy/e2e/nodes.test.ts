@@ -10,7 +10,7 @@ import {
 } from '../../../../simulations/lab/fake-kubernetes.ts'
 import { fetchProblems, shell, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
 import { manyIpBlocks, manyPorts } from '../sizes.ts'
-import { assertOpenPorts, eventually, PolicyTestRuntime } from './containers.ts'
+import { assertOpenPorts, CniRuntimeForPolicyTests, eventually } from './containers.ts'
 
 const metadata = (name: string) => ({ name, namespace: 'shop', uid: name, labels: { app: name } })
 const selecting = (app: string) => ({ podSelector: { matchLabels: { app } } })
@@ -48,9 +48,9 @@ test('Pods of two nodes', (t) =>
     await put('networkpolicies', [policyOf('db', { from: [selecting('web')] })])
     for (const api of [first, second]) await api.startAgent(['--seed', addresses[0] ?? ''])
     await waitUntilReady([h1, h2])
-    const near = await PolicyTestRuntime.on(h1)
-    const far = await PolicyTestRuntime.on(h2)
-    const run = (runtime: PolicyTestRuntime, name: string) =>
+    const near = await CniRuntimeForPolicyTests.on(h1)
+    const far = await CniRuntimeForPolicyTests.on(h2)
+    const run = (runtime: CniRuntimeForPolicyTests, name: string) =>
       runtime.attach(`K8S_POD_NAMESPACE=shop;K8S_POD_NAME=${name};K8S_POD_UID=${name}`)
     const db = await run(near, 'db')
     const api = await run(near, 'api')

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { executable } from '../../../../simulations/lab/host.ts'
 import { fetchLeases, fetchProblems, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
-import { PolicyTestRuntime } from './containers.ts'
+import { CniRuntimeForPolicyTests } from './containers.ts'
 
 const hidden = {
   'the module br_netfilter is not loaded': 'mount -t tmpfs none /proc/sys/net/bridge',
@@ -29,7 +29,7 @@ test('obstacles', (t) =>
         await host.startAgent(options, wrapper)
         await waitUntilReady([host])
         assert.match(await problem('policy-unenforced'), new RegExp(cause))
-        const runtime = await PolicyTestRuntime.on(host)
+        const runtime = await CniRuntimeForPolicyTests.on(host)
         await assert.rejects(
           runtime.run('db.shop'),
           new RegExp(`cannot isolate the container, because ${cause}`),

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { FakeKubernetes } from '../../../../simulations/lab/fake-kubernetes.ts'
 import { fetchProblems, shell, statusOf, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
-import { assertOpenPorts, canConnect, eventually, PolicyTestRuntime } from './containers.ts'
+import { assertOpenPorts, CniRuntimeForPolicyTests, canConnect, eventually } from './containers.ts'
 
 const metadata = (name: string) => ({ name, namespace: 'shop', uid: name, labels: { app: name } })
 const podOf = (name: string) => ({ metadata: metadata(name), spec: { nodeName: 'h1' } })
@@ -23,7 +23,7 @@ test('Pods', (t) =>
     await api.put('networkpolicies', [admitting('web')])
     await api.startAgent()
     await waitUntilReady([host])
-    const runtime = await PolicyTestRuntime.on(host)
+    const runtime = await CniRuntimeForPolicyTests.on(host)
     const run = (name: string, uid = name) =>
       runtime.attach(`K8S_POD_NAMESPACE=shop;K8S_POD_NAME=${name};K8S_POD_UID=${uid}`)
     const web = await run('web')

@@ -17,11 +17,11 @@ import {
 import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import {
   assertOpenPorts,
+  CniRuntimeForPolicyTests,
+  type ContainerForPolicyTests,
   canConnect,
   eventually,
   fetchContainerPolicy,
-  type PolicyTestContainer,
-  PolicyTestRuntime,
   testedPorts,
 } from './containers.ts'
 
@@ -47,8 +47,8 @@ test('projects', (t) =>
     await h1.startAgent(plain)
     await h2.startAgent(options)
     await waitUntilReady([h1, h2])
-    const near = await PolicyTestRuntime.on(h1)
-    const far = await PolicyTestRuntime.on(h2)
+    const near = await CniRuntimeForPolicyTests.on(h1)
+    const far = await CniRuntimeForPolicyTests.on(h2)
     const db = await near.run('db.shop', 'starling.allow= Backup.OPS : 5432/TCP, ')
     const web = await near.run('web.shop')
     const blog = await near.run('web.blog')
@@ -179,7 +179,7 @@ test('projects', (t) =>
     })
 
     await t.test('give nothing to a container that takes the address of another', async () => {
-      const macOf = async (each: PolicyTestContainer) =>
+      const macOf = async (each: ContainerForPolicyTests) =>
         (await shell(each, 'cat /sys/class/net/eth0/address')).trim()
       const linkLocal = /fe80::\S+(?=\/)/.exec(await shell(db, 'ip addr show eth0'))?.[0]
       const own = await macOf(blog)
@@ -323,7 +323,7 @@ test('projects', (t) =>
 
     await t.test('leave other bridges alone', async () => {
       await h1.ip('link add other up type bridge')
-      const others: Pick<PolicyTestContainer, 'caller' | 'addresses'>[] = []
+      const others: Pick<ContainerForPolicyTests, 'caller' | 'addresses'>[] = []
       for (const last of [1, 2]) {
         const namespace = `${h1.namespace}-other${last}`
         await addNamespace(namespace)

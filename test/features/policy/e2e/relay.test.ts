@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { addNatSite, addPublicHost } from '../../../e2e/internet.ts'
 import { withLab } from '../../../e2e/lab.ts'
 import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
-import { assertOpenPorts, PolicyTestRuntime } from './containers.ts'
+import { assertOpenPorts, CniRuntimeForPolicyTests } from './containers.ts'
 
 test('a project admits only itself through WireGuard and a relay', () =>
   withLab('policy-relay', async (lab) => {
@@ -25,9 +25,9 @@ test('a project admits only itself through WireGuard and a relay', () =>
       ])
     await waitUntilAllHealthy(lab)
     assert.match((await home.cli('status')).stdout, /a relay sees plaintext/)
-    const db = await (await PolicyTestRuntime.on(home)).run('db.shop')
+    const db = await (await CniRuntimeForPolicyTests.on(home)).run('db.shop')
     for (const host of [relay, office]) {
-      const runtime = await PolicyTestRuntime.on(host)
+      const runtime = await CniRuntimeForPolicyTests.on(host)
       const web = await runtime.run('web.shop')
       const blog = await runtime.run('web.blog')
       await Promise.all([assertOpenPorts(web, db, 'all'), assertOpenPorts(db, web, 'all')])

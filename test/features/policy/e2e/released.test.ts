@@ -15,7 +15,7 @@ import {
   waitUntilReady,
   withLab,
 } from '../../../e2e/lab.ts'
-import { assertOpenPorts, PolicyTestRuntime } from './containers.ts'
+import { assertOpenPorts, CniRuntimeForPolicyTests } from './containers.ts'
 
 test('a release without isolation passes members on', (t) =>
   withLab('old-members', async (lab) => {
@@ -28,7 +28,7 @@ test('a release without isolation passes members on', (t) =>
     await seed.startAgent(['--seed', seed.address], released)
     await first.startAgent(options)
     await waitUntilReady([seed, first])
-    const near = await PolicyTestRuntime.on(first)
+    const near = await CniRuntimeForPolicyTests.on(first)
     const web = await near.run('web.shop')
     const blog = await near.run('web.blog')
     // The members are published before this prefix, or with it.
@@ -40,7 +40,7 @@ test('a release without isolation passes members on', (t) =>
     await second.startAgent(options)
     await second.note('claim-confirmed')
     await first.ip(`route add ${await subnetOf(second)} via ${second.address}`)
-    const db = await (await PolicyTestRuntime.on(second)).run('db.shop')
+    const db = await (await CniRuntimeForPolicyTests.on(second)).run('db.shop')
     await Promise.all([assertOpenPorts(web, db, 'all'), assertOpenPorts(blog, db, 'none')])
     assert.match((await fetchProblems(second)).get('isolation-differs') ?? '', /off on h1/)
   }))

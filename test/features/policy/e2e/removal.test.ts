@@ -3,12 +3,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { withLab } from '../../../e2e/lab.ts'
-import { guideCodeBlock } from '../../../runtimes/guide.ts'
+import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
 import { eventually, IsolatedMachine } from '../../../runtimes/machine.ts'
 
 const state = 'nft list tables; ip -d link show type bridge'
 
-const byHand = guideCodeBlock('docs/guides/firewall.md', 'How long the rules stay')
+const byHand = readCodeBlockFromGuide('docs/guides/firewall.md', 'How long the rules stay')
   .split('\n')
   .filter((line) => /starling-policy|nf_call/.test(line))
   .join('\n')

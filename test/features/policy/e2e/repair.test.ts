@@ -3,14 +3,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { shell, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
-import { assertOpenPorts, fetchContainerPolicy, PolicyTestRuntime } from './containers.ts'
+import { assertOpenPorts, CniRuntimeForPolicyTests, fetchContainerPolicy } from './containers.ts'
 
 test('the rules of network policy', (t) =>
   withLab('policy-repair', async (lab) => {
     const host = await lab.addHost()
     await host.startAgent(['--isolate', 'projects'])
     await waitUntilReady([host])
-    const runtime = await PolicyTestRuntime.on(host)
+    const runtime = await CniRuntimeForPolicyTests.on(host)
     const db = await runtime.run('db.shop')
     const web = await runtime.run('web.shop')
     const blog = await runtime.run('web.blog')

@@ -11,14 +11,14 @@ import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { fetchProblems, shell, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
 import {
   assertOpenPorts,
+  CniRuntimeForPolicyTests,
+  type ContainerForPolicyTests,
   canConnect,
   eventually,
-  type PolicyTestContainer,
-  PolicyTestRuntime,
 } from './containers.ts'
 
 async function segmentsOf(
-  container: PolicyTestContainer,
+  container: ContainerForPolicyTests,
 ): Promise<Record<'sent' | 'received', number>> {
   const values = (await shell(container, 'grep ^Tcp: /proc/net/snmp | tail -1'))
     .split(' ')
@@ -48,10 +48,13 @@ test('a rolling upgrade drops no admitted packet, and then tells projects apart'
     ]
     for (const host of hosts) await host.startAgent(options, released)
     await waitUntilReady(hosts)
-    const runtimes = [await PolicyTestRuntime.on(hosts[0]), await PolicyTestRuntime.on(hosts[1])]
+    const runtimes = [
+      await CniRuntimeForPolicyTests.on(hosts[0]),
+      await CniRuntimeForPolicyTests.on(hosts[1]),
+    ]
     const onBoth = async (args: string) => {
       const all = runtimes.map((each) => each.attach(`NOMAD_GROUP_NAME=web;${args}`))
-      return (await Promise.all(all)) as [PolicyTestContainer, PolicyTestContainer]
+      return (await Promise.all(all)) as [ContainerForPolicyTests, ContainerForPolicyTests]
     }
     const billing = await onBoth('NOMAD_NAMESPACE=default;NOMAD_JOB_ID=Billing')
     const launch = await onBoth('NOMAD_NAMESPACE=default;NOMAD_JOB_ID=backup/periodic-1798500000')
@@ -104,7 +107,7 @@ test('a rolling upgrade drops no admitted packet, and then tells projects apart'
     assert.ok((await callAll()).every(Boolean))
     await eventually(async () => assert.equal(await lost(), lostBefore.count))
 
-    const [near, far] = runtimes as [PolicyTestRuntime, PolicyTestRuntime]
+    const [near, far] = runtimes as [CniRuntimeForPolicyTests, CniRuntimeForPolicyTests]
     const namesake = await far.run('web.billing')
     const colleague = await near.run('db.Billing')
     await eventually(() =>

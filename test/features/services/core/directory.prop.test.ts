@@ -7,7 +7,7 @@ import {
   diffListLines,
   emptyList,
   type PagedList,
-  replaceLines,
+  replaceAllLinesOfList,
 } from '../../../../src/core/lists/pages.ts'
 import type { NodeId } from '../../../../src/core/records/record.ts'
 import { ServiceDirectory } from '../../../../src/features/services/core/directory.ts'
@@ -61,7 +61,7 @@ test('the directory equals one that is built afresh, and gives each address once
       for (const [number, lines, settles] of updates) {
         const node = `n${number}` as NodeId
         const before = latest.get(node) ?? emptyList
-        const after = replaceLines(
+        const after = replaceAllLinesOfList(
           before,
           servicesListDefinition.fromText(lines.join('\n')),
           hashText,

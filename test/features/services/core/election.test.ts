@@ -4,11 +4,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
   type ActionOnLanAddress,
-  type LanAddressCandidacy,
+  type CandidateForLanAddress,
   LanAddressElection,
   lanAddressLifetimeMs,
 } from '../../../../src/features/services/core/lan/election.ts'
-import { isOwnershipConfirmed } from '../../../../src/features/services/core/listing.ts'
+import { isConfirmedOwnerOfLanAddress } from '../../../../src/features/services/core/listing.ts'
 import { addressOf } from '../../../core/fixtures.ts'
 import { fc } from '../../../seed.ts'
 
@@ -80,7 +80,7 @@ class Lan {
 
   #answers({ election, expiresAt }: Member): boolean {
     const { tenure } = election.outcome(this.now)
-    return expiresAt > this.now && tenure !== undefined && isOwnershipConfirmed(tenure)
+    return expiresAt > this.now && tenure !== undefined && isConfirmedOwnerOfLanAddress(tenure)
   }
 
   #step(member: Member): void {
@@ -114,7 +114,7 @@ class Lan {
     this.heard.add(member)
   }
 
-  #candidacyOf({ host, mac, gossip, records, hasSuccessor }: Member): LanAddressCandidacy {
+  #candidacyOf({ host, mac, gossip, records, hasSuccessor }: Member): CandidateForLanAddress {
     const rivals = [...records].map(([other, record]) => ({
       ...record,
       mac: other.mac,

@@ -10,12 +10,12 @@ import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import {
   assertProblem,
   autoAddressLabel,
+  pollUntilResultIs,
   setBridgeNetfilter,
   startServiceContainer,
   waitForBackends,
-  waitForResult,
 } from '../containers.ts'
-import { ServiceTestPeer } from '../peer.ts'
+import { PeerForServiceTests } from '../peer.ts'
 
 const options = ['--seed', '10.1.0.71', ...dualStackPoolFlags, '--refuse-unclaimed']
 const many = { count: 60 }
@@ -75,7 +75,7 @@ test('a service', (t) =>
       'answers the hosts themselves, also with more than the tunnel carries at once',
       async () => {
         for (const host of [h1, h3]) {
-          const own = await ServiceTestPeer.start(host.namespace, host.name)
+          const own = await PeerForServiceTests.start(host.namespace, host.name)
           await inBoth(async (address) =>
             assert.equal(await own.reaches(address, { ...many, bytes: 20_000 }), 'a b c'),
           )
@@ -138,7 +138,7 @@ test('a service', (t) =>
       await waitForBackends(hosts, 'api.shop', 2)
       await b.peer.listen(false)
       await inBoth(async (to) => {
-        await waitForResult(() => web.peer.reaches(to, udp(to)), 'c')
+        await pollUntilResultIs(() => web.peer.reaches(to, udp(to)), 'c')
         assert.equal(await web.peer.reaches(to, many), 'c')
         assert.equal(await web.peer.reaches(to, tcp(to)), 'b')
       })
@@ -147,7 +147,7 @@ test('a service', (t) =>
         /not ready +api.shop on h2 .*: it accepts no connections on port 8080/,
       )
       await b.stop()
-      await inBoth((to) => waitForResult(() => web.peer.reaches(to, tcp(to)), 'ECONNRESET'))
+      await inBoth((to) => pollUntilResultIs(() => web.peer.reaches(to, tcp(to)), 'ECONNRESET'))
     })
 
     await t.test('moves a SYN that a dead host does not answer', async () => {
@@ -180,7 +180,7 @@ test('a service', (t) =>
     await t.test('refuses at once without a container, and keeps its address', async () => {
       await Promise.all([a.stop(), c.stop()])
       assert.deepEqual(await waitForBackends(hosts, 'api.shop', 0), addresses)
-      const own = await ServiceTestPeer.start(h2.namespace, 'h2')
+      const own = await PeerForServiceTests.start(h2.namespace, 'h2')
       for (const caller of [web.peer, own])
         await inBoth(async (to) => assert.equal(await caller.call(to, many), 'ECONNREFUSED'))
       assert.equal(await web.peer.call('172.31.192.0'), 'ECONNREFUSED')
@@ -191,7 +191,7 @@ test('a service', (t) =>
         /api.shop refuses connections, because it has no container/,
       )
       const moved = await startServiceContainer(h2, { name: 'd', ...api, checkedAt: '0.0.0.0' })
-      await waitForResult(() => web.peer.reaches(four), 'd')
+      await pollUntilResultIs(() => web.peer.reaches(four), 'd')
       assert.equal(await web.peer.call(addresses[1] ?? ''), 'ECONNREFUSED')
       assert.match(
         (await h1.cli('services', 'api.shop', '--forget')).stderr,
@@ -244,7 +244,7 @@ test('a service', (t) =>
 
     await t.test('leaves nothing once all are forgotten', async () => {
       for (const name of ['api.shop', 'db.shop', 'db.blog', 'db.wiki'])
-        await waitForResult(
+        await pollUntilResultIs(
           async () => (await h1.cli('services', name, '--forget')).stdout,
           `forgot ${name}\n`,
         )

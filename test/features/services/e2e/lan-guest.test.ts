@@ -6,8 +6,8 @@ import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { runInNamespace } from '../../../../simulations/lab/iproute.ts'
 import { fetchProblems, shell, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
 import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
-import { assertProblem, startServiceContainer, waitForResult } from '../containers.ts'
-import { ServiceTestPeer } from '../peer.ts'
+import { assertProblem, pollUntilResultIs, startServiceContainer } from '../containers.ts'
+import { PeerForServiceTests } from '../peer.ts'
 
 const options = ['--seed', '10.1.0.71', ...dualStackPoolFlags, '--masquerade']
 const addresses = ['10.1.0.200', 'fd00:1::200']
@@ -41,10 +41,10 @@ test('a LAN address', (t) =>
     for (const host of lab.hosts) await lab.move(host, 1)
     for (const host of hosts) await host.startAgent(options)
     await waitUntilAllHealthy({ hosts: [...hosts] })
-    const client = await ServiceTestPeer.start(nas.namespace, 'nas')
+    const client = await PeerForServiceTests.start(nas.namespace, 'nas')
     const answers = async (name: string, port = 80) => {
       for (const to of addresses)
-        await waitForResult(() => client.reaches(to, { port, withinMs: 300 }), name)
+        await pollUntilResultIs(() => client.reaches(to, { port, withinMs: 300 }), name)
     }
     for (const each of addresses)
       await h1.ip(`neighbour add ${each} lladdr 02:00:00:00:00:09 dev eth0 nud permanent`)
@@ -61,7 +61,7 @@ test('a LAN address', (t) =>
       await refuses(h1, /72, because it belongs to the node h2/)
       await refuses(h1, /because it is the network address/)
       await refuses(h1, /255, because it is the broadcast address of 10.1.0.0\/24/, 1)
-      const own = await ServiceTestPeer.start(h1.namespace, 'h1')
+      const own = await PeerForServiceTests.start(h1.namespace, 'h1')
       assert.equal(await client.reaches('10.1.0.71'), 'h1')
       await Promise.all([own.stop(), wrong.stop()])
     })
@@ -80,7 +80,8 @@ test('a LAN address', (t) =>
     const flows = [client, neighbour.peer].flatMap((peer) =>
       addresses.map((to) => () => peer.reaches(to, { kept: to, isUdp: true, withinMs: 200 })),
     )
-    const flowsReach = (name: string) => Promise.all(flows.map((flow) => waitForResult(flow, name)))
+    const flowsReach = (name: string) =>
+      Promise.all(flows.map((flow) => pollUntilResultIs(flow, name)))
 
     await t.test(
       'stays with the older service through its restart, and UDP from one port resumes',

@@ -9,11 +9,11 @@ import { injectNetlinkFailures } from '../../../e2e/netlink-failures.ts'
 import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import {
   assertProblem,
+  pollUntilResultIs,
   startServiceContainer,
   waitForBackends,
-  waitForResult,
 } from '../containers.ts'
-import { ServiceTestPeer } from '../peer.ts'
+import { PeerForServiceTests } from '../peer.ts'
 
 const options = ['--seed', '10.1.0.71', ...dualStackPoolFlags, '--metrics-listen', '127.0.0.1:7872']
 const addresses = ['10.1.0.200', 'fd00:1::200']
@@ -47,10 +47,10 @@ test('a LAN address', (t) =>
       outside,
       'sysctl -w net.ipv4.neigh.eth0.delay_first_probe_time=900 net.ipv6.neigh.eth0.delay_first_probe_time=900',
     )
-    const client = await ServiceTestPeer.start(outside.namespace, 'client')
+    const client = await PeerForServiceTests.start(outside.namespace, 'client')
     const answers = async (name: string) => {
       for (const [at, to] of addresses.entries())
-        await waitForResult(
+        await pollUntilResultIs(
           () => client.call(to, { withinMs: 300 }),
           `${name}<${clientAddresses[at]}`,
         )
@@ -63,7 +63,7 @@ test('a LAN address', (t) =>
     await t.test(
       "leads only its ports to the holder's containers, and opens none of the host",
       async () => {
-        const own = await ServiceTestPeer.start(h1.namespace, 'h1')
+        const own = await PeerForServiceTests.start(h1.namespace, 'h1')
         for (const [at, to] of addresses.entries()) {
           for (const isUdp of [false, true])
             assert.equal(await client.call(to, { count: 30, isUdp }), `a<${clientAddresses[at]}`)

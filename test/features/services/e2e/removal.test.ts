@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { withLab } from '../../../e2e/lab.ts'
-import { guideCodeBlock } from '../../../runtimes/guide.ts'
+import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
 import { eventually, IsolatedMachine } from '../../../runtimes/machine.ts'
 
 const call = `CNI_CONTAINERID=c CNI_IFNAME=eth0 CNI_NETNS=/run/netns/c CNI_PATH=/opt/cni/bin:/usr/lib/cni \\
@@ -21,9 +21,10 @@ test('the advice to forget a service can be pasted, whatever its name', () =>
 test("the firewall guide's command removes its tables", () =>
   withService('services-by-hand', async (machine) => {
     await machine.stop('agent', 'SIGKILL')
-    const commands = guideCodeBlock('docs/guides/firewall.md', 'How long the rules stay').split(
-      '\n',
-    )
+    const commands = readCodeBlockFromGuide(
+      'docs/guides/firewall.md',
+      'How long the rules stay',
+    ).split('\n')
     assert.match(await machine.sh('nft list tables'), /-services/)
     await machine.sh(commands.find((line) => line.includes('-services')) ?? '')
     assert.doesNotMatch(await machine.sh('nft list tables'), /-services/)

@@ -15,14 +15,14 @@
 
 import { type Address, compareAddresses } from '../../../../core/ip/address.ts'
 import type { Millis } from '../../../../core/step/rng.ts'
-import { isOwnershipConfirmed, type LanAddressOwnership } from '../listing.ts'
+import { isConfirmedOwnerOfLanAddress, type LanAddressOwnership } from '../listing.ts'
 import { type ForeignMachine, ForeignMachineTracker } from './foreign-machines.ts'
 
 /**
  * Describes this host as a candidate to hold a service's LAN address. A host is a candidate if it is attached to the
  * address's network, and runs a ready container of the service.
  */
-export interface LanAddressCandidacy {
+export interface CandidateForLanAddress {
   readonly ifindex: number
   /**
    * This host's own IP address on the LAN that the service's address belongs to. `mac` is this host's MAC address on
@@ -62,7 +62,7 @@ export interface RivalForLanAddress {
 }
 
 /** What this host has seen on the LAN since the election's last step. */
-export interface LanAddressObservation {
+export interface ObservedUseOfLanAddress {
   /** The MAC addresses of the machines that have answered for the address, or announced it. */
   readonly claims: readonly string[]
   /** True if a client on the LAN has used the address. Tracked only until the first use. */
@@ -173,8 +173,8 @@ export class LanAddressElection {
    * installed.
    */
   step(
-    candidacy: LanAddressCandidacy | undefined,
-    observation: LanAddressObservation | undefined,
+    candidacy: CandidateForLanAddress | undefined,
+    observation: ObservedUseOfLanAddress | undefined,
     now: Millis,
   ): ActionOnLanAddress[] {
     this.dueAt = now + observeMs
@@ -192,7 +192,7 @@ export class LanAddressElection {
     return observation ? this.#standBy(candidacy, observation, now) : []
   }
 
-  #follow(candidacy: LanAddressCandidacy, now: Millis): void {
+  #follow(candidacy: CandidateForLanAddress, now: Millis): void {
     const rivals = candidacy.rivals
       .map(
         ({ tenure, takenAt, served, isAway }) => `${tenure?.since} ${takenAt} ${served} ${isAway}`,
@@ -210,8 +210,8 @@ export class LanAddressElection {
   }
 
   #standBy(
-    candidacy: LanAddressCandidacy,
-    { claims }: LanAddressObservation,
+    candidacy: CandidateForLanAddress,
+    { claims }: ObservedUseOfLanAddress,
     now: Millis,
   ): ActionOnLanAddress[] {
     const stranger = this.#foreignMachines.among(claims, candidacy, now)
@@ -237,14 +237,14 @@ export class LanAddressElection {
     return this.#afterBurst(() => this.#take(candidacy, now), now)
   }
 
-  #stateOf(candidacy: LanAddressCandidacy, now: Millis): 'held' | 'vacated' | 'unheld' | 'new' {
+  #stateOf(candidacy: CandidateForLanAddress, now: Millis): 'held' | 'vacated' | 'unheld' | 'new' {
     if (holdersOf(candidacy).length > 0) return 'held'
     if (now < this.#heldAt + vacatedMs) return 'vacated'
     const wasTaken = this.#takenAt > 0 || candidacy.rivals.some(({ takenAt }) => takenAt > 0)
     return wasTaken ? 'unheld' : 'new'
   }
 
-  #take(candidacy: LanAddressCandidacy, now: Millis): ActionOnLanAddress[] {
+  #take(candidacy: CandidateForLanAddress, now: Millis): ActionOnLanAddress[] {
     const { host, rivals } = candidacy
     const isGivenUp =
       this.#stateOf(candidacy, now) === 'vacated' && rivals.every(({ tenure }) => !tenure)
@@ -256,24 +256,24 @@ export class LanAddressElection {
     return ['hold', this.#announce(now)]
   }
 
-  #confirm({ host, rivals, isCutOff }: LanAddressCandidacy, now: Millis): void {
+  #confirm({ host, rivals, isCutOff }: CandidateForLanAddress, now: Millis): void {
     const after = rivals.map(({ tenure }) => (tenure?.since ?? 0) + 1)
     this.#tenure = { since: Math.max(1, this.#secondsAt(now), ...after), host, wasCutOff: isCutOff }
     this.#isCalled = false
   }
 
   #hold(
-    candidacy: LanAddressCandidacy,
+    candidacy: CandidateForLanAddress,
     {
       tenure: before,
       observation,
-    }: { tenure: LanAddressOwnership; observation: LanAddressObservation | undefined },
+    }: { tenure: LanAddressOwnership; observation: ObservedUseOfLanAddress | undefined },
     now: Millis,
   ): ActionOnLanAddress[] {
     const { host, isCutOff, hasSuccessor } = candidacy
     const wasCutOff =
       isCutOff ||
-      !isOwnershipConfirmed(before) ||
+      !isConfirmedOwnerOfLanAddress(before) ||
       (before.wasCutOff && now < this.#cutOffAt + rejoinedMs)
     const tenure = { ...before, host, wasCutOff }
     this.#tenure = tenure
@@ -293,14 +293,14 @@ export class LanAddressElection {
    * that answers on the LAN, so each part of a split LAN keeps its own holder.
    */
   #mustYield(
-    candidacy: LanAddressCandidacy,
-    { tenure, observation }: { tenure: LanAddressOwnership; observation: LanAddressObservation },
+    candidacy: CandidateForLanAddress,
+    { tenure, observation }: { tenure: LanAddressOwnership; observation: ObservedUseOfLanAddress },
     now: Millis,
   ): boolean {
     // Ignore our own MAC address, because some switches send a host's broadcasts back to it.
     const claims = observation.claims.filter((mac) => mac !== candidacy.mac)
     const stranger = this.#foreignMachines.among(claims, candidacy, now)
-    if (observation.isCalled && !isOwnershipConfirmed(tenure) && !this.#isCalled) {
+    if (observation.isCalled && !isConfirmedOwnerOfLanAddress(tenure) && !this.#isCalled) {
       this.#isCalled = true
       this.#burstProbes = 0
       this.#announceAt = now
@@ -309,15 +309,19 @@ export class LanAddressElection {
     this.#burstProbes = 0
     this.#announceAt = now + announceMs.afterClaim
     this.#conflictSince ??= now
-    if (!stranger || (isOwnershipConfirmed(tenure) && now < this.#conflictSince + conflictMs))
+    if (
+      !stranger ||
+      (isConfirmedOwnerOfLanAddress(tenure) && now < this.#conflictSince + conflictMs)
+    )
       return (
-        !isOwnershipConfirmed(tenure) || holdersOf(candidacy).some((each) => isBetter(each, tenure))
+        !isConfirmedOwnerOfLanAddress(tenure) ||
+        holdersOf(candidacy).some((each) => isBetter(each, tenure))
       )
     for (const at of [this.#conflictSince, now]) this.#foreignMachines.heard(stranger, at)
     return true
   }
 
-  #defend(candidacy: LanAddressCandidacy, now: Millis): ActionOnLanAddress[] {
+  #defend(candidacy: CandidateForLanAddress, now: Millis): ActionOnLanAddress[] {
     const isContested = this.#conflictSince !== undefined || holdersOf(candidacy).length > 0
     if (now < this.#announceAt)
       return this.#probeAfter(isContested ? probeMs.answered : probeMs.holding, now)
@@ -365,7 +369,7 @@ export class LanAddressElection {
   }
 }
 
-const holdersOf = ({ rivals }: LanAddressCandidacy): LanAddressOwnership[] =>
+const holdersOf = ({ rivals }: CandidateForLanAddress): LanAddressOwnership[] =>
   rivals.flatMap(({ tenure, isAway }) => (tenure && !isAway ? tenure : []))
 
 /**

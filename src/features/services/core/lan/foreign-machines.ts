@@ -1,7 +1,7 @@
 /** Detects and remembers a machine outside the cluster that answers for a LAN address. */
 
 import type { Millis } from '../../../../core/step/rng.ts'
-import { isOwnershipConfirmed, type LanAddressOwnership } from '../listing.ts'
+import { isConfirmedOwnerOfLanAddress, type LanAddressOwnership } from '../listing.ts'
 
 export interface ForeignMachine {
   readonly mac: string
@@ -58,7 +58,7 @@ export class ForeignMachineTracker {
    */
   among(claims: readonly string[], { mac, rivals }: Nodes, now: Millis): string | undefined {
     const holders = rivals.filter(
-      ({ tenure, isAway }) => tenure && isOwnershipConfirmed(tenure) && !isAway,
+      ({ tenure, isAway }) => tenure && isConfirmedOwnerOfLanAddress(tenure) && !isAway,
     )
     const ofOldAgents = holders.some((holder) => holder.mac === '') ? claims : []
     for (const each of [mac, ...rivals.map((rival) => rival.mac), ...ofOldAgents])

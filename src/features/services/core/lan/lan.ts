@@ -12,14 +12,14 @@ import type { Context } from '../../../../core/step/context.ts'
 import { isEqual } from '../../../../core/step/equal.ts'
 import { fastFlatMap } from '../../../../core/step/memoized.ts'
 import type { ServiceDirectory } from '../directory.ts'
-import { compareByLastUse, isOwnershipConfirmed, type ServiceListing } from '../listing.ts'
+import { compareByLastUse, isConfirmedOwnerOfLanAddress, type ServiceListing } from '../listing.ts'
 import type { LocalServiceContainer } from '../own-containers.ts'
 import type { ServiceRuleInputs } from '../rules.ts'
 import { lanAddressTable, type TableContentsWithRevision } from '../table.ts'
-import type { LanAddressCandidacy, LanAddressElectionOutcome } from './election.ts'
+import type { CandidateForLanAddress, LanAddressElectionOutcome } from './election.ts'
 import { findHostAddressOnLan, whyLanAddressIsReserved } from './place.ts'
 import { type LanAddressPlan, planLanAddress, problemForRefusedLanAddress } from './plan.ts'
-import { buildLanAddressProbeRules, type ProbedLanAddress } from './probe-rules.ts'
+import { buildRulesToProbeLanAddresses, type ProbedLanAddress } from './probe-rules.ts'
 import { type PublishedLanAddressRequest, RequestsForLanAddresses } from './requests.ts'
 
 export type LanEvent =
@@ -40,9 +40,9 @@ export interface LanInterfaceInfo {
 }
 
 /** The input for electing the host that holds one LAN address. */
-export interface LanAddressElectionInput {
+export interface InputForLanAddressElection {
   readonly address: Address
-  readonly candidacy: LanAddressCandidacy | undefined
+  readonly candidacy: CandidateForLanAddress | undefined
   /** The election's initial state, carried over from before the agent restarted. */
   readonly earlier: LanAddressElectionOutcome & { readonly ifindex: number }
 }
@@ -157,7 +157,7 @@ export class LanAddressPlanner {
    *
    * `guarded` lists the addresses whose firewall rules are installed. It is undefined if no rules can be installed.
    */
-  contests(guarded: readonly Address[] | undefined): LanAddressElectionInput[] {
+  contests(guarded: readonly Address[] | undefined): InputForLanAddressElection[] {
     const { liveness, cluster } = this.#base
     const isCutOff = 2 * liveness.missed.size >= cluster.records.size && liveness.missed.size > 0
     const { held } = this
@@ -238,11 +238,17 @@ export class LanAddressPlanner {
       const { ifindex, host } = candidacy
       const { tenure } = this.#outcomes.get(address.text) ?? {}
       const link = this.#base.kernel.interfaces.nameOf(ifindex)
-      return { address, host, ifindex, link, isMuted: !!tenure && !isOwnershipConfirmed(tenure) }
+      return {
+        address,
+        host,
+        ifindex,
+        link,
+        isMuted: !!tenure && !isConfirmedOwnerOfLanAddress(tenure),
+      }
     })
     if (isEqual(probed, this.#table?.probed)) return
     const revision = (this.#table?.state.revision ?? 0) + 1
-    this.#table = { probed, state: { revision, contents: buildLanAddressProbeRules(probed) } }
+    this.#table = { probed, state: { revision, contents: buildRulesToProbeLanAddresses(probed) } }
   }
 
   #planAt({ text }: Address): LanAddressPlan | undefined {

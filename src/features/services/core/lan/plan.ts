@@ -14,7 +14,7 @@ import { explainWhyAddressIsReserved, serviceDisplayName } from '../labels.ts'
 import type { LanAddressRequest } from '../listing.ts'
 import { type LocalServiceContainer, readyAddresses } from '../own-containers.ts'
 import type {
-  LanAddressCandidacy,
+  CandidateForLanAddress,
   LanAddressElectionOutcome,
   RivalForLanAddress,
 } from './election.ts'
@@ -33,7 +33,7 @@ export interface LanAddressPlan {
   readonly requests: ReadonlyMap<string, LanAddressRequest>
   /** The services that this host serves while it holds the address. */
   readonly forwards: readonly LanPortForward[]
-  readonly candidacy: Omit<LanAddressCandidacy, 'isCutOff'> | undefined
+  readonly candidacy: Omit<CandidateForLanAddress, 'isCutOff'> | undefined
   readonly problems: readonly Problem[]
 }
 
@@ -43,7 +43,7 @@ export interface LanPortForward {
   readonly targets: readonly Address[]
 }
 
-export interface LanAddressPlanInput {
+export interface InputForLanAddressPlan {
   readonly address: Address
   /** This host's containers that request `address` in their labels, oldest first. */
   readonly containers: readonly LocalServiceContainer[]
@@ -65,7 +65,7 @@ interface Contender extends RivalForLanAddress {
   readonly isAlive: boolean
 }
 
-export function planLanAddress(situation: LanAddressPlanInput, deps: PlanDeps): LanAddressPlan {
+export function planLanAddress(situation: InputForLanAddressPlan, deps: PlanDeps): LanAddressPlan {
   const { address, containers, published, place } = situation
   const { self } = deps.context.config
   const byService = Map.groupBy(containers, ({ service }) => service)
@@ -132,7 +132,7 @@ export const problemForRefusedLanAddress = (
 })
 
 function ownRequests(
-  { address, containers, published, place, mac, outcome }: LanAddressPlanInput,
+  { address, containers, published, place, mac, outcome }: InputForLanAddressPlan,
   { context, requests: all }: PlanDeps,
 ): Pick<LanAddressPlan, 'requests'> & { sharing: LanPortAllocation } {
   const { self } = context.config
@@ -184,7 +184,7 @@ function turnOf(
   { self, served }: { self: NodeId; served: readonly string[] },
   contenders: readonly Contender[],
   sharing: LanPortAllocation,
-): Pick<LanAddressCandidacy, 'rank' | 'hasSuccessor'> {
+): Pick<CandidateForLanAddress, 'rank' | 'hasSuccessor'> {
   const waiting = contenders.filter(({ isAlive, tenure }) => isAlive && !tenure)
   const compared = (other: Contender) =>
     compareHostsByOldestService(sharing, { a: other.served, b: served })
@@ -200,7 +200,7 @@ const ownerCause = ({ service, isRunning }: LanAddressRequester, where: string):
     : explainWhyAddressIsReserved(service)
 
 function strangerCause(
-  { outcome, published }: LanAddressPlanInput,
+  { outcome, published }: InputForLanAddressPlan,
   { context, base }: PlanDeps,
 ): string | undefined {
   if (outcome?.stranger) {

@@ -26,7 +26,7 @@ export interface ProbedLanAddress {
 export type MacAddressSetKind = 'claims' | 'callers'
 
 /** How long the nftables sets remember a MAC address after its last packet. */
-export const timeoutOfMacAddressSetsMs = 10_000
+export const macAddressTtlMs = 10_000
 
 export const nameOfMacAddressSet = (kind: MacAddressSetKind, { family, value }: Address): string =>
   `${kind}${family}_${value.toString(16)}`
@@ -49,7 +49,7 @@ export function placeholderAddressForProbe(
   return addressOf(6, draft | (balance << 32n))
 }
 
-export function buildLanAddressProbeRules(all: readonly ProbedLanAddress[]): NftTableContents {
+export function buildRulesToProbeLanAddresses(all: readonly ProbedLanAddress[]): NftTableContents {
   const four = all.filter(({ address }) => address.family === 4)
   const six = all.filter(({ address }) => address.family === 6)
   const calls = all.map((each) => {
@@ -141,7 +141,7 @@ const setsOf = (
 ): NftTableObjects['sets'] =>
   all.map(({ address }) => ({
     name: nameOfMacAddressSet(kind, address),
-    type: `type ether_addr; size 1024; flags dynamic, timeout; timeout ${timeoutOfMacAddressSetsMs / 1_000}s`,
+    type: `type ether_addr; size 1024; flags dynamic, timeout; timeout ${macAddressTtlMs / 1_000}s`,
     elements: [],
   }))
 
