@@ -167,7 +167,8 @@ function conditionOf(word: string, rest: readonly string[]): Condition | undefin
             .map((type) => hasAddressType(flow, word === '--src-type' ? 'from' : 'to', type)),
         )
     case '--tcp-flags':
-      // The first packet of a connection has only SYN set.
+      // Evaluate the flags (`value` is the mask) against a connection's first packet, which has only SYN set. For a
+      // reply, the result is unknown.
       return ({ isReply }) =>
         isReply ? undefined : second === (value.includes('SYN') ? 'SYN' : 'NONE')
     case '-m':

@@ -99,9 +99,9 @@ export class ManagedTables {
         entry.presumedOwn = sets
         continue
       }
-      // Another program has changed the table, so mark this transaction's sets as altered. Also mark `presumedOwn`,
-      // the sets of the transaction that we took for our own write. When two transactions arrive during a write, we
-      // cannot tell which is ours.
+      // This transaction was unexpected, so another program has changed the table. Mark the affected sets as altered.
+      // Include `presumedOwn`, the sets of the earlier transaction that we assumed was ours: if both arrived during
+      // our write, that assumption may be wrong.
       entry.table.markAltered([...sets, ...entry.presumedOwn])
       this.#deps.changed()
     }

@@ -66,8 +66,9 @@ async function missingModules(error: string, rules: string): Promise<string[]> {
 }
 
 /**
- * True if the nf_conntrack module is missing. No rule depends on this module alone, so a rejected rule would not prove
- * that. Instead, this submits two rules that make the kernel load the module, then checks whether its sysctl exists.
+ * True if the nf_conntrack module is missing. Submits two rules that make the kernel load the module, then checks
+ * whether the module's sysctl exists. Whether the rules are rejected proves nothing, because every rule that needs
+ * nf_conntrack needs another module too.
  */
 async function lacksConntrack(): Promise<boolean> {
   await Promise.all([probes.nft_ct, probes.nft_chain_nat].map(isRefused))

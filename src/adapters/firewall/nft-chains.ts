@@ -116,7 +116,7 @@ function objectsIn(listed: string): readonly Listed[] {
   try {
     return (JSON.parse(listed) as { nftables?: readonly Listed[] }).nftables ?? []
   } catch {
-    // This can happen with nft 1.0, which prints invalid JSON for a table that has flags.
+    // One known cause is nft 1.0, which prints invalid JSON for a table that has flags.
     throw new ProgramError('nft did not print JSON')
   }
 }

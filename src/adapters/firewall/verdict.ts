@@ -34,7 +34,7 @@ export interface FirewallFlow {
 
 export interface FirewallRule {
   readonly text: string
-  /** Returns undefined if the result depends on something unknown. */
+  /** Tests whether the rule matches the packet. Returns undefined if that cannot be determined. */
   readonly matches: (packet: FirewallFlow) => boolean | undefined
   readonly action: RuleAction
   readonly readsConntrack: boolean

@@ -22,7 +22,8 @@ export async function isPortTaken(port: number, wanted: readonly Address[]): Pro
 }
 
 /**
- * The kernel prints addresses as 32-bit words in the host's byte order. All supported architectures are little-endian.
+ * Parses a hex socket address from /proc/net. The kernel prints it as 32-bit words in host byte order. All supported
+ * architectures are little-endian, so the bytes of each word are reversed here.
  */
 function boundTo(hex: string, family: Family): Address {
   const words = hex.match(/.{8}/g) ?? []

@@ -83,8 +83,8 @@ export function clusterKeyProtector(
 }
 
 /**
- * Handles an outbound connection when this node has no cluster key. If the peer starts by sending a nonce, it requires
- * a key, so the connection is aborted. Otherwise the peer would wait for our nonce until it timed out.
+ * Handles an outbound connection when this node has no cluster key. Aborts it if the peer opens with a nonce, which
+ * means that the peer requires a key. Without the abort, that peer would wait for our nonce until it timed out.
  */
 function plain(connection: MultiaddrConnection, watcher: HandshakeListener): MultiaddrConnection {
   socketOf(connection).prependOnceListener('data', (first: Buffer) => {

@@ -251,8 +251,9 @@ export async function openTransportSession(
       const hadLink = links.has(peer)
       const before = links.connection(peer)
       void dialler.probe(peer, targets, setting.watchMs * connectTimeoutFactor).then((answer) => {
-        // Close the old connection if the probe shows that the peer is gone. Keep it for a hung agent, which may just
-        // be slow. Also keep a connection that was opened during the probe, perhaps to another address.
+        // Disconnect if the probe shows that the peer is gone. A hung agent does not count as gone, because it may
+        // just be slow. Do not disconnect if a new connection was opened during the probe, since it may lead to a
+        // different address.
         const isGone = ['refused', 'silent', 'displaced'].includes(answer.type)
         if (isGone && links.connection(peer) === before) links.disconnect(peer)
         // The probe opened a new connection. Treat it as a duplicate only if the peer was connected before the probe

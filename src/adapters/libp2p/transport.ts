@@ -25,8 +25,8 @@ export function libp2pTransport(options: Libp2pOptions): Transport & PeerRpc {
     publish(entry) {
       session?.gossip.publish(entry)
       if (entry.body.kind !== 'record') return
-      // Send the record directly to new peers that gossip does not reach yet. The record may contain a subnet claim,
-      // which those peers must see before it is confirmed. `last: false` keeps a joining peer from mistaking this
+      // Also send the record directly to new peers that gossip does not reach yet. It may contain a subnet claim, and
+      // those peers must see the claim before we confirm it. Set `last: false`, or a joining peer would take this
       // message for the end of its initial sync.
       const carried = [{ entry, remainMs: Number.POSITIVE_INFINITY }]
       for (const peer of session?.links.awaitingGossip() ?? [])

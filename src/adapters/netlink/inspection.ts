@@ -98,8 +98,8 @@ class Inspector {
       decodeRouteLookupReply,
     )
     if (answer) return { ok: true }
-    // Report a rejection by the reverse path filter as EXDEV, as older kernels do. Linux 6.13 returns EINVAL for every
-    // failure, so assume that the filter was the cause if it is in strict mode.
+    // Older kernels return EXDEV when the reverse path filter rejects a packet, but Linux 6.13 returns EINVAL for
+    // every failure. If the filter is in strict mode, assume that it caused the EINVAL, and report EXDEV.
     if (error === 'EINVAL' && (await filtersStrictly(await this.#linkName(ifindex))))
       return { ok: false, error: 'EXDEV' }
     return error ? { ok: false, error } : undefined

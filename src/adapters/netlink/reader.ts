@@ -190,7 +190,7 @@ export class KernelReader {
         if (one !== undefined) found[place] = one
       },
     )
-    // Out-of-memory errors must not be mistaken for "no route".
+    // Throw if the kernel ran out of memory. Otherwise the caller would mistake the missing result for "no route".
     if (shortage) throw new NetlinkError(shortage, 'the kernel cannot look up a route')
     return found
   }

@@ -309,7 +309,10 @@ export interface LeaseDatabaseOptions {
 }
 
 export type LeaseWorkerRequest = {
-  /** Both types write `changes`. `replace` first moves an unreadable database aside and starts a new one. */
+  /**
+   * `commit` writes `changes` to the current database. `replace` moves an unreadable database aside, and writes
+   * `changes` to a new one.
+   */
   readonly type: 'commit' | 'replace'
   readonly changes: readonly LeaseChange[]
 }

@@ -118,8 +118,8 @@ export class Ipam {
   }
 
   /**
-   * The subnets that have at least one address in use. Stays empty until the first leases are on disk, so that a crash
-   * cannot leave a subnet marked as used without any stored leases.
+   * The subnets that have at least one address in use. Empty until the first leases are on disk. Otherwise a crash
+   * could leave a subnet marked as used although no lease was stored.
    */
   get used(): readonly Prefix[] {
     if (!this.#hasStored) return []
@@ -254,8 +254,8 @@ export class Ipam {
   }
 
   /**
-   * Records on disk that the address's container was seen alive, so that its disappearance is detected even after an
-   * agent restart. `by` says where its network namespace was seen.
+   * Records on disk that the container at `address` was seen alive, so that the agent can detect its disappearance
+   * even after a restart. `by` is the directory or process tree in which the container's network namespace was found.
    */
   seen(address: Address, by: string): void {
     const lease = this.#leaseIndex.at(address)

@@ -23,8 +23,8 @@ import {
 export interface CredentialUpdateResult {
   readonly news: boolean
   /**
-   * The certificate of the node that was displaced, if any. A new certificate can displace another node when both were
-   * issued with the same join token.
+   * A join token admits only one node. If two certificates were issued with the same token, this is the certificate of
+   * the node that was displaced.
    */
   readonly rival?: Credential<Certificate> | undefined
   readonly revoked?: NodeId

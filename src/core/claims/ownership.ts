@@ -127,8 +127,9 @@ export class PrefixOwnership {
     const was = this.#standings.has(prefix.text)
     const slot = this.#ours.get(prefix)
     this.#evaluateSlots(slot ? [slot] : [], evaluated)
-    // Re-evaluate the overlapping claims in `#others` only if this subnet has just become claimed or unclaimed. Those
-    // claims are not for pool subnets, so they lose to any claim to this subnet, no matter which node makes it.
+    // `#others` holds the claims to prefixes that are not subnets of our pools. Those that overlap this subnet lose to
+    // any claim to it, whichever node makes that claim. So they need re-evaluating only if the subnet has just become
+    // claimed or unclaimed.
     if (was === (slot !== undefined)) return
     for (const other of [...this.#others.overlapping(prefix)]) {
       if (!evaluated.has(other.prefix.text)) this.#evaluateForeign(other.prefix, evaluated)

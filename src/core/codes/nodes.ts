@@ -456,7 +456,7 @@ export const nodeEventDefinitions = {
       ),
     check: '`date` on both hosts',
   }),
-  /** `node` is undefined for this node's own clock. */
+  /** `node` is the node whose clock is unset, or undefined if that is the local node. */
   'clock-unset': defineProblem<{ node: NodeId | undefined; name: string }>({
     meaning:
       "A host's clock showed a date before 2020 when its agent started. If another node claims the same subnet, this host loses it.",

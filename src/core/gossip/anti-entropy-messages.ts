@@ -88,8 +88,8 @@ export function buildDeltaMessages(
   exchange: { give: readonly string[]; want: readonly string[]; last: boolean },
   now: Millis,
 ): DeltaMessage[] {
-  // Deduplicate by hash, because `give` can name the same tombstone twice: once by node id, and once by a prefix that
-  // the tombstone freed.
+  // Deduplicate by hash, because two ids in `give` can resolve to the same tombstone. One is the departed node's id,
+  // and the other identifies a prefix that its departure freed.
   const byHash = new Map<string, EntryWithTtl>()
   for (const id of exchange.give) {
     const item = set.carried(id, now)

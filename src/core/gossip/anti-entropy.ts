@@ -43,11 +43,11 @@ import type { SponsorOfJoiningNodes } from './sponsor.ts'
 const agreementMs = 1_000
 const spreadMs = 200
 /**
- * Node records include container lists, so digests keep differing while containers start and stop. A mismatch is
- * tolerated if only those lists have changed since the peer's digest last matched ours. Both periods start at that
- * last match:
+ * How long to tolerate a peer's digest differing from ours, if only container lists have changed. The lists are part
+ * of the node records, so digests differ constantly while containers start and stop. Both periods start when the
+ * digests last matched:
  * - `askMs`: how long this node may put off comparing records with the peer.
- * - `agreesMs`: how long the peer counts as in sync.
+ * - `agreesMs`: how long the peer still counts as in sync.
  */
 const listChurnTolerance = { askMs: 20_000, agreesMs: 60_000 }
 

@@ -72,7 +72,7 @@ export class ClusterHealthCollector {
   readonly #endTimer: Timer
   readonly #batchTimer: Timer
   #own: OwnQuery | undefined
-  /** The ids of the commands that wait for the next query. */
+  /** The ids of the commands that will be answered by the next health query. */
   #callers: number[] = []
   #startedAt: Millis = Number.NEGATIVE_INFINITY
 

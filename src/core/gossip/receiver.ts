@@ -215,8 +215,8 @@ export class EntryReceiver {
       return { verdict: 'ignore', isNews: false }
     }
     const known = records.get(config.self)
-    // Merge the entry even if it is outdated, because it may be an eviction. Evictions record how many times each
-    // prefix has been freed, and all nodes must agree on those counts.
+    // Merge even an outdated entry. If it is an eviction, it carries counters of how many times each prefix has been
+    // freed, and all nodes must agree on those counters.
     const { isFencing } = records.merge({ entry, remainMs: 0 }, now)
     const isOld = known && (known.hash === entry.hash || !supersedes(entry, known))
     if (!isOld && phase !== 'left') identity.handle(body)

@@ -123,7 +123,8 @@ export class SponsorOfJoiningNodes {
     const { now } = this.#context
     const { records } = this.#deps
     for (const [peer, news] of this.#queuedUpdates) {
-      // Skip a newcomer that has not published a record yet, because it is still in its initial synchronization.
+      // Keep a joining peer's updates queued until it has published its first record. Before that, it is still doing
+      // its initial sync.
       if (this.#newcomers.has(peer) && !records.record(peer)) continue
       for (const delta of buildDeltaMessages(
         records,

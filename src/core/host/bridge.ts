@@ -182,7 +182,8 @@ export class BridgeResource implements KernelResource<DesiredBridgeState> {
       this.#context.emitToFeatures({ type: 'bridge-configured' })
       this.#context.note({ code: 'bridge-configured', name, addresses })
     }
-    // Without any gateway address the bridge is not needed, so no ports were reattached and there is nothing to report.
+    // Do not report reattached ports if there is no gateway address. The bridge is not needed in that case, so none
+    // were reattached.
     if (addresses.length === 0) return
     if (ports.length > 0) this.#context.note({ code: 'ports-restored', name, ports })
   }

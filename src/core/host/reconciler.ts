@@ -132,7 +132,10 @@ export class Reconciler {
     return !slot.pending && slot.desired !== 'undecided' && matches(slot, slot.desired)
   }
 
-  /** The state that was last applied. Undefined if it is absent or unknown. */
+  /**
+   * Returns the state that was last applied to a resource. Returns undefined if the resource is absent or its state is
+   * unknown.
+   */
   observed<Name extends ResourceName>(name: Name): DesiredResources[Name] | undefined
   observed<State>(table: NftTableDefinition<State>): State | undefined
   observed(resource: string | NftTableDefinition): unknown {

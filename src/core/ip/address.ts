@@ -75,7 +75,9 @@ export function isPrivate(a: Address): boolean {
   return privateV4.some(([first, length]) => a.value >> BigInt(32 - length) === first)
 }
 
-/** Each entry holds a prefix's network bits and its length. */
+/**
+ * 127.0.0.0/8, 10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16 and 100.64.0.0/10, each as `[network bits, prefix length]`.
+ */
 const privateV4: readonly (readonly [bigint, number])[] = [
   [127n, 8],
   [10n, 8],

@@ -49,8 +49,8 @@ export class KernelRoutes {
   }
 
   /**
-   * True if a route write has failed, or another program has a route that may block ours. Either obstacle may disappear
-   * without a kernel notification.
+   * True if a route write has failed, or another program has a route that may block ours. The kernel may not notify us
+   * when such an obstacle goes away, so other routing changes are taken as a cue to check again.
    */
   get anyObstacle(): boolean {
     return this.#failures.size > 0 || !this.#fib.allAliens().next().done

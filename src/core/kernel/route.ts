@@ -56,8 +56,8 @@ export type RouteTarget =
       readonly ifindex: number | undefined
       readonly text: string
       /**
-       * Set if the route has several next hops. IPv6 merges routes with the same key, even from different programs, and
-       * attributes the result to the first program.
+       * Set if the route has several next hops. They may come from different programs: the kernel merges IPv6 routes
+       * with the same prefix and metric into one, and attributes it to the program that added the first.
        */
       readonly nextHops?: readonly Address[]
     }

@@ -41,8 +41,8 @@ export const defineLineBasedList = (field: LegacyListField): ReplicatedListDefin
 })
 
 /**
- * True if the node publishes this container list in either form: as pages that peers fetch, or as a single string in
- * its record for older agents.
+ * True if the node publishes the given container list. Two formats count: pages that peers fetch, and the legacy
+ * format for older agents, which is a single string in the node's record.
  */
 export const hasPublishedList = (record: NodeRecord | undefined, list: LegacyListField): boolean =>
   record?.lists?.some(({ name }) => name === list.name) ||

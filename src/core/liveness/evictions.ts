@@ -163,8 +163,8 @@ export class EvictionTracker {
       if (dueAt > now) continue
       const distrust = trust.refuses(carried.entry.body, carried.remainMs, wallMs)
       if (from && !distrust && !peers.isResponsive(node) && !this.#seemsDown(node)) {
-        // Another node sent this eviction, but the evicted node is not reported as down yet, so postpone it. Evictions
-        // issued on this host have no `from`, and are never postponed.
+        // Postpone the eviction, because its target is not reported as down yet. This applies only to evictions
+        // received from another node (`from`), never to those issued on this host.
         this.#set(node, { ...pending, dueAt: now + postponeMs })
         continue
       }
@@ -209,8 +209,8 @@ export class EvictionTracker {
     const { config, isReady, phase } = this.#context
     const isCutOff = peers.size === 0 && records.size > 2
     const isBlind = isCutOff || liveness.observed.length >= recordLimits.observed
-    // Evict only in the `in-sync` phase. In particular, a node evicts nobody after `starling purge`, because it is
-    // about to be removed from the cluster itself.
+    // Evict other nodes only while this node is in the `in-sync` phase. That rules out evictions after `starling
+    // purge`, when this node is itself about to be removed from the cluster.
     const { deleted = [], overdue = [] } = Object.groupBy(
       isReady && phase === 'in-sync' ? this.#overdue() : [],
       ({ body }) => (inventory.deletedAt(body.origin) === undefined ? 'overdue' : 'deleted'),

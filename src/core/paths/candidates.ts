@@ -189,8 +189,9 @@ export function commonRelays(...hosts: readonly [UnderlayInfo, UnderlayInfo]): r
   )
   const [a = [], b = a] = lists
   const rank = (relay: NodeId) => a.indexOf(relay) + b.indexOf(relay)
-  // Break ties in favour of the relay with the higher node id. By default, each host lists the relay with the lower id
-  // first. A tie means that one host has reversed that order, because it found the lower-id relay faulty.
+  // On a tie, prefer the relay with the higher node id, because the lower one is suspect. Both hosts normally list
+  // relays in ascending id order. They tie only if one host has found the lower-id relay faulty and moved it down its
+  // list.
   return a
     .filter((relay) => b.includes(relay))
     .sort((x, y) => rank(x) - rank(y) || (x < y ? 1 : -1))

@@ -47,7 +47,7 @@ export class Path {
   /** The way of reaching the host that currently carries the traffic. */
   current: PathCandidate | undefined
   /**
-   * The alternative way of reaching the host that is being tested. It carries only probes, between addresses that no
+   * The candidate path under test, as an alternative to `current`. It carries only probes, between addresses that no
    * container uses.
    */
   trial: PathCandidate | undefined

@@ -1,6 +1,6 @@
 /**
- * Builds the record that this node publishes about itself, and manages its version and announced prefixes. Also
- * overrides (refutes) records and evictions that others have written under this node's id.
+ * Builds the record that this node publishes about itself, and manages its version and announced prefixes. If someone
+ * else publishes a record or an eviction for this node's id, this node overrides (refutes) it.
  */
 
 import type { CoreConfig, TunnelConfig } from '../config.ts'

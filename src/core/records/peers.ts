@@ -18,7 +18,10 @@ interface Peer {
   readonly address: string
   readonly ip: Address | undefined
   root: string | undefined
-  /** True if this node has already waited one round for the peer to start a digest comparison. */
+  /**
+   * True if this node has waited one round for the peer to start comparing record digests. The node with the lower id
+   * normally starts, and the other node steps in after one round.
+   */
   waited: boolean
   /** The peer missed a heartbeat. */
   overdue: boolean

@@ -178,8 +178,9 @@ export class RecordMap {
   }
 
   /**
-   * Returns the prefix's fence, a counter of how often this exact prefix has been freed. Each claim carries the
-   * counter's value from when it was made. A claim with an outdated value ranks below newer claims.
+   * Returns how many times this exact prefix has been freed. This counter is called the prefix's fence. Each claim
+   * records the fence at the time of claiming, so a claim made before the prefix was freed ranks below one made
+   * afterwards.
    */
   fenceOf(prefix: Prefix): number {
     return this.#fences.get(prefix.text)?.fence ?? 0

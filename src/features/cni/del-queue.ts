@@ -16,8 +16,8 @@ export class QueuedCniDelCalls {
   readonly #executeAll = coalesceRuns(() => this.#all())
 
   /**
-   * `execute` runs one DEL. If the DEL must be retried later, it resolves with the key of the DEL's container
-   * interface.
+   * `execute` runs one CNI DEL call. It resolves with undefined when the call is done, or with the container
+   * interface's key if the call must be retried later.
    */
   constructor(directory: string, execute: (body: Buffer) => Promise<string | undefined>) {
     this.#directory = directory

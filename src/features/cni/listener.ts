@@ -56,8 +56,9 @@ export async function listenForCni(
   })
   await attending.first
 
-  // Close the server twice. The first close ends the plugin calls that a running `handler.sweep()` may be waiting for.
-  // The second is needed because the loop above may reopen the socket after that sweep.
+  // Close the server both before and after the loop above has stopped. The loop may be inside `handler.sweep()`,
+  // waiting for plugin calls, and the first close ends those calls. The loop may then reopen the socket, hence the
+  // second close.
   return { close: () => Promise.all([close(), attending.stop()]).then(close) }
 }
 

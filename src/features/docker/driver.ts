@@ -149,8 +149,9 @@ class Driver {
       ? await this.#deps.startGate?.([lease])
       : notServed(prefix.text, [lease.subnet])
     if (!refusal) return granted(lease.address, prefix)
-    // The request is refused, so release its lease. The exception is a lease in the right subnet that existed before
-    // this request. Docker replays old requests at start-up, so a running container may be using that lease.
+    // Release the lease, because we are refusing the request. But keep it if it existed before this request and is in
+    // the requested subnet. A running container may be using that lease, since Docker replays old requests at
+    // start-up.
     if (!isServed || !isRepeated)
       await this.#operator.command({ type: 'release', attachment, address: lease.address })
     throw new IpamDriverError(refusal)

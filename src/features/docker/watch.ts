@@ -144,8 +144,9 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
     const lease = this.#deps.operator.view().ipam.at(address)
     if (lease) this.#expect(lease)
     if (attachment.door === 'docker') this.#isExpected ||= !this.#isConnected
-    // Docker did not request this lease: the agent found the address in use on its bridge. No Docker event will
-    // identify the container, so drop the connection. Reconnecting lists all containers again.
+    // Drop the connection to Docker, because reconnecting lists all containers and so reveals which one has this
+    // address. No Docker event would tell us: Docker did not request this lease, and the agent merely found the
+    // address in use on its bridge.
     else if (this.#isConnected) this.#connection?.abort()
     this.#tried.againAt = 0
     void this.#check()

@@ -172,8 +172,8 @@ export const familiesWhereAgentEnabledForwarding = (): Family[] =>
   )
 
 /**
- * True if starling set the IPv6 FORWARD policy to DROP. If so, `removeForwardPolicyRules` must run to undo the policy,
- * even if our chain of accept rules is already gone.
+ * True if starling set the IPv6 FORWARD policy to DROP. Cleanup must then call `removeForwardPolicyRules` to undo the
+ * policy, even if there are no starling rules left to remove.
  */
 export const didAgentSetIpv6DropPolicy = (): boolean =>
   readRecordedForwardingChange(6) === 'limited'
@@ -230,8 +230,8 @@ const existingFamilies = (): readonly Family[] =>
   didAgentSetIpv6DropPolicy() || linksWithGlobalIpv6Address().length > 0 ? families : [4]
 
 /**
- * True if starling has yet to decide whether to set the FORWARD policy to DROP. That decision is due once starling has
- * enabled forwarding, or is about to.
+ * True if starling still has to decide on the FORWARD policy: set it to DROP, or leave it alone. The decision is
+ * needed only if starling has enabled IP forwarding, or is about to.
  */
 function isPolicyUndecided(
   family: Family,

@@ -18,7 +18,7 @@ import { buildTunnelSnatChains, buildTunnelSnatSets, type TunnelSnatConfig } fro
  */
 export interface DesiredKillSwitchState extends TunnelSnatConfig {
   readonly covered: readonly Prefix[]
-  /** This host's own networks inside `covered`, which are exempt. */
+  /** This host's own networks that lie inside `covered`. Their traffic does not have to use WireGuard. */
   readonly spared: readonly Prefix[]
   /**
    * Pools to which containers may never send plaintext. This also protects traffic to nodes that this host does not

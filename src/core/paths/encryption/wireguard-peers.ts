@@ -116,8 +116,8 @@ function updates(
 }
 
 /**
- * True if the byte count shows more than just a few handshake initiations. A peer that only sends initiations is not
- * receiving our replies, for example because of a stale NAT mapping.
+ * True if the bytes received from a peer amount to more than a few handshake initiations. Initiations alone mean that
+ * our replies are not reaching the peer, for example because of a stale NAT mapping.
  */
 export const isEvidenceOfTwoWayTraffic = (bytes: number): boolean =>
   bytes % requestBytes !== 0 || bytes > requestsMax * requestBytes

@@ -98,7 +98,8 @@ function enteringSteps(
   { from, ahead }: Passage,
   { isReply, ...tables }: NftTraceContext,
 ): TraceStep[] {
-  // A tunnel route without a next hop is a WireGuard route.
+  // Pick the firewall table that protects this route's tunnel. A route without a next hop goes through WireGuard,
+  // whose table is the kill switch.
   const guard = ahead.nextHop ? tables.guard : tables.killSwitch
   if (!guard || isIn(guard.inside, from)) return []
   const gateway = guard.gateways.find(({ family }) => family === from.family)

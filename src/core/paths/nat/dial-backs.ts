@@ -62,7 +62,10 @@ export class DialBackProber {
     this.#timer = context.timer('dial-back', () => this.#repeat())
   }
 
-  /** Called when a node connects, and when its record changes. */
+  /**
+   * Starts test dials to the peer if NAT or a firewall may block connections to it. Called when the peer connects, and
+   * when its record changes.
+   */
   met(peer: NodeId): void {
     const record = this.#deps.records.record(peer)
     if (!record || this.#dials.has(peer) || !this.#isUncertain(record)) return

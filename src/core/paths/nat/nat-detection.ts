@@ -85,8 +85,8 @@ export class NatDetector {
   handle(peer: NodeId, { dialled, outside }: Extract<SyncMessage, { type: 'nat' }>): void {
     const { peers, own, isOnNetwork } = this.#deps
     const at = peers.ipOf(peer)
-    // The message reports the peer's attempt to dial us back. Ignore it if the peer dialled an outdated address. Also
-    // ignore a report that we are behind NAT (`outside`) if the peer is on our own LAN.
+    // The peer is reporting whether it could dial us; `outside` is set if it concluded that we are behind NAT. Ignore
+    // the report if the peer dialled an outdated address. Also ignore a NAT report from a peer on our own LAN.
     if (!at || dialled !== own.addresses[0] || (outside && isOnNetwork(at))) return
     if (outside && this.#isOwn(outside)) return
     const isNews = !this.#sightings.has(peer) || !isEqual(this.#sightings.get(peer), outside)

@@ -83,7 +83,7 @@ function jsonIn(config: string): JsonObject | CniFailure {
 }
 
 function versionOf({ cniVersion }: JsonObject): CniVersion | CniFailure {
-  // The earliest CNI configurations had no version field.
+  // Treat a missing version as 0.1.0, because the earliest CNI configurations had no version field.
   if (cniVersion === undefined || cniVersion === '') return '0.1.0'
   if (isCniVersion(cniVersion)) return cniVersion
   return new CniFailure(

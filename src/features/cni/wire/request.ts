@@ -86,8 +86,8 @@ export function timestampOfCall({ entries }: CniCall): UptimeTimestamp {
   const uptimeMs = Number(entries.get('STARLING_UPTIME_MS'))
   return {
     bootId: entries.get('STARLING_BOOT_ID') ?? '',
-    // If the timestamp is missing or invalid, use 0. The call then looks very old, so it cannot release a lease that
-    // was granted after it.
+    // Treat a missing or invalid timestamp as 0, which makes the call look very old. That is the safe choice, because
+    // a call may not release a lease that is newer than the call itself.
     uptimeMs: Number.isSafeInteger(uptimeMs) ? uptimeMs : 0,
   }
 }

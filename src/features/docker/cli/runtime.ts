@@ -41,7 +41,8 @@ async function find({ dockerPlugin }: Config): Promise<RuntimeSetupPlan | false>
   // Detect rootless Docker by searching for its socket. DOCKER_HOST normally points there, but sudo removes that
   // variable.
   const ofUser = (await findRootlessDockerSocket()) !== undefined && refusal
-  // Skip a host that has only podman. It can answer on Docker's socket, but does not support IPAM drivers.
+  // Do not query Docker's socket if only podman is installed. Podman can answer on that socket, but does not support
+  // IPAM drivers.
   if (isProgramInstalled('podman') && !isProgramInstalled('dockerd')) return ofUser
   try {
     const engine = createDockerClient(host)
@@ -121,8 +122,8 @@ async function ownNetworks(
     const networks = await engine.networks()
     return networks.flatMap(({ name, ipamDriver }) => (ipamDriver === driver ? name : []))
   } catch (thrown) {
-    // Ignore Docker errors only if we have no record of a starling network in Docker. Otherwise that network would be
-    // left behind, and Docker would recreate the bridge at its next start.
+    // Treat a Docker error as "no networks", unless the state directory says that a starling network exists. Ignoring
+    // the error then would leave that network behind, and Docker would recreate the bridge at its next start.
     if (!(thrown instanceof DockerEngineError) || existsSync(networkNameFile(stateDir)))
       throw thrown
     return []

@@ -18,8 +18,8 @@ import {
 /** The port of the agent's DNS server. Queries are redirected to it, so port 53 stays free for other programs. */
 export const dnsListenPort = 7853
 /**
- * How long the kernel keeps sending queries to the agent after its last heartbeat. This is longer than an agent
- * restart takes. During a restart, clients therefore retry instead of getting NXDOMAIN from the fallback resolver.
+ * How long after the agent's last heartbeat the kernel switches DNS queries to the fallback resolver. This outlasts an
+ * agent restart, so that clients retry during a restart instead of getting NXDOMAIN from the fallback.
  */
 const aliveSeconds = 12
 /**
@@ -28,8 +28,8 @@ const aliveSeconds = 12
  */
 const zone = 8353
 /**
- * An ICMP error quotes the packet that caused it. This is the bit offset of that packet's destination port, counted
- * from the ICMP header.
+ * The bit offset of the original packet's destination port within an ICMP error, counted from the start of the ICMP
+ * header.
  */
 const quotedPort = { 4: 240, 6: 400 } as const
 const icmp = { 4: 'icmp', 6: 'icmpv6' } as const

@@ -266,8 +266,8 @@ function delivering(layout: PolicyRuleInputs): NftTableChain[] {
       name: 'forward',
       base: 'type filter hook forward priority -200',
       rules: [
-        // The IP-level rules (connection-rules.ts) clear this mark, so a frame that still carries it has bypassed
-        // them. That happens to VLAN-tagged frames, and to all frames if br_netfilter is off.
+        // Catch frames that bypassed the IP-level rules (connection-rules.ts), which would have cleared this mark.
+        // VLAN-tagged frames bypass those rules, and so do all frames if br_netfilter is off.
         `meta mark & ${verifiedSourceFwmark} != 0 jump unjudged`,
         'iifname != @known oifname @known jump new_source',
         ...toOwner,

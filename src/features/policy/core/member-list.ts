@@ -64,8 +64,9 @@ export function parseProjectMemberLine(line: string): ProjectMember {
 export const isEncodedProjectName = (word: string): boolean => word.startsWith('@')
 
 /**
- * Returns the search index key for a project name. Older agents publish only the DNS form of the name (`isExact` is
- * false). Several projects may share that form, so its key gets a prefix to keep it apart from exact names.
+ * Returns the search index key for a project name. If `isExact` is false, the name comes from an older agent, which
+ * publishes only DNS-normalized names. Such a name may stand for several projects, so its key is prefixed to keep it
+ * apart from exact names.
  */
 export const indexKeyForProject = (
   word: string,

@@ -119,8 +119,8 @@ function textLines(
 }
 
 /**
- * Returns the sort rank of a project or container name. Exact spellings (prefixed with `=`) come before DNS spellings,
- * which can be ambiguous. If the list is truncated, the DNS spellings are thus dropped first.
+ * Returns the sort rank of a project or container name. A name's exact spelling (prefixed with `=`) sorts before its
+ * DNS-normalized form. Truncating the list then drops the DNS form first, which is the one that can be ambiguous.
  */
 function rankOf(word: string): number {
   const isExact = word.startsWith('=')

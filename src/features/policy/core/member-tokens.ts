@@ -27,8 +27,8 @@ export function encodeProjectName({ project, namespace }: Workload): string | un
  */
 export function encodeContainerNames(workload: Workload): string[] {
   const { name = '', aliases = [], project = '', namespace = '', service } = workload
-  // Check whether the container belongs to a Nomad job. If so, `project` holds the job's id, and `name` is that id
-  // with an optional `/SUFFIX` for each launch.
+  // Detect a Nomad job's container by its name. For such a container, `project` is the job's id, and `name` is either
+  // `JOB_ID` or `JOB_ID/SUFFIX`, where the suffix identifies one launch of the job.
   const isJob = project !== '' && (name === project || name.startsWith(`${project}/`))
   const inside = [...(service ? [service] : []), ...aliases.slice(0, maxDnsNamesPerContainer)]
   const within = (place: string) => inside.map((each) => (place ? `${each}.${place}` : each))

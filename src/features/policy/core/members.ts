@@ -29,7 +29,9 @@ import { decodeNameForAllowLabel, formatProject, isExactNameMatch } from './memb
 
 /** Tracks whether a name in a `starling.allow` label matches any container's name exactly, including case. */
 interface Spelling {
-  /** The pages of the nodes' published container lists on which some container has exactly this name. */
+  /**
+   * The pages that list a container with exactly this name. A page is one chunk of a node's published container list.
+   */
   readonly places: Set<PageId>
   /**
    * True if some container has exactly the name in the `starling.allow` label. The label then admits only exact

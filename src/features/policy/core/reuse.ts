@@ -102,9 +102,9 @@ export class AddressReuseGuard {
   }
 
   /**
-   * A container that reuses an address may be blocked until other hosts have learned that the address was released.
-   * Returns when to check again, or undefined if the container is not blocked. When the block ends, this method clears
-   * the lease's record of the previous container (`former`).
+   * Returns when to recheck a blocked container, or undefined if it is not blocked. A container that reuses an address
+   * may be blocked until other hosts know that the previous container released it. Once the block ends, this method
+   * clears `former`, the lease's record of the previous container.
    */
   waitsUntil(leases: ContainerLeases, { identity }: ContainerIsolation): Millis | undefined {
     if (leases.every(({ former }) => !former)) return undefined

@@ -62,8 +62,9 @@ export class ServiceEffectEmitter {
 
   followContainers(containers: readonly LocalServiceContainer[]): void {
     const { isPending, written } = this.#ruleset
-    // Postpone TCP readiness checks until the nftables rules are written. Otherwise applications would see the checks
-    // as connections. One of the rules prevents that by dropping the final ACK of each check's handshake.
+    // Postpone TCP readiness checks until the nftables rules are written. One of the rules hides the checks from
+    // applications, by dropping the final ACK of each check's handshake. Without it, every check would show up as a
+    // connection.
     const checks = (isPending ? [] : containers)
       .filter(({ labels }) => labels.check > 0)
       .flatMap(({ leases, labels }) =>

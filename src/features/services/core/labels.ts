@@ -87,7 +87,7 @@ export function serviceDisplayName(service: string): string {
   try {
     return decodeURIComponent(title)
   } catch {
-    // The name comes from another node, so its encoding may be invalid.
+    // Fall back to the undecoded name. It comes from another node, so its percent-encoding may be invalid.
     return title
   }
 }

@@ -48,7 +48,10 @@ export interface Backend {
   readonly unready: string | undefined
 }
 
-/** A node's offer to hold a LAN address: the node is on that LAN and has a ready container. */
+/**
+ * A node's offer to hold a service's LAN address. A node makes the offer if it is on that LAN and runs a ready
+ * container of the service.
+ */
 export interface OfferToHoldLanAddress {
   readonly address: Address
   /** Present while the node holds the address. */

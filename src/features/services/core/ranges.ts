@@ -146,8 +146,8 @@ export const isInRanges = (
   ranges.some((range) => range.family === family && range.first <= value && value <= range.last)
 
 /**
- * Returns the prefix length of a block that is set aside for service addresses. A block is normally 1/64 of the pool,
- * which leaves 1,008 of the usual 1,024 subnets to hosts.
+ * Returns the prefix length of a block that is set aside for service addresses. A block is normally 1/64 of the pool.
+ * In the usual pool of 1,024 subnets, it takes 16 and leaves 1,008 for hosts.
  */
 const blockLengthOf = ({ prefix: { family, length }, subnetLength }: Pool): number =>
   Math.min(subnetLength, Math.max(length + 6, addressBits(family) - Math.log2(blockSizeMax)))

@@ -152,8 +152,8 @@ export class LanAddressPlanner {
   }
 
   /**
-   * Returns the LAN addresses that need an election. An election continues for a while after its service has stopped,
-   * so that address conflicts are not forgotten.
+   * Returns the services' LAN addresses for which the nodes must elect a holder. An address stays in the list for a
+   * while after its service has stopped, so that address conflicts are not forgotten.
    *
    * `guarded` lists the addresses whose firewall rules are installed. It is undefined if no rules can be installed.
    */
