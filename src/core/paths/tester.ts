@@ -8,8 +8,8 @@
  * - `widen` looks for a larger MTU. A degraded path is retested first for a better candidate, then for a larger MTU.
  *
  * When a test finds a change, similar paths are tested too. An inconclusive test never moves traffic. Traffic moves
- * only to a candidate that has answered, with one exception: if a fallback relay fails, it returns to the best
- * candidate.
+ * only to a candidate that has answered, with one exception: if a fallback relay fails, traffic returns to the
+ * preferred candidate without a test.
  */
 
 import type { Address } from '../ip/address.ts'

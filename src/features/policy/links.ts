@@ -81,8 +81,8 @@ interface LinkSources {
 }
 
 /**
- * Reads the bridge and its ports. A lease granted before the wall-clock time `dueMs` is expected to have a bridge port
- * by now.
+ * Reads the bridge and its ports, in order to match containers' leases to ports. A new container needs a moment to
+ * attach, so only older leases are expected to have a port. `dueMs` is the cutoff, as a wall-clock time.
  */
 async function readLinks(
   { socket, reader, name }: LinkSources,

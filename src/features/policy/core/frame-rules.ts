@@ -48,8 +48,9 @@ export function buildBridgeRules(layout: PolicyRuleInputs): NftTableObjects {
       ...sets.map((each) => (each.name === 'known' ? { ...each, elements: others } : each)),
       set('trusted', 'ifname', others),
       ...families.flatMap((v) => sideSets(layout, v)),
-      // A container may have a second address on a non-starling network. In packets to these destinations, policy
-      // treats that address as the container's starling address, so those packets must be checked for spoofing.
+      // Packets to the prefixes in the set `remote` are checked for a spoofed source address. The check matters for
+      // containers that are also on a non-starling network: policy grants that second address the same access as the
+      // container's starling address.
       ...buildNftPrefixSets({
         remote:
           reserved.length > 0 ? outermostPrefixes([...remote, ...reserved, ...subnets]) : remote,

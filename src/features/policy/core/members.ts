@@ -70,8 +70,8 @@ export class ProjectAddressGroups {
   }
 
   /**
-   * Acquires the address group of a project. `word` is the project's exact name, and `dnsWord` its DNS spelling, which
-   * older agents publish instead.
+   * Returns a counted reference to the group of a project's container addresses. `word` identifies the project, as in
+   * `@Shop`. Older agents publish only its DNS spelling, `dnsWord`, as in `@shop`.
    */
   useProject(word: string, dnsWord: string | undefined): AddressGroupReference {
     const group = this.groups.hold(`project ${word.slice(1)}`)
