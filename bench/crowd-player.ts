@@ -13,7 +13,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { monotonicNow } from '../simulations/lab/observer.ts'
 import { prefixOf } from '../simulations/literal.ts'
 import { libp2pTransport } from '../src/adapters/libp2p/transport.ts'
-import { warn } from '../src/core/codes/code.ts'
+import { warningMessage } from '../src/core/codes/code.ts'
 import {
   answerBucketDigests,
   answerDigestProbe,
@@ -155,7 +155,9 @@ function healthOfShare(query: string, place: number): SyncMessage[] {
   const report = { query, convergence, problems: [], problemCount: 0 }
   const unsent = nodes.played
     .filter((_, at) => at % nodes.neighbours.length === place)
-    .map((keys) => createHealthCodec(keys, () => warn('', '')).seal({ ...report, node: keys.id }))
+    .map((keys) =>
+      createHealthCodec(keys, () => warningMessage('', '')).seal({ ...report, node: keys.id }),
+    )
   const messages: SyncMessage[] = []
   while (unsent.length > 0)
     messages.push({ type: 'health', query, reports: unsent.splice(0, syncLimits.healthReports) })

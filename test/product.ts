@@ -5,7 +5,7 @@ import { settingsSchemaOf } from '../src/config/schema.ts'
 import { features } from '../src/features/features.ts'
 import { buildMessageCatalogue } from '../src/messages/catalogue.ts'
 
-export const schema = settingsSchemaOf(features)
-export const catalogue = buildMessageCatalogue(features)
-export const { topics, messages, failures, describe } = catalogue
+export const settingsSchema = settingsSchemaOf(features)
+export const messageCatalogue = buildMessageCatalogue(features)
+export const { topics, messages, failures, describe } = messageCatalogue
 export const ownTables = listOwnNftTables(features)

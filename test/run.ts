@@ -19,13 +19,13 @@ import {
   selectTests,
   sortSlowestTestsFirst,
   systemTestGroupOf,
-  type Tier,
+  type TestTier,
   tierOf,
 } from './tiers.ts'
 import { untriggeredProblemCodes } from './uncaused.ts'
 
 /** The time limit per test file. It is several times what the slowest file takes on two cores. */
-const limitsMs: Readonly<Record<Tier, number>> = {
+const limitsMs: Readonly<Record<TestTier, number>> = {
   quick: 5 * 60_000,
   long: 5 * 60_000,
   system: 15 * 60_000,

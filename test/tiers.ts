@@ -3,7 +3,7 @@
 import { globSync, statSync } from 'node:fs'
 import { join, matchesGlob, relative } from 'node:path'
 
-export type Tier = 'quick' | 'long' | 'system' | 'runtimes' | 'release'
+export type TestTier = 'quick' | 'long' | 'system' | 'runtimes' | 'release'
 
 export const projectRoot = join(import.meta.dirname, '..')
 
@@ -107,7 +107,7 @@ export function sortSlowestTestsFirst(files: Iterable<string>): string[] {
   return [...new Set([...first, ...all])]
 }
 
-export function tierOf(file: string): Tier {
+export function tierOf(file: string): TestTier {
   if (file.includes('/runtimes/')) return 'runtimes'
   if (file.startsWith('test/release/')) return 'release'
   if (longTests.some((glob) => matchesGlob(file, glob))) return 'long'
@@ -129,7 +129,7 @@ export function listTestFiles(path: string): string[] {
  * Returns the tests under `path` that belong to `tier`. If none does, returns every test under `path`, since the user
  * must mean another tier.
  */
-export function selectTests(path: string, tier: Tier): string[] {
+export function selectTests(path: string, tier: TestTier): string[] {
   const all = listTestFiles(path)
   const own = all.filter((file) => tierOf(file) === tier)
   return own.length > 0 ? own : all

@@ -4,7 +4,7 @@ import { parseArgs } from 'node:util'
 import { scenarios } from './plan/scenarios.ts'
 import { type ChaosSchedule, filterSchedule, randomSchedule } from './plan/schedule.ts'
 
-export const usage = `npm run chaos -- [options]
+export const usageText = `npm run chaos -- [options]
 
   --scenario NAME    default kill-peers
   --hosts N          3 to 32, default 6
@@ -116,6 +116,6 @@ function valuesOf(args: string[]) {
       },
     }).values
   } catch (thrown) {
-    return `${thrown instanceof Error ? thrown.message : String(thrown)}\n\n${usage}`
+    return `${thrown instanceof Error ? thrown.message : String(thrown)}\n\n${usageText}`
   }
 }

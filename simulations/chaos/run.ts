@@ -10,7 +10,7 @@ import { shrink } from '../shrink.ts'
 import { type ChaosResult, evaluateRun } from './evaluation/evaluate.ts'
 import { type ChaosLogLine, formatChaosLogLine, parseChaosLog } from './evaluation/record.ts'
 import { renderChaosReport } from './evaluation/report-page.ts'
-import { type ChaosRunRequest, parseChaosArguments, usage } from './options.ts'
+import { type ChaosRunRequest, parseChaosArguments, usageText } from './options.ts'
 import { faultCatalogue } from './plan/catalogue.ts'
 import { scenarios } from './plan/scenarios.ts'
 import {
@@ -32,7 +32,7 @@ async function main(args: string[]): Promise<number> {
   }
   switch (request.type) {
     case 'help':
-      console.log(usage)
+      console.log(usageText)
       return 0
     case 'list':
       console.log(listText())

@@ -14,7 +14,7 @@ import type { KernelRoute, RouteChange, RouteTarget } from '../../src/core/kerne
 import type { Entry, NodeId, NodeRecord, SubnetClaim } from '../../src/core/records/record.ts'
 import type { AgentView } from '../../src/core/view.ts'
 import { encodeEntryBody } from '../../src/wire/body.ts'
-import { expectedPerContainerRoutes } from './lease-checkers.ts'
+import { expectedRoutesToSingleContainers } from './lease-checkers.ts'
 import type { GroupOfConnectedHosts, HostSnapshot, Violation } from './observed.ts'
 import { formatRouteKey } from './route-table.ts'
 import { expectedRouteTarget, isRouteToHost } from './underlay.ts'
@@ -376,7 +376,7 @@ function expectedRoutes(
     const key = { prefix, metric: host.config.metric[prefix.family] }
     expected.set(formatRouteKey(key), island.isGone(origin) ? { type: 'unreachable' } : target)
   }
-  for (const { prefix, target } of expectedPerContainerRoutes(island, host)) {
+  for (const { prefix, target } of expectedRoutesToSingleContainers(island, host)) {
     expected.set(formatRouteKey({ prefix, metric: host.config.metric[prefix.family] }), target)
   }
   return expected

@@ -211,7 +211,7 @@ class Routes {
  * Yields the single-address routes that `host` should have, according to the nodes' records. They lead to containers
  * that kept their addresses after their node lost the subnet.
  */
-export function* expectedPerContainerRoutes(
+export function* expectedRoutesToSingleContainers(
   { records, keepers, standings, isGone }: GroupOfConnectedHosts,
   host: HostSnapshot,
 ): Generator<{ readonly prefix: Prefix; readonly target: RouteTarget }> {

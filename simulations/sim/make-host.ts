@@ -1,6 +1,6 @@
 /** Creates simulated hosts. Key, addresses, kernel, disk and configuration depend only on the world's seed. */
 
-import { warn } from '../../src/core/codes/code.ts'
+import { warningMessage } from '../../src/core/codes/code.ts'
 import { type CoreTiming, defaultLimits, defaultTiming } from '../../src/core/config.ts'
 import type { FeaturePartFactory } from '../../src/core/feature-part.ts'
 import type { Address } from '../../src/core/ip/address.ts'
@@ -78,7 +78,7 @@ export function createSimulatedHost(
     software: 'starling/simulated',
     seal: createEntrySigner(pair),
     hash: hashText,
-    health: createHealthCodec(pair, ({ code }) => warn(code, '')),
+    health: createHealthCodec(pair, ({ code }) => warningMessage(code, '')),
     pools: [pool],
     accept: acceptList,
     announce: [],

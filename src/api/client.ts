@@ -3,7 +3,7 @@
 import grpc, { type ServiceError } from '@grpc/grpc-js'
 import type { FailureCode } from '../core/note.ts'
 import { CodedError } from '../ports/errors.ts'
-import type { Calls, EventMessage, WatchRequest } from '../wire/proto/starling.ts'
+import type { Calls, EventInfo, WatchRequest } from '../wire/proto/starling.ts'
 import {
   buildOperatorService,
   errorCodeMetadataKey,
@@ -22,7 +22,7 @@ export interface ApiClient {
   watch(
     signal: AbortSignal,
     started: () => void,
-    event: (event: EventMessage) => void,
+    event: (event: EventInfo) => void,
     request?: WatchRequest,
   ): Promise<void>
   close(): void

@@ -3,7 +3,7 @@
 import type { NodeHealth, ReasonForMissingHealthReport } from '../core/health.ts'
 import type { ConvergenceStatus } from '../core/view.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
-import type { ClusterHealthResponse, HostHealthMessage } from '../wire/proto/starling.ts'
+import type { ClusterHealthResponse, HostHealthInfo } from '../wire/proto/starling.ts'
 import { unwrapCommandResult } from './grpc-handlers.ts'
 
 const worstFirst = ['unknown', 'not-converged', 'problems', 'ok']
@@ -15,10 +15,9 @@ export async function queryClusterHealth(operator: AgentControl): Promise<Cluste
 
 export function toClusterHealthResponse(health: readonly NodeHealth[]): ClusterHealthResponse {
   const byName = new Intl.Collator('en', { numeric: true }).compare
-  const hasError = ({ problems }: HostHealthMessage) =>
-    problems.some(({ level }) => level === 'error')
+  const hasError = ({ problems }: HostHealthInfo) => problems.some(({ level }) => level === 'error')
   const hosts = health
-    .map(hostMessage)
+    .map(toHostHealthInfo)
     .sort(
       (a, b) =>
         worstFirst.indexOf(a.state) - worstFirst.indexOf(b.state) ||
@@ -28,7 +27,7 @@ export function toClusterHealthResponse(health: readonly NodeHealth[]): ClusterH
   return { well: hosts.every(({ state }) => state === 'ok'), hosts }
 }
 
-function hostMessage({ report, ...host }: NodeHealth): HostHealthMessage {
+function toHostHealthInfo({ report, ...host }: NodeHealth): HostHealthInfo {
   if (typeof report === 'string')
     return { ...host, state: 'unknown', reason: reasons[report], problems: [], problemCount: 0 }
   const { convergence, problemCount } = report

@@ -9,7 +9,7 @@ import type { AgentView, ClaimView, NodeView } from '../core/view.ts'
 import type * as api from '../wire/proto/starling.ts'
 import { CallRefusedError } from './grpc-handlers.ts'
 import { formatTimestamp } from './lease-views.ts'
-import { type LinkNamesByIndex, toClaimMessage, toPeerMessage, toRouteMessage } from './views.ts'
+import { type LinkNamesByIndex, toClaimInfo, toPeerInfo, toRouteInfo } from './views.ts'
 
 /**
  * The maximum length of each list in a response. A broad prefix could otherwise match every subnet and route in the
@@ -27,7 +27,7 @@ export function explainPrefix(
   const claims = view.claims
     .filter(({ claim }) => overlaps(claim.prefix, prefix))
     .sort(compareClaimsWinnerFirst)
-  const of = (those: (record: NodeRecord) => readonly Prefix[]): api.AnnouncerMessage[] =>
+  const of = (those: (record: NodeRecord) => readonly Prefix[]): api.AnnouncerInfo[] =>
     allNodeRecords(view).flatMap((record) =>
       those(record)
         .filter((each) => overlaps(each, prefix))
@@ -40,9 +40,9 @@ export function explainPrefix(
   const routes = view.routes.filter((route) => overlaps(route.prefix, prefix))
   return {
     prefix: prefix.text,
-    claims: claims.slice(0, listedMax).map(toClaimMessage),
+    claims: claims.slice(0, listedMax).map(toClaimInfo),
     announcers: announcers.slice(0, listedMax),
-    routes: routes.slice(0, listedMax).map((route) => toRouteMessage(route, view.phase, links)),
+    routes: routes.slice(0, listedMax).map((route) => toRouteInfo(route, view.phase, links)),
     excludedBy: excludedBy.slice(0, listedMax),
     leftOut: [claims, announcers, routes, excludedBy].reduce(
       (sum, { length }) => sum + Math.max(0, length - listedMax),
@@ -60,12 +60,12 @@ export function explainNode(
   const node = nodeNamed(view, named)
   const { record } = node
   return {
-    peer: toPeerMessage(node),
-    claims: view.claims.filter(({ origin }) => origin === record.origin).map(toClaimMessage),
+    peer: toPeerInfo(node),
+    claims: view.claims.filter(({ origin }) => origin === record.origin).map(toClaimInfo),
     routes: view.routes
       .filter(({ origin }) => origin === record.origin)
       .slice(0, listedMax)
-      .map((route) => toRouteMessage(route, view.phase, links)),
+      .map((route) => toRouteInfo(route, view.phase, links)),
     incarnation: record.version.incarnation,
     started: formatTimestamp(record.bootedAtMs),
     pools: record.pools.map(poolText),

@@ -7,7 +7,7 @@ import { concludeTrace, makeTraceStep } from '../core/paths/explain/step.ts'
 import type { NodeRecord } from '../core/records/record.ts'
 import type { AgentView } from '../core/view.ts'
 import type { InspectedFlow } from '../ports/inspection.ts'
-import type { ExplainPathResponse, InspectResponse, StepMessage } from '../wire/proto/starling.ts'
+import type { ExplainPathResponse, InspectResponse, TraceStepInfo } from '../wire/proto/starling.ts'
 import { CallRefusedError, toCallRefusedError } from './grpc-handlers.ts'
 
 /**
@@ -107,7 +107,7 @@ async function answerOf(
 function hopsOf(hosts: readonly HostAnswer[], direction: 'there' | 'back') {
   const all = hosts.flatMap((host) => host[direction])
   const answered = all.find(({ code, verdict }) => code === 'reply' && verdict === 'ok')
-  const counts = (step: StepMessage) => step.code !== 'reply' || !answered || step === answered
+  const counts = (step: TraceStepInfo) => step.code !== 'reply' || !answered || step === answered
   return hosts.map(({ name, node, unanswered, [direction]: steps }) => ({
     direction,
     name,
@@ -121,7 +121,7 @@ function hopsOf(hosts: readonly HostAnswer[], direction: 'there' | 'back') {
  * Sanitizes the packet trace that a peer sent: limits the number of steps and the length of their strings, and maps
  * unrecognized verdicts to `unknown`.
  */
-export function sanitizeTraceSteps(steps: readonly StepMessage[]): StepMessage[] {
+export function sanitizeTraceSteps(steps: readonly TraceStepInfo[]): TraceStepInfo[] {
   return steps.slice(0, stepsMax).map((step) => ({
     code: step.code.slice(0, wordMax),
     verdict: verdictOf(step).verdict,
@@ -134,7 +134,7 @@ const stepsMax = 16
 const wordMax = 32
 const textMax = 512
 
-function verdictOf<S extends StepMessage>(step: S) {
+function verdictOf<S extends TraceStepInfo>(step: S) {
   const { verdict } = step
   const known = verdict === 'ok' || verdict === 'wrong' ? verdict : 'unknown'
   return { ...step, verdict: known } as const

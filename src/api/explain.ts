@@ -14,12 +14,12 @@ import type { AgentView, ClaimView } from '../core/view.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 import { errorMessageOf } from '../ports/errors.ts'
 import type { HostInspector } from '../ports/inspection.ts'
-import type { ExplainResponse, LeaseMessage } from '../wire/proto/starling.ts'
+import type { ExplainResponse, LeaseInfo } from '../wire/proto/starling.ts'
 import { compareClaimsWinnerFirst } from './explain-node.ts'
 import { describeKernelRouteLookup } from './inspect.ts'
-import { formatTimestamp, toLeaseMessages } from './lease-views.ts'
+import { formatTimestamp, toLeaseInfoList } from './lease-views.ts'
 import { readLinkNames } from './link-names.ts'
-import { toClaimMessage, toPeerMessage, toRouteMessage } from './views.ts'
+import { toClaimInfo, toPeerInfo, toRouteInfo } from './views.ts'
 
 /**
  * Asks another node which container has leased one of that node's addresses. Rejects with a message that can be shown
@@ -68,17 +68,17 @@ export async function explainAddress(
       : null
   return {
     address: address.text,
-    claims: claims.map(toClaimMessage),
+    claims: claims.map(toClaimInfo),
     announcers: allNodeRecords(view).flatMap(({ origin: node, name, extras }) =>
       extras
         .filter((prefix) => containsAddress(prefix, address))
         .map(({ text: prefix }) => ({ prefix, name, node })),
     ),
-    route: route ? toRouteMessage(route, view.phase, links) : null,
+    route: route ? toRouteInfo(route, view.phase, links) : null,
     ...held,
     ...(translation && { state: 'translated' }),
     translation,
-    owner: owner ? toPeerMessage(owner) : null,
+    owner: owner ? toPeerInfo(owner) : null,
     kernel,
   }
 }
@@ -131,8 +131,8 @@ function localLeaseState(view: AgentView, address: Address): Holding | undefined
   return { ...facts, state: fixedState(subnet.prefix, address) ?? (last ? 'resting' : 'free') }
 }
 
-const messageOf = (lease: Lease | undefined, view: AgentView): LeaseMessage | null =>
-  toLeaseMessages(lease ? [lease] : [], view)[0] ?? null
+const messageOf = (lease: Lease | undefined, view: AgentView): LeaseInfo | null =>
+  toLeaseInfoList(lease ? [lease] : [], view)[0] ?? null
 
 function fixedState(subnet: Prefix, { value }: Address): string | undefined {
   if (value === subnet.first) return 'network'

@@ -31,11 +31,11 @@ import { readLinkNames } from './link-names.ts'
 import {
   type LinkNamesByIndex,
   snapshotForStatus,
-  statusMessage,
-  toClaimMessage,
-  toEventMessage,
-  toPeerMessage,
-  toRouteMessage,
+  toClaimInfo,
+  toEventInfo,
+  toPeerInfo,
+  toRouteInfo,
+  toStatusResponse,
 } from './views.ts'
 import { createConvergenceWaiter } from './wait.ts'
 import { streamNotes } from './watchers.ts'
@@ -45,9 +45,9 @@ export interface HandlerDeps {
   readonly remote: PeerRpc
   readonly inspection: HostInspector
   readonly clock: Clock
-  readonly inabilities: () => Promise<readonly api.InabilityMessage[]>
+  readonly inabilities: () => Promise<readonly api.MissingPrivilegeInfo[]>
   /** The agent's settings, with secrets masked. */
-  readonly settings: readonly api.SettingMessage[]
+  readonly settings: readonly api.SettingInfo[]
   /** Returns up to `count` of the agent's latest log events ("notes"), oldest first. */
   readonly recent: (count: number) => readonly TimestampedNote[]
   /** Reloads the cluster key file. Returns an error message on failure. */
@@ -78,7 +78,7 @@ export function operatorServiceHandlers(
       inabilities(),
     ])
     const base = {
-      ...statusMessage(view, process.uptime() * 1_000, links, describe),
+      ...toStatusResponse(view, process.uptime() * 1_000, links, describe),
       inabilities: lacks,
     }
     return Object.assign(base, ...features.map((feature) => feature.statusFields(view)))
@@ -89,7 +89,7 @@ export function operatorServiceHandlers(
   }
 
   const watch = lasting.stream(
-    (call: ServerWritableStream<api.WatchRequest, api.EventMessage>, { signal }) => {
+    (call: ServerWritableStream<api.WatchRequest, api.EventInfo>, { signal }) => {
       // Send the headers immediately, so the caller knows that the subscription is active and no later event is missed.
       call.sendMetadata(new grpc.Metadata())
       signal.addEventListener('abort', streamNotes(deps, call, recent(call.request.last)))
@@ -101,13 +101,13 @@ export function operatorServiceHandlers(
     ...explainHandlers(deps),
     Status: status,
     ClusterHealth: () => queryClusterHealth(operator),
-    Claims: async () => ({ claims: operator.view().claims.map(toClaimMessage) }),
+    Claims: async () => ({ claims: operator.view().claims.map(toClaimInfo) }),
     Routes: async () => {
       const links = await readLinkNames()
       const { routes, phase } = operator.view()
-      return { routes: routes.map((route) => toRouteMessage(route, phase, links)) }
+      return { routes: routes.map((route) => toRouteInfo(route, phase, links)) }
     },
-    Peers: async () => ({ peers: operator.view().nodes.map(toPeerMessage) }),
+    Peers: async () => ({ peers: operator.view().nodes.map(toPeerInfo) }),
     Announce: async (request) => command({ type: 'announce', prefix: parseRequestPrefix(request) }),
     Withdraw: async (request) => command({ type: 'withdraw', prefix: parseRequestPrefix(request) }),
     Leave: ({ force }) => command({ type: 'leave', force }),
@@ -125,9 +125,7 @@ export function operatorServiceHandlers(
     Purge: () => command({ type: 'purge' }),
     Resync: () => command({ type: 'resync' }),
     Events: async ({ last }) => ({
-      events: recent(last || Number.POSITIVE_INFINITY).map((noted) =>
-        toEventMessage(noted, describe),
-      ),
+      events: recent(last || Number.POSITIVE_INFINITY).map((noted) => toEventInfo(noted, describe)),
     }),
     Settings: async () => ({ settings }),
   }

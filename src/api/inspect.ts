@@ -26,7 +26,7 @@ import type { AgentView } from '../core/view.ts'
 import { describeBaseNote } from '../messages/catalogue.ts'
 import type { HostInspector, InspectedFlow } from '../ports/inspection.ts'
 import { readLinkNames } from './link-names.ts'
-import { toRouteMessage } from './views.ts'
+import { toRouteInfo } from './views.ts'
 
 type Ends = Pick<InspectedFlow, 'from' | 'to'>
 
@@ -190,7 +190,7 @@ async function routingOf(view: AgentView, to: Address): Promise<PacketTraceConte
     const { message: reason, fix } = describeBaseNote(cause)
     return { reason, mend: fix }
   }
-  const { reason, mend: fix } = toRouteMessage(route, view.phase, await readLinkNames())
+  const { reason, mend: fix } = toRouteInfo(route, view.phase, await readLinkNames())
   return { reason, mend: fix }
 }
 

@@ -3,13 +3,13 @@
 import type { Lease } from '../core/addresses/lease.ts'
 import { containsAddress } from '../core/ip/prefix.ts'
 import type { AgentView, SubnetView } from '../core/view.ts'
-import type { KeptUseMessage, LeaseMessage, SubnetUseMessage } from '../wire/proto/starling.ts'
+import type { AddressesInLostSubnetInfo, LeaseInfo, SubnetUseInfo } from '../wire/proto/starling.ts'
 
 type Keeping = Pick<AgentView, 'kept'>
 
-export function toLeaseMessages(leases: readonly Lease[], { kept }: Keeping): LeaseMessage[] {
+export function toLeaseInfoList(leases: readonly Lease[], { kept }: Keeping): LeaseInfo[] {
   const lostTo = new Map(kept.map((each) => [each.lease.address.text, each.lostTo]))
-  return leases.map((lease) => leaseMessage(lease, lostTo.get(lease.address.text)))
+  return leases.map((lease) => toLeaseInfo(lease, lostTo.get(lease.address.text)))
 }
 
 /**
@@ -18,7 +18,7 @@ export function toLeaseMessages(leases: readonly Lease[], { kept }: Keeping): Le
  * - empty: this node has lost the subnet, but the local container keeps the address.
  * - a node's name: a container on that node has taken over the address.
  */
-const leaseMessage = (lease: Lease, lostTo: string | undefined): LeaseMessage => ({
+const toLeaseInfo = (lease: Lease, lostTo: string | undefined): LeaseInfo => ({
   address: lease.address.text,
   subnet: lease.subnet.text,
   door: lease.attachment.door,
@@ -36,7 +36,7 @@ const leaseMessage = (lease: Lease, lostTo: string | undefined): LeaseMessage =>
 export function summarizeAddressesInLostSubnets({
   kept,
   claims,
-}: Keeping & Pick<AgentView, 'claims'>): KeptUseMessage[] {
+}: Keeping & Pick<AgentView, 'claims'>): AddressesInLostSubnetInfo[] {
   const subnets = [...new Set(kept.map(({ lease }) => lease.subnet.text))]
   return subnets.map((prefix) => {
     const inside = kept.filter(({ lease }) => lease.subnet.text === prefix)
@@ -55,7 +55,7 @@ export function summarizeAddressesInLostSubnets({
 /**
  * Converts a subnet's usage. Counts are capped, because the size of an IPv6 subnet may exceed the largest safe integer.
  */
-export const toSubnetUsageMessage = (view: SubnetView): SubnetUseMessage => ({
+export const toSubnetUseInfo = (view: SubnetView): SubnetUseInfo => ({
   prefix: view.prefix.text,
   gateway: view.gateway.text,
   size: rounded(view.size),

@@ -5,9 +5,9 @@ import { toDnsNames } from '../core/addresses/naming.ts'
 import type { CommandResult } from '../core/effect.ts'
 import { type Address, type Family, parseAddress } from '../core/ip/address.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
-import type { LeaseMessage, LeaseResponse, ReleaseLeaseRequest } from '../wire/proto/starling.ts'
+import type { LeaseInfo, LeaseResponse, ReleaseLeaseRequest } from '../wire/proto/starling.ts'
 import { type CallHandlers, CallRefusedError, unwrapCommandResult } from './grpc-handlers.ts'
-import { toLeaseMessages, toSubnetUsageMessage } from './lease-views.ts'
+import { toLeaseInfoList, toSubnetUseInfo } from './lease-views.ts'
 
 const idBytesMax = 1_024
 const grantors: readonly LeaseSource[] = ['cni', 'docker', 'grpc', 'manual']
@@ -15,14 +15,14 @@ const grantors: readonly LeaseSource[] = ['cni', 'docker', 'grpc', 'manual']
 export function leaseHandlers(operator: AgentControl) {
   const respond = (result: CommandResult): LeaseResponse => {
     const { message, leases = [] } = unwrapCommandResult(result)
-    return { message, leases: toLeaseMessages(leases, operator.view()) }
+    return { message, leases: toLeaseInfoList(leases, operator.view()) }
   }
   return {
     Leases: async () => {
       const view = operator.view()
       return {
-        subnets: view.ipam.subnets.map(toSubnetUsageMessage),
-        leases: toLeaseMessages(view.ipam.leases(), view),
+        subnets: view.ipam.subnets.map(toSubnetUseInfo),
+        leases: toLeaseInfoList(view.ipam.leases(), view),
       }
     },
     AllocateLease: async ({ id, name, addresses, families }) =>
@@ -71,7 +71,7 @@ function released(
   return { attachment: lease?.attachment ?? manual('nobody'), address: requested }
 }
 
-function heldOf(lease: LeaseMessage): AddressInUse {
+function heldOf(lease: LeaseInfo): AddressInUse {
   const door = grantors.find((each) => each === lease.door)
   if (!door)
     throw new CallRefusedError(

@@ -14,11 +14,7 @@ import { describeBaseNote, type NoteFormatter } from '../messages/catalogue.ts'
 import type { TimestampedNote } from '../ports/telemetry.ts'
 import type * as api from '../wire/proto/starling.ts'
 import { toArrayWithoutBlocking } from './collect-in-batches.ts'
-import {
-  formatTimestamp,
-  summarizeAddressesInLostSubnets,
-  toSubnetUsageMessage,
-} from './lease-views.ts'
+import { formatTimestamp, summarizeAddressesInLostSubnets, toSubnetUseInfo } from './lease-views.ts'
 
 export type LinkNamesByIndex = ReadonlyMap<number, string>
 
@@ -42,7 +38,7 @@ export async function snapshotForStatus(view: AgentView): Promise<AgentView> {
   return { ...(rest as AgentView), claims, routes, nodes }
 }
 
-export function statusMessage(
+export function toStatusResponse(
   view: AgentView,
   uptimeMs: number,
   links: LinkNamesByIndex,
@@ -57,7 +53,7 @@ export function statusMessage(
     admission: view.admission,
     phase: view.phase,
     convergence,
-    problems: problemMessages({ problems, nodes }, describe),
+    problems: toProblemInfoList({ problems, nodes }, describe),
     claims: own.claims.map(({ prefix, state }) => ({
       prefix: prefix.text,
       state,
@@ -76,10 +72,10 @@ export function statusMessage(
     incarnation: view.incarnation,
     software: own.software,
     uptimeMs: Math.round(uptimeMs),
-    subnets: view.ipam.subnets.map(toSubnetUsageMessage),
+    subnets: view.ipam.subnets.map(toSubnetUseInfo),
     bridge: view.bridge,
     uplink: view.uplink,
-    missed: missedMessage(nodes),
+    missed: countUnresponsiveNodes(nodes),
     kept: summarizeAddressesInLostSubnets(view),
     discovery: view.discovery ?? null,
     looksForNobody: view.looksForNobody,
@@ -89,19 +85,19 @@ export function statusMessage(
       : routes
           .filter(({ state }) => state !== 'installed' && state !== 'refused')
           .slice(0, openRoutesMax)
-          .map((route) => toRouteMessage(route, view.phase, links)),
+          .map((route) => toRouteInfo(route, view.phase, links)),
     versions: versionCounts(own.software, nodes),
-    encryption: encryptionMessage(own, nodes),
+    encryption: toEncryptionInfo(own, nodes),
     natAddress: own.nat?.outside.text ?? '',
     keyIds: view.keyIds,
     staged: view.staged,
   }
 }
 
-function encryptionMessage(
+function toEncryptionInfo(
   { origin, wireguard }: NodeRecord,
   nodes: readonly NodeView[],
-): api.EncryptionMessage | null {
+): api.EncryptionInfo | null {
   if (!wireguard) return null
   const { isRequired, publicKey, port, isUserspace, relays } = wireguard
   const others = nodes.flatMap(({ self, record }) => (self ? [] : record))
@@ -148,7 +144,7 @@ const versionsMax = 8
 export const formatDigestMatch = (equal: boolean | undefined): string =>
   equal === undefined ? 'unknown' : equal ? 'equal' : 'different'
 
-function missedMessage(nodes: readonly NodeView[]): api.MissedMessage {
+function countUnresponsiveNodes(nodes: readonly NodeView[]): api.UnresponsiveNodeCounts {
   const count = (liveness: NodeView['liveness']) =>
     nodes.filter((node) => node.liveness === liveness).length
   return {
@@ -159,7 +155,7 @@ function missedMessage(nodes: readonly NodeView[]): api.MissedMessage {
   }
 }
 
-export const toClaimMessage = ({ claim, origin, lost, ...view }: ClaimView): api.ClaimMessage => ({
+export const toClaimInfo = ({ claim, origin, lost, ...view }: ClaimView): api.ClaimInfo => ({
   prefix: claim.prefix.text,
   name: view.name,
   node: origin,
@@ -173,11 +169,11 @@ export const toClaimMessage = ({ claim, origin, lost, ...view }: ClaimView): api
   lostBy: lost?.by ?? '',
 })
 
-export function toRouteMessage(
+export function toRouteInfo(
   route: RouteView,
   phase: AgentView['phase'],
   links: LinkNamesByIndex,
-): api.RouteMessage {
+): api.RouteInfo {
   const { message, fix } = explain(route, phase)
   return {
     prefix: route.prefix.text,
@@ -187,14 +183,14 @@ export function toRouteMessage(
     state: route.state,
     reason: message,
     mend: fix,
-    wanted: route.wanted ? targetMessage(route.wanted, links) : null,
-    kernel: route.kernel ? kernelMessage(route.kernel, links) : null,
+    wanted: route.wanted ? toRouteTargetInfo(route.wanted, links) : null,
+    kernel: route.kernel ? toKernelRouteInfo(route.kernel, links) : null,
     wrapped: route.wrapped ?? '',
-    path: route.path ? pathMessage(route.path) : null,
+    path: route.path ? toPathInfo(route.path) : null,
   }
 }
 
-const pathMessage = ({
+const toPathInfo = ({
   endpoint,
   wrapped,
   untested,
@@ -202,7 +198,7 @@ const pathMessage = ({
   rttMs = 0,
   answeredAtMs,
   ...path
-}: PathView): api.PathMessage => ({
+}: PathView): api.PathInfo => ({
   ...path,
   relay,
   endpoint: endpoint.text,
@@ -212,13 +208,13 @@ const pathMessage = ({
   answeredAt: answeredAtMs === 0 ? '' : formatTimestamp(answeredAtMs),
 })
 
-function pathCounts(nodes: readonly NodeView[]): api.PathCountsMessage {
+function pathCounts(nodes: readonly NodeView[]): api.PathCountsInfo {
   const counts = { works: 0, silent: 0, untested: 0 }
   for (const { paths } of nodes) for (const { state } of paths) counts[state] += 1
   return counts
 }
 
-export const toPeerMessage = ({ record, self, liveness, ...view }: NodeView): api.PeerMessage => ({
+export const toPeerInfo = ({ record, self, liveness, ...view }: NodeView): api.PeerInfo => ({
   name: record.name,
   node: record.origin,
   self,
@@ -233,15 +229,15 @@ export const toPeerMessage = ({ record, self, liveness, ...view }: NodeView): ap
   liveness,
   since: liveness === 'alive' ? '' : formatTimestamp(view.sinceMs),
   missedBy: [...view.missedBy],
-  paths: view.paths.map(pathMessage),
+  paths: view.paths.map(toPathInfo),
   seedAddresses: record.nat ? [] : record.addresses.flatMap((each) => each.split('/')[2] ?? []),
 })
 
-export function toEventMessage(
+export function toEventInfo(
   { note, timeMs }: TimestampedNote,
   describe: NoteFormatter,
   dropped = 0,
-): api.EventMessage {
+): api.EventInfo {
   const { code, ...facts } = note
   const { level, message, fix } = describe(note)
   return {
@@ -259,10 +255,10 @@ export function toEventMessage(
  * Converts problems to API messages, most severe first. Each message's `cause` is the 1-based list position of the
  * problem that caused it, or 0 if there is none.
  */
-function problemMessages(
+function toProblemInfoList(
   { problems: unordered, nodes }: Pick<AgentView, 'problems' | 'nodes'>,
   describe: NoteFormatter,
-): api.ProblemMessage[] {
+): api.ProblemInfo[] {
   const problems = unordered
     .map((problem) => ({ problem, text: describe(problem) }))
     .sort((a, b) => levelsBySeverity.indexOf(a.text.level) - levelsBySeverity.indexOf(b.text.level))
@@ -278,7 +274,7 @@ function problemMessages(
   })
 }
 
-function routeCounts(routes: readonly RouteView[]): api.RouteCountsMessage {
+function routeCounts(routes: readonly RouteView[]): api.RouteCountsInfo {
   const count = (state: RouteState): number =>
     routes.filter((route) => route.state === state).length
   return {
@@ -352,13 +348,13 @@ function bypassText({ prefix, shadow }: RouteView): Explanation {
   return describeBaseNote({ code: 'route-shadowed', prefix: prefix.text, ...facts })
 }
 
-const kernelMessage = (route: KernelRoute, links: LinkNamesByIndex): api.KernelRouteMessage => ({
-  target: targetMessage(route.target, links),
+const toKernelRouteInfo = (route: KernelRoute, links: LinkNamesByIndex): api.KernelRouteInfo => ({
+  target: toRouteTargetInfo(route.target, links),
   owned: route.owned,
   metric: route.metric,
 })
 
-function targetMessage(target: RouteTarget, links: LinkNamesByIndex): api.TargetMessage {
+function toRouteTargetInfo(target: RouteTarget, links: LinkNamesByIndex): api.RouteTargetInfo {
   const ifindex = target.type === 'unreachable' ? undefined : target.ifindex
   return {
     type: target.type,

@@ -4,11 +4,11 @@ import type { EventEmitter } from 'node:events'
 import type { NoteFormatter } from '../messages/catalogue.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 import type { TimestampedNote } from '../ports/telemetry.ts'
-import type { EventMessage } from '../wire/proto/starling.ts'
-import { toEventMessage } from './views.ts'
+import type { EventInfo } from '../wire/proto/starling.ts'
+import { toEventInfo } from './views.ts'
 
 export interface EventStream extends EventEmitter {
-  write(message: EventMessage): boolean
+  write(message: EventInfo): boolean
   end(): void
 }
 
@@ -30,7 +30,7 @@ export function streamNotes(
     while (writable) {
       const next = queue.shift()
       if (!next) return
-      writable = stream.write(toEventMessage(next, describe, dropped))
+      writable = stream.write(toEventInfo(next, describe, dropped))
       dropped = 0
     }
   }

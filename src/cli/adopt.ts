@@ -6,9 +6,9 @@ import { parseInterfaceAddress } from '../core/ip/prefix.ts'
 import { errorCodeOf } from '../ports/errors.ts'
 import { type JsonObject, objectOrEmpty, parseObjectOrEmpty } from '../wire/files/foreign-json.ts'
 import { decodeText } from '../wire/files/text.ts'
-import type { LeaseMessage } from '../wire/proto/starling.ts'
+import type { LeaseInfo } from '../wire/proto/starling.ts'
 
-export type CachedCniLease = Pick<LeaseMessage, 'address' | 'door' | 'network' | 'id' | 'interface'>
+export type CachedCniLease = Pick<LeaseInfo, 'address' | 'door' | 'network' | 'id' | 'interface'>
 
 /**
  * Returns the cached leases, or an error message if the directory or any file in it is unreadable. Files that are not

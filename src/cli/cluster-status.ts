@@ -2,7 +2,7 @@
 
 import { toPrintable } from '../core/text/printable.ts'
 import { displayStyleForHostState, summarizeClusterHealth } from '../messages/status/cluster.ts'
-import type { ClusterHealthResponse, HostHealthMessage } from '../wire/proto/starling.ts'
+import type { ClusterHealthResponse, HostHealthInfo } from '../wire/proto/starling.ts'
 import {
   formatStatusSummary,
   formatTable,
@@ -36,7 +36,7 @@ function clusterText(health: ClusterHealthResponse): string[] {
   ]
 }
 
-const columns: readonly TableColumn<HostHealthMessage>[] = [
+const columns: readonly TableColumn<HostHealthInfo>[] = [
   { title: 'HOST', text: ({ name }) => name, shorten: { to: 24, keep: 'start' } },
   {
     title: 'STATE',
@@ -47,7 +47,7 @@ const columns: readonly TableColumn<HostHealthMessage>[] = [
   { title: 'PROBLEMS', text: problemsText, shorten: { to: 30, keep: 'start' } },
 ]
 
-function problemsText({ problems, problemCount, reason }: HostHealthMessage): string {
+function problemsText({ problems, problemCount, reason }: HostHealthInfo): string {
   if (problems.length === 0) return reason
   const codes = [...new Set(problems.map(({ code }) => code))].join(', ')
   const more = problemCount - problems.length

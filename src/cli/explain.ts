@@ -184,11 +184,11 @@ function nodeRows(answer: api.ExplainNodeResponse): Rows {
   ]
 }
 
-const announcerRows = (announcers: readonly api.AnnouncerMessage[]): Rows =>
+const announcerRows = (announcers: readonly api.AnnouncerInfo[]): Rows =>
   announcers.map(({ prefix, name }) => ['announced', `${prefix} by ${name}`])
 
 /** Formats a peer's state, such as `connected, agrees, at 10.0.1.71:7871, version 0.1.0`. */
-function peerText(peer: api.PeerMessage): string {
+function peerText(peer: api.PeerInfo): string {
   const state = formatPeerStateInDetail(peer, Date.now())
   if (peer.self) return state
   const connection = isUnresponsive(peer) ? [formatConnectionState(peer)] : []
@@ -218,22 +218,22 @@ function holder({ state, lease, unanswered, claims, route }: api.ExplainResponse
   }
 }
 
-const leaseText = (lease: api.LeaseMessage): string =>
+const leaseText = (lease: api.LeaseInfo): string =>
   `is held by ${formatLeaseHolder(lease)} since ${truncateToSeconds(lease.since)}${formatLeaseNames(lease) && `, for ${formatLeaseNames(lease)}`}${lease.standing === 'lost' ? `, and lost to a container of ${lease.lostTo}` : ''}`
 
 const lastText = ({ last, released }: api.ExplainResponse): string =>
   last ? `held by ${formatLeaseHolder(last)} until ${truncateToSeconds(released)}` : ''
 
-const claimText = (claim: api.ClaimMessage): string =>
+const claimText = (claim: api.ClaimInfo): string =>
   `${claim.prefix} of ${claim.name}${claim.own ? ' (this node)' : ''}, ${describeClaim(claim, truncateToSeconds)}`
 
-function routeText({ route }: api.ExplainResponse, winner: api.ClaimMessage | undefined): string {
+function routeText({ route }: api.ExplainResponse, winner: api.ClaimInfo | undefined): string {
   if (!route) return winner?.own ? 'on the bridge of this host' : 'no route of starling leads to it'
   const kept = route.kind === 'kept' ? `, kept by ${route.name} from before a partition healed` : ''
   return wholeRoute(route, kept)
 }
 
-function wholeRoute(route: api.RouteMessage, remark = ''): string {
+function wholeRoute(route: api.RouteInfo, remark = ''): string {
   const { prefix, kernel, state, reason, mend: fix } = route
   const wanted = `${prefix} ${formatWantedRoute(route)}`.trimEnd()
   const alien = kernel && !kernel.owned ? ' (not ours)' : ''
@@ -272,8 +272,8 @@ function pathText({
 }
 
 function hopLines(
-  { name, steps, unanswered }: api.HopMessage,
-  first: api.StepMessage | undefined,
+  { name, steps, unanswered }: api.TraceHopInfo,
+  first: api.TraceStepInfo | undefined,
 ): string[] {
   const title = `  ${colourize('bold', toPrintable(name))}`
   if (unanswered !== '') return [title, ...wrapText(`    ${'unknown'.padEnd(9)}`, unanswered)]

@@ -2,7 +2,7 @@
 
 import { parseAddress } from '../core/ip/address.ts'
 import { formatLeaseNames, truncateToSeconds } from '../messages/status/facts.ts'
-import type { LeaseMessage } from '../wire/proto/starling.ts'
+import type { LeaseInfo } from '../wire/proto/starling.ts'
 import { readCniResults } from './adopt.ts'
 import { formatTable, type TableColumn } from './layout.ts'
 import { formatSubnetUsage } from './lease-text.ts'
@@ -65,7 +65,7 @@ const unknownFields = {
   lostTo: '',
 }
 
-const columns: readonly TableColumn<LeaseMessage>[] = [
+const columns: readonly TableColumn<LeaseInfo>[] = [
   { title: 'ADDRESS', text: ({ address }) => address },
   { title: 'DOOR', text: ({ door }) => door },
   { title: 'NETWORK', text: ({ network }) => network || '-', shorten: { to: 8, keep: 'start' } },
@@ -79,7 +79,7 @@ const columns: readonly TableColumn<LeaseMessage>[] = [
   { title: 'SINCE', text: ({ since }) => truncateToSeconds(since) },
 ]
 
-const standingColumn: TableColumn<LeaseMessage> = {
+const standingColumn: TableColumn<LeaseInfo> = {
   title: 'STANDING',
   text: ({ standing, lostTo }) => (standing === 'lost' ? `lost to ${lostTo}` : standing),
   format: ({ standing }) => (standing === 'lost' ? 'red' : undefined),

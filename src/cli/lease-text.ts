@@ -6,12 +6,7 @@ import type * as api from '../wire/proto/starling.ts'
  * Formats which container interface holds a lease, as SOURCE NETWORK/ID/INTERFACE: for example, `cni
  * pods/4f2a.../eth0`.
  */
-export const formatLeaseHolder = ({
-  door,
-  network,
-  id,
-  interface: link,
-}: api.LeaseMessage): string =>
+export const formatLeaseHolder = ({ door, network, id, interface: link }: api.LeaseInfo): string =>
   `${door} ${[network, id, link].filter((part) => part !== '').join('/')}`
 
 /**
@@ -24,7 +19,7 @@ export const formatSubnetUsage = ({
   resting,
   withheld,
   free,
-}: api.SubnetUseMessage): string =>
+}: api.SubnetUseInfo): string =>
   [
     `${prefix}: ${used} used`,
     `${resting} resting`,
@@ -41,7 +36,7 @@ export const formatAddressesInLostSubnet = ({
   holder,
   addresses,
   lost,
-}: api.KeptUseMessage): string =>
+}: api.AddressesInLostSubnetInfo): string =>
   [
     `${addresses} of ${prefix}`,
     holder === '' ? 'which no node has now' : `which ${holder} has now`,

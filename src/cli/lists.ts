@@ -5,12 +5,7 @@ import { formatMultiaddr, truncateToSeconds } from '../messages/status/facts.ts'
 import { formatPathState, formatRtt, formatTimeSinceLastReply } from '../messages/status/path.ts'
 import { formatPeerStateInDetail, isUnresponsive } from '../messages/status/peer.ts'
 import { formatKernelRoute, formatRouteState, formatWantedRoute } from '../messages/status/route.ts'
-import type {
-  ClaimMessage,
-  PathMessage,
-  PeerMessage,
-  RouteMessage,
-} from '../wire/proto/starling.ts'
+import type { ClaimInfo, PathInfo, PeerInfo, RouteInfo } from '../wire/proto/starling.ts'
 import { formatTable, type TableColumn, wrapText } from './layout.ts'
 import { type CommonOptions, callAndPrint } from './session.ts'
 
@@ -47,7 +42,7 @@ export const formatTableOrPlaceholder = (lines: readonly string[], none: string)
 
 const name = { to: 12, keep: 'start' } as const
 
-const claimColumns: readonly TableColumn<ClaimMessage>[] = [
+const claimColumns: readonly TableColumn<ClaimInfo>[] = [
   { title: 'SUBNET', text: ({ prefix }) => prefix },
   {
     title: 'NODE',
@@ -65,7 +60,7 @@ const claimColumns: readonly TableColumn<ClaimMessage>[] = [
   { title: 'CONFIRMED', text: ({ confirmedAt }) => truncateToSeconds(confirmedAt) || '-' },
 ]
 
-const routeColumns: readonly TableColumn<RouteMessage>[] = [
+const routeColumns: readonly TableColumn<RouteInfo>[] = [
   { title: 'PREFIX', text: ({ prefix }) => prefix },
   { title: 'NODE', text: (route) => route.name || '-', shorten: name },
   {
@@ -86,7 +81,7 @@ const routeColumns: readonly TableColumn<RouteMessage>[] = [
   },
 ]
 
-const peerColumns: readonly TableColumn<PeerMessage>[] = [
+const peerColumns: readonly TableColumn<PeerInfo>[] = [
   { title: 'NAME', text: (peer) => peer.name, shorten: name },
   {
     title: 'STATUS',
@@ -110,7 +105,7 @@ const peerColumns: readonly TableColumn<PeerMessage>[] = [
 ]
 
 /** Formats the table of network paths to other nodes, with one row per node and address family. */
-function pathLines(hosts: readonly Pick<PeerMessage, 'name' | 'node' | 'paths'>[]): string[] {
+function pathLines(hosts: readonly Pick<PeerInfo, 'name' | 'node' | 'paths'>[]): string[] {
   const rows = new Map(
     hosts.flatMap(({ name, node, paths }) =>
       paths.map((path) => [node + path.family, { name, ...path }]),
@@ -119,7 +114,7 @@ function pathLines(hosts: readonly Pick<PeerMessage, 'name' | 'node' | 'paths'>[
   return rows.size === 0 ? [] : ['', ...formatTable([...rows.values()], pathColumns)]
 }
 
-const pathColumns: readonly TableColumn<PathMessage & { readonly name: string }>[] = [
+const pathColumns: readonly TableColumn<PathInfo & { readonly name: string }>[] = [
   { title: 'TO', text: (path) => path.name, shorten: name },
   { title: 'FAMILY', text: ({ family }) => `IPv${family}` },
   { title: 'PATH', text: describePath, shorten: { to: 16, keep: 'start' } },
@@ -134,7 +129,7 @@ const pathColumns: readonly TableColumn<PathMessage & { readonly name: string }>
 ]
 
 /** Explains why routes are not in the kernel, limited to one screen. */
-function reasons(all: readonly RouteMessage[]): string[] {
+function reasons(all: readonly RouteInfo[]): string[] {
   const wrong = all.filter(({ reason }) => reason !== '')
   if (wrong.length === 0) return []
   const lines = wrong

@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
 import type { Config } from '../config/derived.ts'
 import type { SettingFields, SettingValuesOf } from '../config/field.ts'
-import type { ProblemMessage, StatusResponse } from '../wire/proto/starling.ts'
+import type { ProblemInfo, StatusResponse } from '../wire/proto/starling.ts'
 import type { StepReporter } from './steps.ts'
 
 export interface ContainerRuntime<FeatureFields extends SettingFields = Record<never, never>> {
@@ -19,7 +19,7 @@ export interface ContainerRuntime<FeatureFields extends SettingFields = Record<n
   /** Instructions for the steps that the operator must do by hand. */
   advice?(status: StatusResponse): string[]
   /** Adds runtime-specific details to a problem's message. */
-  reword?(problem: ProblemMessage): Promise<ProblemMessage>
+  reword?(problem: ProblemInfo): Promise<ProblemInfo>
   /**
    * Finds the networks and plugins that `starling down` must remove, without changing anything. Rejects with a
    * CodedError on failure.

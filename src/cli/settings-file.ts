@@ -15,7 +15,7 @@ import { type SettingsSchema, settingsSchemaOf } from '../config/schema.ts'
 import { formatConfigProblem, type LoadedConfig } from '../config/source.ts'
 import { errorCodeOf } from '../ports/errors.ts'
 import { normalizeEnvironment } from '../wire/files/text.ts'
-import type { SettingMessage } from '../wire/proto/starling.ts'
+import type { SettingInfo } from '../wire/proto/starling.ts'
 import { CommandError, type CommonOptions, queryTimeoutMs } from './session.ts'
 import {
   defaultSettingsPath,
@@ -27,7 +27,7 @@ export interface SettingsFile {
   readonly schema: SettingsSchema
   readonly path: string
   /** The running agent's settings. Undefined if no agent runs. */
-  readonly running: readonly SettingMessage[] | undefined
+  readonly running: readonly SettingInfo[] | undefined
   /** True if systemd's service reads this file. */
   readonly isServed: boolean
   /**
@@ -114,14 +114,14 @@ export async function findSettingsFile(
 export const settingNotEditableError = (cause: string, fix: string): CommandError =>
   new CommandError('not-in-file', `nothing was changed, because ${cause}: ${fix}`)
 
-async function runningSettings(socket: string): Promise<readonly SettingMessage[] | undefined> {
+async function runningSettings(socket: string): Promise<readonly SettingInfo[] | undefined> {
   const answer = await withApiClient(socket, (agent) => agent.call('Settings', {}, queryTimeoutMs))
   if (!(answer instanceof ApiError)) return answer.settings
   if (answer.isAbsence) return undefined
   throw new CommandError(answer.code, answer.message)
 }
 
-const fileIn = (settings: readonly SettingMessage[]): string | undefined =>
+const fileIn = (settings: readonly SettingInfo[]): string | undefined =>
   settings
     .flatMap(({ from, where }) => (from === 'file' ? where.replace(/:[0-9]+$/, '') : []))
     .find((path) => basename(path) !== kubernetesSettingsFile)

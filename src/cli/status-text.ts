@@ -10,7 +10,7 @@ import { unresponsiveNodeCounts } from '../messages/status/peer.ts'
 import { type NestedProblem, nestProblemsUnderCauses } from '../messages/status/problems.ts'
 import { formatRouteTarget } from '../messages/status/route.ts'
 import { summarizeStatus } from '../messages/status/verdict.ts'
-import type { ProblemMessage, StatusResponse } from '../wire/proto/starling.ts'
+import type { ProblemInfo, StatusResponse } from '../wire/proto/starling.ts'
 import { clusterStatusCommand } from './cluster-status.ts'
 import {
   type CliFeatures,
@@ -55,7 +55,7 @@ function openRoutes({ openRoutes: open, routes }: StatusResponse): string[] {
   return lines
 }
 
-function problemLines(problems: readonly ProblemMessage[]): string[] {
+function problemLines(problems: readonly ProblemInfo[]): string[] {
   const shown = nestProblemsUnderCauses(problems, shownMax)
   const lines = shown.flatMap(problemText)
   const more = problems.length - shown.length
@@ -198,9 +198,9 @@ export function statusCommand(options: StatusOptions): Promise<number> {
 }
 
 async function reworded(
-  problems: readonly ProblemMessage[],
+  problems: readonly ProblemInfo[],
   features: CliFeatures,
-): Promise<readonly ProblemMessage[]> {
+): Promise<readonly ProblemInfo[]> {
   if (problems.length === 0) return problems
   let all = problems
   for (const { reword } of await loadContainerRuntimes(features))

@@ -1,7 +1,7 @@
 /** Implements `starling watch`, which prints events as they happen. */
 
 import { toPrintable } from '../core/text/printable.ts'
-import type { EventMessage } from '../wire/proto/starling.ts'
+import type { EventInfo } from '../wire/proto/starling.ts'
 import { colourize, wrapText } from './layout.ts'
 import { type CommonOptions, exitCode, withAgentClient } from './session.ts'
 
@@ -24,17 +24,11 @@ export const watchCommand = (shared: WatchCommandOptions): Promise<number> =>
     return exitCode.fine
   })
 
-export function formatEventAsJson({ fields, ...event }: EventMessage): string {
+export function formatEventAsJson({ fields, ...event }: EventInfo): string {
   return JSON.stringify({ ...event, fields: JSON.parse(fields) as unknown })
 }
 
-export function formatEventAsText({
-  time,
-  level,
-  message,
-  mend: fix,
-  dropped,
-}: EventMessage): string {
+export function formatEventAsText({ time, level, message, mend: fix, dropped }: EventInfo): string {
   const clock = localTime(time)
   const word = level.toUpperCase().padEnd(5)
   const margin = ' '.repeat(clock.length + word.length + 2)
@@ -46,7 +40,7 @@ export function formatEventAsText({
   return [...droppedLines(time, dropped), ...lines].join('\n')
 }
 
-export function formatEventAsLines({ time, level, message, dropped }: EventMessage): string[] {
+export function formatEventAsLines({ time, level, message, dropped }: EventInfo): string[] {
   const word = colourize(colours.get(level), level.toUpperCase().padEnd(5))
   const line = `${colourize('dim', localTime(time))} ${word} ${toPrintable(message)}`
   return [...droppedLines(time, dropped), ...(level === 'debug' ? [] : [line])]

@@ -92,6 +92,6 @@ export interface DaemonContext<FeatureFields extends SettingFields = Record<neve
   /** How long the current request to the kernel has been waiting for a reply. Undefined once the agent has stopped. */
   kernelWaitMs(): number | undefined
   recent(count: number): readonly TimestampedNote[]
-  inabilities(): Promise<readonly api.InabilityMessage[]>
+  inabilities(): Promise<readonly api.MissingPrivilegeInfo[]>
   explain(address: Address): Promise<api.ExplainResponse>
 }

@@ -10,7 +10,7 @@ import { buildOperatorService, grpcServiceNames, serviceMethod } from '../../src
 import { type EventStream, streamNotes } from '../../src/api/watchers.ts'
 import type { Note } from '../../src/core/note.ts'
 import { describeBaseNote } from '../../src/messages/catalogue.ts'
-import type { EventMessage } from '../../src/wire/proto/starling.ts'
+import type { EventInfo } from '../../src/wire/proto/starling.ts'
 import { type FakeAgent, healthyView, startFakeAgent, viewWithProblems } from '../cli/fake-agent.ts'
 
 let agent: FakeAgent
@@ -135,7 +135,7 @@ describe('a command', () => {
 
 describe('watching', () => {
   test('delivers every event from its start on', async () => {
-    const events: EventMessage[] = []
+    const events: EventInfo[] = []
     const stop = new AbortController()
     await client.watch(
       stop.signal,
@@ -166,7 +166,7 @@ describe('watching', () => {
       note: { code: 'bridge-failed', name, error: '' },
       timeMs: index,
     }))
-    const events: EventMessage[] = []
+    const events: EventInfo[] = []
     const stop = new AbortController()
     await client.watch(
       stop.signal,
@@ -189,9 +189,9 @@ describe('watching', () => {
   })
 
   test('too slowly loses the oldest events and reports how many', () => {
-    const written: EventMessage[] = []
+    const written: EventInfo[] = []
     const stream: EventStream = Object.assign(new EventEmitter(), {
-      write: (message: EventMessage) => {
+      write: (message: EventInfo) => {
         written.push(message)
         return false
       },

@@ -67,6 +67,18 @@ function typeOf({ type, repeated, comment }: protobuf.Field): string {
   return scalar ?? nameOf(type) + (/\bAbsent\b/.test(comment ?? '') ? ' | null' : '')
 }
 
+/** Clearer TypeScript names for some messages. Their names in the .proto are released, and cannot change. */
+const clearerNames = new Map([
+  ['Differing', 'PeerWithDifferentDigest'],
+  ['Hop', 'TraceHopInfo'],
+  ['Inability', 'MissingPrivilegeInfo'],
+  ['KeptUse', 'AddressesInLostSubnetInfo'],
+  ['Lookup', 'RouteLookupInfo'],
+  ['Missed', 'UnresponsiveNodeCounts'],
+  ['Step', 'TraceStepInfo'],
+  ['Target', 'RouteTargetInfo'],
+])
+
 /** Returns a message's TypeScript name. The suffix avoids clashes with the core's Route, Claim and Lease. */
 const nameOf = (message: string): string =>
-  /(Request|Response)$/.test(message) ? message : `${message}Message`
+  /(Request|Response)$/.test(message) ? message : (clearerNames.get(message) ?? `${message}Info`)

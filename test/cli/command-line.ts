@@ -4,7 +4,7 @@ import { type Argument, type Command, CommanderError, type Option } from 'comman
 import { createProgram } from '../../src/cli/cli.ts'
 import { addSettingsHelp } from '../../src/cli/settings-help.ts'
 import { features } from '../../src/features/features.ts'
-import { schema } from '../product.ts'
+import { settingsSchema } from '../product.ts'
 
 /**
  * Parses a shell command line and returns the name of the starling subcommand that would run. Rejects if the line is
@@ -16,7 +16,7 @@ export async function subcommandThatWouldRun(line: string): Promise<string> {
     .match(/'[^']*'|"[^"]*"|\S+/g)
     ?.map((word) => word.replace(/^(['"])(.*)\1$/, '$2'))
   const program = await createProgram(features)
-  addSettingsHelp(program, schema)
+  addSettingsHelp(program, settingsSchema)
   let taken = ''
   for (const [name, command] of [['', program] as const, ...leafCommands(program)]) {
     command.exitOverride().configureOutput({ writeOut: () => undefined, writeErr: () => undefined })

@@ -20,7 +20,7 @@ import {
   jsonShapeOfFailure,
 } from '../docs/answers.ts'
 import { fieldsIn, findShapeMismatches, type JsonField, type JsonShape } from '../docs/shape.ts'
-import { catalogue } from '../product.ts'
+import { messageCatalogue } from '../product.ts'
 import {
   type FakeAgent,
   fakeContainerNamesView,
@@ -54,7 +54,7 @@ before(async () => {
     own,
   })
   const report = {
-    ...buildOwnHealthReport(view, catalogue.describe, () => []),
+    ...buildOwnHealthReport(view, messageCatalogue.describe, () => []),
     node: view.self,
     query: '',
   }

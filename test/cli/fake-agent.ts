@@ -21,8 +21,8 @@ import type { HostInspector } from '../../src/ports/inspection.ts'
 import type { ApisOfferedByFeatures } from '../../src/ports/offers.ts'
 import type { PeerRpc } from '../../src/ports/peer-rpc.ts'
 import type { TimestampedNote } from '../../src/ports/telemetry.ts'
-import type { SettingMessage } from '../../src/wire/proto/starling.ts'
-import { catalogue } from '../product.ts'
+import type { SettingInfo } from '../../src/wire/proto/starling.ts'
+import { messageCatalogue } from '../product.ts'
 
 export const nodeA = '12D3KooWA1111111111111111111111111111111111111111111' as NodeId
 export const nodeB = '12D3KooWB2222222222222222222222222222222222222222222' as NodeId
@@ -81,7 +81,7 @@ export async function startFakeAgent(
   view: AgentView = healthyView(),
   directory: string = mkdtempSync(join(tmpdir(), 'starling-api-')),
   servicesOf: (operator: AgentControl) => FeatureGrpcService[] = () => [],
-  settings: readonly SettingMessage[] = fakeSettings,
+  settings: readonly SettingInfo[] = fakeSettings,
 ): Promise<FakeAgent> {
   const socket = join(directory, 'starling.sock')
   const listeners = new Set<(note: Note) => void>()
@@ -100,7 +100,7 @@ export async function startFakeAgent(
   const server = await serveApi({
     features: await Promise.all(features.flatMap((feature) => feature.api?.() ?? [])),
     offers: { policy } as ApisOfferedByFeatures,
-    describe: catalogue.describe,
+    describe: messageCatalogue.describe,
     socket,
     services: servicesOf(operator),
     remote: failingPeerRpc,

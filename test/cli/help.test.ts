@@ -13,7 +13,7 @@ import { flagNameOf } from '../../src/config/names.ts'
 import { features } from '../../src/features/features.ts'
 import { isProblem } from '../../src/messages/catalogue.ts'
 import { anchorsIn } from '../docs/markdown.ts'
-import { catalogue, failures, messages, schema } from '../product.ts'
+import { failures, messageCatalogue, messages, settingsSchema } from '../product.ts'
 import { leafCommands, subcommandThatWouldRun } from './command-line.ts'
 import { type FakeAgent, startFakeAgent } from './fake-agent.ts'
 import { runCliProcess } from './run.ts'
@@ -52,7 +52,7 @@ describe('the examples in the help of commands', () => {
 
 describe('the help of commands', async () => {
   const described = await createProgram(features)
-  addSettingsHelp(described, schema)
+  addSettingsHelp(described, settingsSchema)
   const texts = new Map(
     [['', described] as const, ...leafCommands(described)].map(([name, command]) => {
       let text = ''
@@ -78,7 +78,7 @@ describe('the help of commands', async () => {
       if (name !== 'agent') assert.ok(flags.length <= 12, name)
       else
         assert.deepEqual(
-          schema.keys.map(flagNameOf).filter((flag) => !flags.includes(flag)),
+          settingsSchema.keys.map(flagNameOf).filter((flag) => !flags.includes(flag)),
           [],
         )
     }
@@ -100,7 +100,7 @@ describe('the help of commands', async () => {
 
 describe('starling help CODE', () => {
   test('says what every code means and what to do', () => {
-    for (const name of allMessageCodes(catalogue)) {
+    for (const name of allMessageCodes(messageCatalogue)) {
       const text = helpOf(name)
       for (const { meaning } of [messages.get(name), failures.get(name)].filter(
         (each) => each !== undefined,
@@ -120,7 +120,7 @@ describe('starling help CODE', () => {
     const anchors = anchorsIn(
       await readFile(new URL('../../docs/reference/codes.md', import.meta.url), 'utf8'),
     )
-    for (const name of allMessageCodes(catalogue)) {
+    for (const name of allMessageCodes(messageCatalogue)) {
       const [, anchor] = /docs\/reference\/codes\.md#(\S+)/.exec(helpOf(name)) ?? []
       assert.equal(anchor, anchors.has(name) ? name : undefined, name)
     }

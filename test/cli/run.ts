@@ -14,7 +14,7 @@ export interface CliResult {
 export type CliProcess = ChildProcessByStdio<null, Readable, Readable>
 
 /** The program under test: the TypeScript sources, unless LAB_PROGRAM points to a build. */
-export const executable =
+export const programUnderTest =
   process.env.LAB_PROGRAM ?? fileURLToPath(new URL('../../src/starling.ts', import.meta.url))
 
 /**
@@ -25,7 +25,7 @@ const { PATH, NODE_COMPILE_CACHE } = process.env
 const inherited = { PATH, ...(NODE_COMPILE_CACHE === undefined ? {} : { NODE_COMPILE_CACHE }) }
 
 export function startCli(args: readonly string[], env: Record<string, string> = {}): CliProcess {
-  return spawn(process.execPath, [executable, ...args], {
+  return spawn(process.execPath, [programUnderTest, ...args], {
     env: { ...inherited, ...env },
     stdio: ['ignore', 'pipe', 'pipe'],
   })

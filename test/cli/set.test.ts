@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { lstatSync, renameSync, statSync, symlinkSync } from 'node:fs'
 import { test } from 'node:test'
-import { catalogue } from '../product.ts'
+import { messageCatalogue } from '../product.ts'
 import { SettingsFixture } from './settings-place.ts'
 
 /** Returns the values that a start would take. */
@@ -50,7 +50,7 @@ test('a dry run and a wrong value change nothing', async (t) => {
 
 test('the advice about a full pool keeps the pool of the other family', async (t) => {
   const place = new SettingsFixture(t, 'pool: [10.48.0.0/12, fd00:5::/48]\n')
-  const { fix } = catalogue.describe({
+  const { fix } = messageCatalogue.describe({
     code: 'pool-full',
     pool: 'fd00:5::/48 divided into /64',
     wider: 'fd00:4::/31',

@@ -4,7 +4,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
-import type { SettingMessage } from '../../src/wire/proto/starling.ts'
+import type { SettingInfo } from '../../src/wire/proto/starling.ts'
 import { type FakeAgent, healthyView, startFakeAgent } from './fake-agent.ts'
 import { type CliResult, runCliProcess } from './run.ts'
 
@@ -33,7 +33,7 @@ export class SettingsFixture {
   }
 
   /** Starts a fake agent that reports having loaded the settings file, plus the settings in `more`. */
-  async startAgent(more: readonly SettingMessage[] = []): Promise<FakeAgent> {
+  async startAgent(more: readonly SettingInfo[] = []): Promise<FakeAgent> {
     const read = { key: 'clusterKeyFile', values: [this.keyFile], from: 'file' }
     const settings = [{ ...read, where: `${this.file}:1` }, ...more]
     const agent = await startFakeAgent(healthyView(), this.directory, () => [], settings)

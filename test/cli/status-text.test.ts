@@ -2,17 +2,17 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { statusMessage } from '../../src/api/views.ts'
+import { toStatusResponse } from '../../src/api/views.ts'
 import { formatStatus } from '../../src/cli/status-text.ts'
 import type { Problem } from '../../src/core/note.ts'
 import type { AgentView } from '../../src/core/view.ts'
-import { catalogue } from '../product.ts'
+import { messageCatalogue } from '../product.ts'
 import { fakeMissingPrivileges, healthyView, nodeC, viewWithProblems } from './fake-agent.ts'
 
 const linesOf = async (view: AgentView) =>
   formatStatus(
     {
-      ...statusMessage(view, 60_000, new Map([[1, 'eth0']]), catalogue.describe),
+      ...toStatusResponse(view, 60_000, new Map([[1, 'eth0']]), messageCatalogue.describe),
       inabilities: await fakeMissingPrivileges(),
     },
     [],

@@ -6,7 +6,7 @@ import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { after, before, describe, type TestContext, test } from 'node:test'
 import { type FakeAgent, healthyView, startFakeAgent, viewWithProblems } from './fake-agent.ts'
-import { executable, runCliProcess } from './run.ts'
+import { programUnderTest, runCliProcess } from './run.ts'
 
 const entered = '\x1b[?1049h'
 const restored = '\x1b[?7h\x1b[?25h\x1b[?1049l'
@@ -24,7 +24,7 @@ class Screen {
   readonly #ended: Promise<unknown[]>
 
   constructor(socket: string, test: TestContext) {
-    const program = `stty rows 40 columns 100; exec '${process.execPath}' '${executable}' top`
+    const program = `stty rows 40 columns 100; exec '${process.execPath}' '${programUnderTest}' top`
     this.#script = spawn('script', ['-qefc', program, '/dev/null'], {
       env: { ...process.env, STARLING_SOCKET: socket, TERM: 'xterm' },
       stdio: ['pipe', 'pipe', 'inherit'],

@@ -5,7 +5,7 @@ import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, it } from 'node:test'
-import { toPeerMessage } from '../../src/api/views.ts'
+import { toPeerInfo } from '../../src/api/views.ts'
 import { replaceDeadSeeds } from '../../src/cli/up/invitation.ts'
 import {
   commandToChangeSetting,
@@ -16,7 +16,7 @@ import {
 import { encodeInvitation, parseInvitation } from '../../src/config/invitation.ts'
 import type { RawSettingValues } from '../../src/config/source.ts'
 import { parsePrefix } from '../../src/core/ip/prefix.ts'
-import { schema } from '../product.ts'
+import { settingsSchema } from '../product.ts'
 import { addressOf, healthyView } from './fake-agent.ts'
 import { runCliProcess } from './run.ts'
 
@@ -42,7 +42,7 @@ const places = () => ({
 })
 const plan = (request: Partial<UpCommandRequest> = {}): UpCommandPlan =>
   planSettings({
-    schema,
+    schema: settingsSchema,
     args: [],
     others: [],
     env: {},
@@ -66,14 +66,19 @@ describe('an invitation', () => {
       word.replace(/.{40}/g, '$&\n  '),
       `starling up --join ${word}`,
     ])
-      assert.deepEqual(parseInvitation(schema, text), invitation)
+      assert.deepEqual(parseInvitation(settingsSchema, text), invitation)
   })
 
   it('is refused wherever it is cut or changed', () => {
     for (let at = 0; at < word.length; at += 1) {
-      assert.match(String(parseInvitation(schema, word.slice(0, at))), /copy it whole/)
+      assert.match(String(parseInvitation(settingsSchema, word.slice(0, at))), /copy it whole/)
       assert.match(
-        String(parseInvitation(schema, [...word].with(at, word[at] === 'a' ? 'b' : 'a').join(''))),
+        String(
+          parseInvitation(
+            settingsSchema,
+            [...word].with(at, word[at] === 'a' ? 'b' : 'a').join(''),
+          ),
+        ),
         /copy it whole/,
       )
     }
@@ -82,20 +87,20 @@ describe('an invitation', () => {
   it('names other nodes in place of seeds that have left, but none that is down or behind NAT', async () => {
     const [self, second, down] = healthyView().nodes
     assert.ok(self && second && down)
-    const nodes = [self, second, down].map(toPeerMessage)
+    const nodes = [self, second, down].map(toPeerInfo)
     const kept = ['10.0.1.72:7871', '10.0.1.70']
     assert.deepEqual(await replaceDeadSeeds(kept, nodes), kept)
     assert.deepEqual(await replaceDeadSeeds([], nodes), [])
     const left = ['10.0.1.8', '10.0.1.9']
     assert.deepEqual(await replaceDeadSeeds(left, nodes), ['10.0.1.71'])
     const nat = { outside: addressOf('203.0.113.7'), site: 1 }
-    const hidden = toPeerMessage({ ...second, record: { ...second.record, nat } })
+    const hidden = toPeerInfo({ ...second, record: { ...second.record, nat } })
     assert.deepEqual(await replaceDeadSeeds(left, [hidden]), [])
   })
 
   it('cannot set paths or listeners', () => {
     assert.match(
-      String(parseInvitation(schema, encodeInvitation(new Map([['stateDir', ['/etc']]])))),
+      String(parseInvitation(settingsSchema, encodeInvitation(new Map([['stateDir', ['/etc']]])))),
       /does not share/,
     )
   })

@@ -10,7 +10,7 @@ import { type Config, poolsWithUndersizedSubnets } from '../../src/config/derive
 import { environmentVariableOf, flagNameOf } from '../../src/config/names.ts'
 import type { EffectiveSetting } from '../../src/config/source.ts'
 import { defaultTiming } from '../../src/core/config.ts'
-import { schema } from '../product.ts'
+import { settingsSchema } from '../product.ts'
 import { textEncodings } from '../wire/files/text-encodings.ts'
 import { loadTestConfig } from './configured.ts'
 
@@ -20,7 +20,7 @@ after(() => rmSync(directory, { recursive: true }))
 const host = { hostname: 'a.example' }
 
 function load(args: readonly string[], env: Record<string, string> = {}): ConfigResult {
-  return loadConfig({ schema, args, env, host })
+  return loadConfig({ schema: settingsSchema, args, env, host })
 }
 
 function configured(args: readonly string[], env: Record<string, string> = {}): Config {
@@ -133,9 +133,11 @@ const alone = [
 ]
 
 describe('sources', () => {
-  for (const key of schema.keys) {
+  for (const key of settingsSchema.keys) {
     const sample = samples[key] ?? ''
-    const args = schema.fieldOf(key).isSwitch ? [flagNameOf(key)] : [flagNameOf(key), sample]
+    const args = settingsSchema.fieldOf(key).isSwitch
+      ? [flagNameOf(key)]
+      : [flagNameOf(key), sample]
     const env = { [environmentVariableOf(key)]: sample }
     // These are not valid alone. Other tests read them.
     if (key.startsWith('clusterKeyAccept') || alone.includes(key)) continue
@@ -151,22 +153,22 @@ describe('sources', () => {
           (each) => each.key === key,
         )
         assert.deepEqual([setting?.from, setting?.where], [from, where])
-        const shown: string = schema.fieldOf(key).secret ? '********' : sample
+        const shown: string = settingsSchema.fieldOf(key).secret ? '********' : sample
         assert.equal(String(setting?.value), shown)
       }
     })
   }
 
   test('a choice is the same in any letter case', () => {
-    const choices = schema.keys.flatMap((key) => {
-      const { value, about, bounds } = schema.fieldOf(key)
+    const choices = settingsSchema.keys.flatMap((key) => {
+      const { value, about, bounds } = settingsSchema.fieldOf(key)
       const words = value.includes('|') ? value.split('|') : []
       if (/`none`|^as dockerPlugin/.test(`${bounds} ${about}`)) words.push('none')
       return words.map((word) => [key, word] as const)
     })
     assert.ok(choices.some(([key, word]) => key === 'bridge' && word === 'none'))
     for (const [key, word] of choices) {
-      const { parse } = schema.fieldOf(key)
+      const { parse } = settingsSchema.fieldOf(key)
       assert.ok('value' in parse([word]), `${key} ${word}`)
       assert.deepEqual(parse([word.toUpperCase()]), parse([word]), `${key} ${word}`)
     }
@@ -370,7 +372,12 @@ describe('defaults', () => {
   })
 
   test('for a host name that cannot be used, the message names the setting that replaces it', () => {
-    const result = loadConfig({ schema, args: [], env: {}, host: { hostname: 'no good' } })
+    const result = loadConfig({
+      schema: settingsSchema,
+      args: [],
+      env: {},
+      host: { hostname: 'no good' },
+    })
     assert.ok(!result.ok)
     assert.deepEqual(
       result.problems.map(({ where }) => where),
@@ -595,7 +602,7 @@ test('the configuration is frozen at every level', () => {
 
 test('flags that belong to the caller are passed back', () => {
   const result = loadConfig({
-    schema,
+    schema: settingsSchema,
     args: ['--json', '--port', '1'],
     env: {},
     others: ['--json'],

@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict'
 import { formatConfigProblems, loadConfig } from '../../src/config/config.ts'
 import type { Config } from '../../src/config/derived.ts'
-import { schema } from '../product.ts'
+import { settingsSchema } from '../product.ts'
 
 export function loadTestConfig(...args: readonly string[]): Config {
-  const result = loadConfig({ schema, args, env: {}, host: { hostname: 'a' } })
+  const result = loadConfig({ schema: settingsSchema, args, env: {}, host: { hostname: 'a' } })
   if (!result.ok) assert.fail(formatConfigProblems(result.problems))
   return result.config
 }

@@ -14,7 +14,7 @@ import type { Container, PodSpec } from 'kubernetes-types/core/v1.js'
 import { parseAllDocuments, parse as parseYaml } from 'yaml'
 import { checkMemoryLimit } from '../../src/adapters/host/memory.ts'
 import { environmentVariableOf } from '../../src/config/names.ts'
-import { schema } from '../product.ts'
+import { settingsSchema } from '../product.ts'
 
 /** What a container is given, whoever starts it. */
 interface Given {
@@ -79,7 +79,7 @@ interface Task {
 
 const read = (name: string): Promise<string> =>
   readFile(join(import.meta.dirname, '../..', name), 'utf8')
-const variables = schema.keys.map(environmentVariableOf)
+const variables = settingsSchema.keys.map(environmentVariableOf)
 
 describe("the agent's container", () => {
   let needed: Given
@@ -117,7 +117,7 @@ describe("the agent's container", () => {
     assert.deepEqual(config.security_opt, ['no-new-privileges:true'])
     assert.equal(config.healthchecks, undefined, "the image's own")
     const port = group.network[0]?.port.peers[0]?.static
-    assert.deepEqual([String(port)], schema.fieldOf('port').default)
+    assert.deepEqual([String(port)], settingsSchema.fieldOf('port').default)
     assert.equal(checkMemoryLimit((task.resources[0]?.memory ?? 0) * 2 ** 20), undefined)
     for (const name of Object.keys(task.env[0] ?? {})) assert.ok(variables.includes(name), name)
   })

@@ -11,7 +11,7 @@ import { parseAllDocuments } from 'yaml'
 import { manifestOf } from '../../packaging/manifest.ts'
 import { checkMemoryLimit } from '../../src/adapters/host/memory.ts'
 import { environmentVariableOf } from '../../src/config/names.ts'
-import { schema } from '../product.ts'
+import { settingsSchema } from '../product.ts'
 
 const project = join(import.meta.dirname, '../..')
 const path = join(project, 'deploy/kubernetes/starling.yaml')
@@ -47,7 +47,7 @@ describe('the Kubernetes manifest', () => {
   })
 
   it('names existing settings, enough memory, and this version', async () => {
-    const variables = schema.keys.map(environmentVariableOf)
+    const variables = settingsSchema.keys.map(environmentVariableOf)
     const named = [
       ...Object.keys(configMap.data ?? {}),
       ...(agentContainer.env ?? []).map(({ name }) => name),

@@ -8,7 +8,7 @@ import { createProgram } from '../../src/cli/cli.ts'
 import { allMessageCodes } from '../../src/cli/help.ts'
 import { features } from '../../src/features/features.ts'
 import { leafCommands, subcommandThatWouldRun } from '../cli/command-line.ts'
-import { catalogue } from '../product.ts'
+import { messageCatalogue } from '../product.ts'
 import { anchorsIn, commandsIn, linksIn, npmScriptsIn } from './markdown.ts'
 
 const root = new URL('../../', import.meta.url).pathname
@@ -66,7 +66,9 @@ async function faultOf(line: string): Promise<string> {
     await subcommandThatWouldRun(line.replace(/[[\]]|\.\.\./g, ''))
     const [, topic = ''] = /^starling help ([a-z][a-z -]*[a-z])/.exec(line) ?? []
     const isKnown =
-      topic === '' || allMessageCodes(catalogue).includes(topic) || names.has(`starling ${topic}`)
+      topic === '' ||
+      allMessageCodes(messageCatalogue).includes(topic) ||
+      names.has(`starling ${topic}`)
     return isKnown ? '' : `${line}: there is no such topic`
   } catch (error) {
     return `${line}: ${String(error)}`

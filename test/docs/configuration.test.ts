@@ -5,7 +5,7 @@ import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { defaultValuesOf } from '../../src/config/field.ts'
 import { environmentVariableOf, flagNameOf } from '../../src/config/names.ts'
-import { schema } from '../product.ts'
+import { settingsSchema } from '../product.ts'
 import { assertGeneratedSectionIsCurrent } from './generated.ts'
 
 const path = new URL('../../docs/reference/configuration.md', import.meta.url)
@@ -16,7 +16,7 @@ test('docs/reference/configuration.md equals what the table of settings generate
 
 test('docs/reference/configuration.md names every setting in its three spellings', () => {
   const text = readFileSync(path, 'utf8')
-  for (const key of schema.keys) {
+  for (const key of settingsSchema.keys) {
     for (const name of [key, flagNameOf(key), environmentVariableOf(key)]) {
       assert.ok(text.includes(`\`${name}\``), `${name} is missing`)
     }
@@ -26,9 +26,9 @@ test('docs/reference/configuration.md names every setting in its three spellings
 function reference(): string {
   const lines: string[] = []
   let group = ''
-  for (const key of schema.keys) {
-    if (schema.fieldOf(key).group !== group) {
-      group = schema.fieldOf(key).group
+  for (const key of settingsSchema.keys) {
+    if (settingsSchema.fieldOf(key).group !== group) {
+      group = settingsSchema.fieldOf(key).group
       lines.push(`### ${group}`, '')
     }
     lines.push(...entry(key))
@@ -37,8 +37,8 @@ function reference(): string {
 }
 
 function entry(key: string): string[] {
-  const { about, trade = '', bounds, unit = '', list, defaultText } = schema.fieldOf(key)
-  const written = defaultValuesOf(schema.fieldOf(key), { hostname: '' }).join(', ')
+  const { about, trade = '', bounds, unit = '', list, defaultText } = settingsSchema.fieldOf(key)
+  const written = defaultValuesOf(settingsSchema.fieldOf(key), { hostname: '' }).join(', ')
   const usual = defaultText || (written === '' ? '' : `\`${written}\``)
   // The page describes these once for all.
   const isOnOff = bounds === 'true or false'

@@ -11,7 +11,7 @@ import { recordOfEntry } from '../../src/core/records/record.ts'
 import {
   fetchProblems,
   isHealthy,
-  shell,
+  runShellCommand,
   startHosts,
   subnetOf,
   until,
@@ -99,9 +99,12 @@ test('a host that restarts on another interface does not take itself for a clone
   withLab('two-nics', async (lab) => {
     const [witness, host] = (await waitUntilReady(await startHosts(lab, 2))) as [LabHost, LabHost]
     const subnet = await subnetOf(host)
-    await shell(host, `ip link add eth1 type veth peer name eth1 netns ${witness.namespace}`)
-    await shell(host, 'ip addr add 10.5.0.2/24 dev eth1; ip link set eth1 up')
-    await shell(witness, 'ip addr add 10.5.0.1/24 dev eth1; ip link set eth1 up')
+    await runShellCommand(
+      host,
+      `ip link add eth1 type veth peer name eth1 netns ${witness.namespace}`,
+    )
+    await runShellCommand(host, 'ip addr add 10.5.0.2/24 dev eth1; ip link set eth1 up')
+    await runShellCommand(witness, 'ip addr add 10.5.0.1/24 dev eth1; ip link set eth1 up')
     await host.stopAgent()
     await host.startAgent(['--seed', witness.address, '--interface', 'eth1'])
     await until('the route follows', async () => (await gatewayOf(witness, subnet)) === '10.5.0.2')
@@ -116,7 +119,7 @@ test('a host whose public address is its seed does not take itself for a clone',
     const nat = await lab.addHost()
     const inner = await lab.move(host, 1)
     const outer = await lab.move(nat, 1)
-    await shell(
+    await runShellCommand(
       nat,
       `sysctl -qw net.ipv4.ip_forward=1; nft 'table ip nat {
         chain in { type nat hook prerouting priority -100; dnat to ${inner}; }

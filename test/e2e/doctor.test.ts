@@ -14,7 +14,13 @@ import { loadFeatureChecks } from '../../src/cli/feature.ts'
 import { features } from '../../src/features/features.ts'
 import { projectRoot } from '../tiers.ts'
 import { firewalldTable } from './firewalld.ts'
-import { copyProgramWithFakeVersion, shell, subnetOf, waitForConvergence, withLab } from './lab.ts'
+import {
+  copyProgramWithFakeVersion,
+  runShellCommand,
+  subnetOf,
+  waitForConvergence,
+  withLab,
+} from './lab.ts'
 
 const checks = allChecks(await loadFeatureChecks(features))
 
@@ -116,7 +122,7 @@ test('without an agent, each line describes the real host, whatever is wrong wit
     )
     await writeFile(join(host.directory, 'config.gz'), gzipSync('CONFIG_BRIDGE=y\n# CONFIG_VETH\n'))
     await mkdir(state)
-    await shell(
+    await runShellCommand(
       host,
       [
         'ip link add eth1 type bridge; ip addr add 10.0.2.2/16 dev eth1; ip link set eth1 up',
@@ -184,14 +190,20 @@ test('without an agent, each line describes the real host, whatever is wrong wit
     // The advice in these lines fixes the problem.
     for (const { code, mend: fix } of everything.lines) {
       if (code === 'forward-chain')
-        await shell(host, fix.replace('start the agent with --open-forward; or ', ''))
+        await runShellCommand(host, fix.replace('start the agent with --open-forward; or ', ''))
     }
     // This is firewalld's table after the advised fix.
-    await shell(host, 'nft delete table inet firewalld')
-    await shell(host, `nft '${firewalldTable({ source: '172.16.0.0/12' })}'`)
-    await shell(host, 'iptables -F DOCKER; nft delete table ip docker-bridges; iptables -t raw -F')
-    await shell(host, 'echo 1 > /proc/sys/net/ipv4/ip_forward; ip route add 172.24.0.0/13 dev eth1')
-    await shell(host, 'echo 0 > /proc/sys/net/ipv4/conf/eth0/forwarding')
+    await runShellCommand(host, 'nft delete table inet firewalld')
+    await runShellCommand(host, `nft '${firewalldTable({ source: '172.16.0.0/12' })}'`)
+    await runShellCommand(
+      host,
+      'iptables -F DOCKER; nft delete table ip docker-bridges; iptables -t raw -F',
+    )
+    await runShellCommand(
+      host,
+      'echo 1 > /proc/sys/net/ipv4/ip_forward; ip route add 172.24.0.0/13 dev eth1',
+    )
+    await runShellCommand(host, 'echo 0 > /proc/sys/net/ipv4/conf/eth0/forwarding')
     const slowly = 'strace -f -qq -o /dev/null -e trace=fsync -e inject=fsync:delay_enter=150ms'
     const second = await doctor(host, {
       words: [...given, '--masquerade', '--interface', 'eth0'],
@@ -297,8 +309,8 @@ test('with agents: peers, clocks and the way to other gateways, and a bundle wit
     })
     onSwitch(`delete ${fabric}`)
 
-    await shell(h1, `ip route add unreachable ${gateway}/32`)
-    await shell(h1, 'echo 2 > /proc/sys/net/ipv6/conf/starling0/accept_ra')
+    await runShellCommand(h1, `ip route add unreachable ${gateway}/32`)
+    await runShellCommand(h1, 'echo 2 > /proc/sys/net/ipv6/conf/starling0/accept_ra')
     assert.equal((await h1.cli('purge')).exitCode, 0)
     reports(await doctor(h1), {
       'router-advertisements': ['fail', /can give this host a default route .*accept_ra=0/],
@@ -314,9 +326,9 @@ test('with agents: peers, clocks and the way to other gateways, and a bundle wit
       clock: ['unknown', /no peer/],
     })
     const sent = `type filter hook output priority 0; ip daddr ${h1.address} counter;`
-    await shell(late, `nft 'table ip sent { chain output { ${sent} }; }'`)
+    await runShellCommand(late, `nft 'table ip sent { chain output { ${sent} }; }'`)
     const elsewhere = await doctor(late, { socket: h1.socket })
-    assert.match(await shell(late, 'nft list table ip sent'), /counter packets 0 /)
+    assert.match(await runShellCommand(late, 'nft list table ip sent'), /counter packets 0 /)
     reports(elsewhere, {
       'agent-here': ['unknown', /docker exec/],
       seed: ['unknown', /not asked, because the agent may be in another network namespace/],

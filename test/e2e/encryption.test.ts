@@ -9,7 +9,7 @@ import { ip } from '../../simulations/lab/iproute.ts'
 import { LineBasedProcess } from '../../simulations/lab/line-program.ts'
 import { runAllowingFailure } from '../../simulations/lab/programs.ts'
 import { wg } from '../../simulations/lab/wireguard.ts'
-import { fetchProblems, shell, statusOf, until, withLab } from './lab.ts'
+import { fetchProblems, runShellCommand, statusOf, until, withLab } from './lab.ts'
 import { startCanaryPacketCapture, startCanaryTraffic } from './markers.ts'
 import {
   canPing,
@@ -44,7 +44,7 @@ const hasProblem = ({ host }: HostWithContainer, code: string) =>
 async function dropsMore({ host }: HostWithContainer, set: 'covered' | 'pools'): Promise<void> {
   const counter = new RegExp(`(?<=^\\s*ip.*daddr @${set}.* packets )\\d+`, 'gm')
   const counts = async () =>
-    (await shell(host, 'nft list table inet starling-encrypt')).match(counter) ?? []
+    (await runShellCommand(host, 'nft list table inet starling-encrypt')).match(counter) ?? []
   const before = await counts()
   assert.equal(before.length, 2)
   await until('both families are dropped', async () =>
@@ -79,7 +79,10 @@ describe('encryption', { concurrency: 2 }, () => {
           }
         }
         for (const { host } of sides)
-          assert.doesNotMatch(await shell(host, 'ip link; nft list tables'), /starling-(w|encrypt)/)
+          assert.doesNotMatch(
+            await runShellCommand(host, 'ip link; nft list tables'),
+            /starling-(w|encrypt)/,
+          )
       }))
   }
 
@@ -127,13 +130,13 @@ describe('encryption', { concurrency: 2 }, () => {
 
       // The container is faster than the agent, and no peer answers.
       for (const { host } of [near, far]) await host.stopAgent('SIGKILL')
-      await shell(
+      await runShellCommand(
         near.host,
         'sysctl -qw net.ipv4.ip_forward=0 net.ipv6.conf.all.forwarding=0; ip addr flush starling0 scope global; ip link del starling-w; nft flush ruleset',
       )
       await restart(near, 'required')
       await until('the rules are back', async () =>
-        (await shell(near.host, 'nft list tables')).includes('encrypt'),
+        (await runShellCommand(near.host, 'nft list tables')).includes('encrypt'),
       )
       await dropsMore(near, 'covered')
       await restart(far, 'required')
@@ -181,7 +184,7 @@ describe('encryption', { concurrency: 2 }, () => {
       ).subarray(3, 30)
       const bundle = join(lab.directory, 'bundle.tar.gz')
       const doctor = await near.host.cliInside('doctor', '--bundle', bundle)
-      const shown = `${doctor.stdout}${await shell(near.host, `tar -xzOf ${bundle}`)}${JSON.stringify(near.host.lines)}`
+      const shown = `${doctor.stdout}${await runShellCommand(near.host, `tar -xzOf ${bundle}`)}${JSON.stringify(near.host.lines)}`
       assert.ok(shown.includes(await wg(near.host, 'show starling-w public-key')))
       for (const secret of [
         key.toString('base64'),
@@ -199,7 +202,7 @@ describe('encryption', { concurrency: 2 }, () => {
       await ip(`-n ${router.namespace} addr add 10.77.0.5/32 dev lo`)
       await ip(`-n ${router.namespace} route add ${near.at(4, 9)} via 10.2.0.72`)
       using outside = await listenAndRecordSourceAddresses(router)
-      const table = () => shell(far.host, 'nft list table inet starling-encrypt')
+      const table = () => runShellCommand(far.host, 'nft list table inet starling-encrypt')
       await far.host.cli('announce', '10.77.0.0/24')
       await until('an announced prefix is forwarded', async () => {
         await sendUdpPacket(near.container, '10.77.0.5').catch(() => undefined)
@@ -221,13 +224,15 @@ describe('encryption', { concurrency: 2 }, () => {
     withLab('outer-packets', async (lab) => {
       const [near, far] = await startHostPair(lab, { lan: 1, options: required })
       const isUntracked = async () =>
-        (await shell(far.host, 'nft list table inet starling-encrypt')).includes('notrack')
+        (await runShellCommand(far.host, 'nft list table inet starling-encrypt')).includes(
+          'notrack',
+        )
       await until('they are not tracked', isUntracked)
       assert.ok(await canPing(near, far))
 
       const ports = { port: 7873, fromPort: 7873 }
       using listener = await listenAndRecordSourceAddresses(far.container, ports.port)
-      await shell(
+      await runShellCommand(
         { namespace: near.host.switch },
         `ip route add ${far.at(4, 9)} via 10.1.0.72; ip addr add ${near.at(4, 8)} dev lo`,
       )
@@ -239,7 +244,7 @@ describe('encryption', { concurrency: 2 }, () => {
       await until('the last datagram arrives', () => listener.sources.length > 0)
       assert.deepEqual(listener.sources, [near.at(4, 9)])
 
-      await shell(
+      await runShellCommand(
         far.host,
         `nft 'table inet own { chain c { type filter hook input priority 0; ct state new,established accept; udp dport 7873 drop; }; }'`,
       )
@@ -264,7 +269,7 @@ describe('encryption', { concurrency: 2 }, () => {
         /requires\s+encryption/,
       )
       await far.host.stopAgent()
-      await shell(
+      await runShellCommand(
         far.host,
         `ip route add ${near.at(4, 9)} via 10.1.0.71; ip route add ${near.at(6, 9)} via fd00:1::71`,
       )
@@ -318,7 +323,7 @@ describe('encryption', { concurrency: 2 }, () => {
         await near.host.ip('link del starling-w')
         await until(
           'the port is free',
-          async () => (await shell(near.host, 'ss -Hlun sport 7873')) === '',
+          async () => (await runShellCommand(near.host, 'ss -Hlun sport 7873')) === '',
         )
         const script = `dgram.createSocket('udp6').bind(7873, () => console.log('ready')); process.stdin.on('end', process.exit).resume()`
         const squatter = await LineBasedProcess.startIn(near.host.namespace, [
@@ -333,7 +338,7 @@ describe('encryption', { concurrency: 2 }, () => {
           async () => (await fetchProblems(near.host)).size === 1,
         )
         await symlink(
-          (await shell(near.host, 'command -v wireguard-go')).trim(),
+          (await runShellCommand(near.host, 'command -v wireguard-go')).trim(),
           join(bin, 'wireguard-go'),
         )
         await until('the port is named', async () =>

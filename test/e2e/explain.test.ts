@@ -7,7 +7,7 @@ import { promisify } from 'node:util'
 import type { Container } from '../../simulations/lab/container.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import {
-  shell,
+  runShellCommand,
   startHosts,
   subnetOf,
   until,
@@ -81,60 +81,60 @@ test('explain shows the whole path, and names the first thing that is wrong', ()
     )
 
     // A rule drops forwarded packets, once by each program.
-    await shell(h2, `iptables -A FORWARD -d ${b.address} -j DROP`)
+    await runShellCommand(h2, `iptables -A FORWARD -d ${b.address} -j DROP`)
     await wrong(/^h2: the firewall drops it: iptables -A FORWARD .* -j DROP/)
     const dropped = await shown()
     assert.equal(dropped.exitCode, 1)
     assert.match(dropped.text, /^ {2}> wrong +the firewall drops it/m)
     assert.match(dropped.text, /^WRONG {2}h2: the firewall drops it: iptables .* -> /m)
-    await shell(h2, 'iptables -F FORWARD')
-    await shell(h2, `iptables -t mangle -A POSTROUTING -d ${b.address} -j DROP`)
+    await runShellCommand(h2, 'iptables -F FORWARD')
+    await runShellCommand(h2, `iptables -t mangle -A POSTROUTING -d ${b.address} -j DROP`)
     const behind = await wrong(/^h2: the firewall drops it: iptables -A POSTROUTING/)
     assert.doesNotMatch(behind.mend, /open-forward/, 'it would not help')
-    await shell(h2, 'iptables -t mangle -F')
+    await runShellCommand(h2, 'iptables -t mangle -F')
     // iptables does not show this chain, which is in another table.
     const unseen = 'ip filter later { type filter hook forward priority 5; policy drop; }'
-    await shell(h2, `iptables -P FORWARD ACCEPT; nft 'add chain ${unseen}'`)
+    await runShellCommand(h2, `iptables -P FORWARD ACCEPT; nft 'add chain ${unseen}'`)
     assert.match(
       (await wrong(/^h2: the firewall drops it: policy drop of later/)).mend,
       /open-forward/,
     )
-    await shell(h2, 'nft delete chain ip filter later')
+    await runShellCommand(h2, 'nft delete chain ip filter later')
     const chain = `chain f { type filter hook forward priority 0; ip saddr ${b.address} drop; }`
-    await shell(h2, `nft 'table inet t { ${chain}; }'`)
+    await runShellCommand(h2, `nft 'table inet t { ${chain}; }'`)
     await wrong(/^h2, on the way back: the firewall drops it: nft inet t f: ip saddr/)
-    await shell(h2, 'nft delete table inet t')
+    await runShellCommand(h2, 'nft delete table inet t')
     await fine()
 
     // The agent cannot switch forwarding on again, because its /proc/sys is read-only.
     const inside = ['-t', `${h2.agentPid}`, '-m', 'sh', '-c']
     const mount = (script: string) => promisify(execFile)('nsenter', [...inside, script])
     await mount('mount --bind /proc/sys /proc/sys && mount -o remount,bind,ro /proc/sys')
-    await shell(h2, 'sysctl -qw net.ipv4.conf.eth0.forwarding=0')
+    await runShellCommand(h2, 'sysctl -qw net.ipv4.conf.eth0.forwarding=0')
     assert.equal((await a.ping(b)).received, 0)
     await wrong(/^h2: eth0 does not forward: net\.ipv4\.conf\.eth0\.forwarding is 0/)
     await mount('umount /proc/sys')
-    await shell(h2, 'sysctl -qw net.ipv4.conf.eth0.forwarding=1')
+    await runShellCommand(h2, 'sysctl -qw net.ipv4.conf.eth0.forwarding=1')
     await fine()
 
     // The reverse path filter drops packets once the way back leads elsewhere.
-    await shell(h2, 'sysctl -qw net.ipv4.conf.eth0.rp_filter=1')
-    await shell(h2, 'ip link add other0 type bridge; ip addr add 10.9.0.1/24 dev other0')
-    await shell(h2, `ip link set other0 up; ip rule add to ${a.address} table 77`)
-    await shell(h2, `ip route add ${a.address} dev other0 table 77`)
+    await runShellCommand(h2, 'sysctl -qw net.ipv4.conf.eth0.rp_filter=1')
+    await runShellCommand(h2, 'ip link add other0 type bridge; ip addr add 10.9.0.1/24 dev other0')
+    await runShellCommand(h2, `ip link set other0 up; ip rule add to ${a.address} table 77`)
+    await runShellCommand(h2, `ip route add ${a.address} dev other0 table 77`)
     await wrong(/^h2: the reverse path filter drops packets from .* that arrive on eth0/)
-    await shell(h2, `ip rule del to ${a.address} table 77; ip link del other0`)
+    await runShellCommand(h2, `ip rule del to ${a.address} table 77; ip link del other0`)
     await fine()
 
     // The container's default route is on another network. Its own filter drops what comes in, and the host's the answer.
     const inB = (script: string) =>
       promisify(execFile)('ip', ['netns', 'exec', b.namespace, 'sh', '-ec', script])
     const filter = (mode: number) => `sysctl -qw net.ipv4.conf.all.rp_filter=${mode}`
-    await shell(h2, `ip link add other0 type veth peer name eth1 netns ${b.namespace}`)
-    await shell(h2, 'ip addr add 10.9.0.1/24 dev other0; ip link set other0 up')
+    await runShellCommand(h2, `ip link add other0 type veth peer name eth1 netns ${b.namespace}`)
+    await runShellCommand(h2, 'ip addr add 10.9.0.1/24 dev other0; ip link set other0 up')
     await inB('ip link set eth1 up; ip addr add 10.9.0.2/24 dev eth1')
     await inB(`ip route replace default via 10.9.0.1; ${filter(2)}`)
-    await shell(h2, filter(2))
+    await runShellCommand(h2, filter(2))
     await fine()
     const unanswered = () =>
       until('the filter is named', async () => {
@@ -144,7 +144,7 @@ test('explain shows the whole path, and names the first thing that is wrong', ()
           explained
         )
       })
-    await shell(h2, filter(1))
+    await runShellCommand(h2, filter(1))
     assert.equal((await unanswered()).verdict, 'wrong')
     await inB(filter(1))
     assert.equal((await a.ping(b)).received, 0)
@@ -152,11 +152,11 @@ test('explain shows the whole path, and names the first thing that is wrong', ()
     await inB(fix.replace(/.*nsenter -n -t PID /, ''))
     assert.notEqual((await a.ping(b)).received, 0)
     await fine()
-    await shell(h2, 'ip link del other0')
+    await runShellCommand(h2, 'ip link del other0')
 
     // The container is gone, but its address is still granted.
     await b.stop()
-    await shell(h2, 'ip link del v-c1')
+    await runShellCommand(h2, 'ip link del v-c1')
     await wrong(/^h2: .*(its link is down|nobody answers for)/)
 
     // Nobody writes the routes.
@@ -168,7 +168,7 @@ test('explain shows the whole path, and names the first thing that is wrong', ()
     // The agent is stopped and its host lost a route: the answer is unknown, not well.
     const c = await attach(h3, 'cache')
     await h1.stopAgent()
-    await shell(h1, `ip route del ${await subnetOf(h3)}`)
+    await runShellCommand(h1, `ip route del ${await subnetOf(h3)}`)
     const stopped = await path(a, c)
     assert.equal(stopped.verdict, 'unknown')
     assert.match(stopped.message, /^h1: node h1.* does not answer/)

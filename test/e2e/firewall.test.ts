@@ -8,7 +8,7 @@ import type { Lab } from '../../simulations/lab/topology.ts'
 import { firewalldTable } from './firewalld.ts'
 import {
   fetchProblems,
-  shell,
+  runShellCommand,
   startHosts,
   subnetOf,
   until,
@@ -32,23 +32,25 @@ async function containerOn(host: LabHost): Promise<Container> {
 
 /** Counts pings to a host by source address. */
 async function countSources(host: LabHost): Promise<(source: string) => Promise<number>> {
-  await shell(
+  await runShellCommand(
     host,
     'nft "table inet seen { chain input { type filter hook input priority -300; }; }"',
   )
   return async (source) => {
     const chain = 'inet seen input'
-    const listed = await shell(host, `nft list chain ${chain}`)
+    const listed = await runShellCommand(host, `nft list chain ${chain}`)
     const rule = `ip saddr ${source} udp dport 7 counter`
-    if (!listed.includes(`ip saddr ${source} `)) await shell(host, `nft add rule ${chain} ${rule}`)
-    const line = (await shell(host, `nft list chain ${chain}`))
+    if (!listed.includes(`ip saddr ${source} `))
+      await runShellCommand(host, `nft add rule ${chain} ${rule}`)
+    const line = (await runShellCommand(host, `nft list chain ${chain}`))
       .split('\n')
       .find((each) => each.includes(`ip saddr ${source} `))
     return Number(/packets (\d+)/.exec(line ?? '')?.[1] ?? -1)
   }
 }
 
-const table = (host: LabHost) => shell(host, 'nft list table inet starling').catch(() => '')
+const table = (host: LabHost) =>
+  runShellCommand(host, 'nft list table inet starling').catch(() => '')
 const stands = (host: LabHost) => async () => (await table(host)).includes('masquerade')
 
 test('outsiders see the host, the cluster sees the container, and the table is restored and removed', () =>
@@ -56,7 +58,10 @@ test('outsiders see the host, the cluster sees the container, and the table is r
     const [h1, h2] = await startHosts(lab, 2, ['--masquerade'])
     assert.ok(h1 && h2)
     const outsider = await addOutsider(lab)
-    await shell(h1, 'nft "table ip theirs { chain a { type filter hook input priority 0; }; }"')
+    await runShellCommand(
+      h1,
+      'nft "table ip theirs { chain a { type filter hook input priority 0; }; }"',
+    )
     for (const host of [h1, h2]) await host.note('claim-confirmed')
     await waitForConvergence(h1, h2)
     const here = await containerOn(h1)
@@ -76,7 +81,7 @@ test('outsiders see the host, the cluster sees the container, and the table is r
     assert.equal((await there.ping(here)).received, 3)
 
     // A network behind the second host, which it then announces.
-    await shell(
+    await runShellCommand(
       h2,
       'ip link add ext type bridge; ip addr add 192.168.77.1/24 dev ext; ip link set ext up',
     )
@@ -92,10 +97,13 @@ test('outsiders see the host, the cluster sees the container, and the table is r
 
     const written = await table(h1)
     let from = h1.lines.length
-    await shell(h1, 'nft flush ruleset')
+    await runShellCommand(h1, 'nft flush ruleset')
     await h1.note('firewall-restored', { after: from })
     assert.equal(await table(h1), written)
-    await shell(h1, 'nft "table ip theirs { chain a { type filter hook input priority 0; }; }"')
+    await runShellCommand(
+      h1,
+      'nft "table ip theirs { chain a { type filter hook input priority 0; }; }"',
+    )
 
     await h1.stopAgent('SIGKILL')
     assert.equal(await table(h1), written, 'it outlives its agent')
@@ -111,15 +119,15 @@ test('outsiders see the host, the cluster sees the container, and the table is r
     await until('it stands again', async () => (await table(h1)) === written)
 
     const saved = `${lab.directory}/saved`
-    await shell(h1, `nft list ruleset > ${saved}`)
+    await runShellCommand(h1, `nft list ruleset > ${saved}`)
     for (const restore of ['true', `nft -f ${saved}`]) {
       await h1.stopAgent()
-      await shell(h1, restore)
+      await runShellCommand(h1, restore)
       assert.notEqual(await table(h1), '')
       await h1.startAgent(['--seed', h2.address])
       await until('it is swept where it is switched off', async () => (await table(h1)) === '')
     }
-    assert.match(await shell(h1, 'nft list ruleset'), /table ip theirs/)
+    assert.match(await runShellCommand(h1, 'nft list ruleset'), /table ip theirs/)
 
     await until('it stands', stands(h2))
     assert.equal((await h2.cli('leave')).exitCode, 0)
@@ -163,31 +171,31 @@ test('one rule opens a policy that drops forwarded packets, and a purge removes 
     const hosts = [await lab.addHost(), await lab.addHost()]
     const [h1, h2] = hosts
     assert.ok(h1 && h2)
-    await shell(h1, 'iptables -P FORWARD DROP; iptables -A FORWARD -i eth9 -j ACCEPT')
-    const before = await shell(h1, 'iptables -S')
+    await runShellCommand(h1, 'iptables -P FORWARD DROP; iptables -A FORWARD -i eth9 -j ACCEPT')
+    const before = await runShellCommand(h1, 'iptables -S')
     for (const host of hosts) await host.startAgent(['--seed', h1.address])
     for (const host of hosts) await host.note('bridge-configured')
     await waitForConvergence(h1, h2)
     const here = await containerOn(h1)
     const there = await containerOn(h2)
     assert.equal((await there.ping(here)).received, 0, 'it drops')
-    assert.equal(await shell(h1, 'iptables -S'), before, 'nothing is touched unasked')
+    assert.equal(await runShellCommand(h1, 'iptables -S'), before, 'nothing is touched unasked')
 
     await h1.stopAgent()
     await h1.startAgent(['--seed', h2.address, '--open-forward'])
     await waitForConvergence(h1)
     await until('the rule is there', async () =>
-      (await shell(h1, 'iptables -S FORWARD')).includes('--comment starling -j STARLING'),
+      (await runShellCommand(h1, 'iptables -S FORWARD')).includes('--comment starling -j STARLING'),
     )
     assert.equal((await there.ping(here)).received, 3)
     assert.equal((await here.ping(there)).received, 3)
 
     const from = h1.lines.length
-    await shell(h1, 'iptables -D FORWARD 1')
+    await runShellCommand(h1, 'iptables -D FORWARD 1')
     await h1.note('firewall-restored', { after: from })
     assert.equal((await there.ping(here)).received, 3)
     assert.equal((await h1.cli('purge')).exitCode, 0)
-    assert.equal(await shell(h1, 'iptables -S'), before)
+    assert.equal(await runShellCommand(h1, 'iptables -S'), before)
     assert.deepEqual([...(await fetchProblems(h1)).keys()], ['purged'])
   }))
 
@@ -199,8 +207,8 @@ test('packets that firewalld rejects are allowed too, without further advice', (
     await waitForConvergence(h1, h2)
     const here = await containerOn(h1)
     const there = await containerOn(h2)
-    await shell(h1, `nft '${firewalldTable()}'`)
-    const before = await shell(h1, 'nft list ruleset')
+    await runShellCommand(h1, `nft '${firewalldTable()}'`)
+    const before = await runShellCommand(h1, 'nft list ruleset')
     const explained = async () => (await h2.cli('explain', there.address, here.address)).stdout
     assert.equal((await there.ping(here)).received, 0)
     assert.match(await explained(), /drops it: nft inet firewalld.*--open-forward/s)
@@ -213,9 +221,9 @@ test('packets that firewalld rejects are allowed too, without further advice', (
     await until('nothing drops', async () => !(await explained()).includes('drops'))
     // firewalld does this when it reloads.
     const from = h1.lines.length
-    await shell(h1, `nft 'delete table inet firewalld; ${firewalldTable()}'`)
+    await runShellCommand(h1, `nft 'delete table inet firewalld; ${firewalldTable()}'`)
     await h1.note('firewall-restored', { after: from })
     await until('it is opened again', isOpen)
     assert.equal((await h1.cli('purge')).exitCode, 0)
-    assert.equal(await shell(h1, 'nft list ruleset'), before)
+    assert.equal(await runShellCommand(h1, 'nft list ruleset'), before)
   }))

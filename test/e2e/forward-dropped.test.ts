@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { fetchProblems, isHealthy, shell, until, withLab } from './lab.ts'
+import { fetchProblems, isHealthy, runShellCommand, until, withLab } from './lab.ts'
 import { canPing, dualStackPoolFlags, type HostWithContainer, startHostPair } from './pair.ts'
 
 async function reported({ host }: HostWithContainer): Promise<string> {
@@ -28,15 +28,15 @@ test('a policy that drops is a problem until it is fixed, and --open-forward fix
       [4, chain(`policy drop; ${states}`), 'nft delete table inet own'],
       [4, 'iptables-legacy -P FORWARD DROP', 'iptables-legacy -P FORWARD ACCEPT'],
     ] as const) {
-      await shell(host, close)
+      await runShellCommand(host, close)
       assert.match(await reported(near), /starling0 and eth0.*--open-forward/s)
       assert.equal(await canPing(near, far, family), false)
-      await shell(host, open)
+      await runShellCommand(host, open)
       await until('the problem ends', () => isHealthy(host), 30_000)
       assert.ok(await canPing(near, far, family))
     }
     await host.stopAgent()
-    await shell(host, 'iptables-nft -F FORWARD; iptables-legacy -P FORWARD DROP')
+    await runShellCommand(host, 'iptables-nft -F FORWARD; iptables-legacy -P FORWARD DROP')
     const after = host.lines.length
     await host.startAgent([...dualStackPoolFlags, '--open-forward'])
     await until('all is well', async () => (await isHealthy(host)) && canPing(near, far))
@@ -47,12 +47,12 @@ test('behind a router the tunnel device counts, and without other hosts nothing 
   withLab('dropped-tunnel', async (lab) => {
     const [near, far] = await startHostPair(lab)
     const { host } = near
-    await shell(host, chain('iifname "eth0" drop; iifname "starling-x" drop'))
+    await runShellCommand(host, chain('iifname "eth0" drop; iifname "starling-x" drop'))
     assert.match(await reported(near), /starling0 and starling-x/)
-    await shell(host, 'nft insert rule inet own c iifname starling-x accept')
+    await runShellCommand(host, 'nft insert rule inet own c iifname starling-x accept')
     await until('the problem ends', () => isHealthy(host))
     assert.ok(await canPing(near, far))
-    await shell(host, 'iptables -t mangle -P FORWARD DROP')
+    await runShellCommand(host, 'iptables -t mangle -P FORWARD DROP')
     assert.doesNotMatch(await reported(near), /--open-forward/)
     await far.host.cli('leave')
     await until('it is alone', async () => !(await fetchProblems(host)).has('forward-dropped'))

@@ -6,7 +6,7 @@ import type { LabHost } from '../../simulations/lab/host.ts'
 import {
   fetchOwnSubnets,
   fetchRouteStates,
-  shell,
+  runShellCommand,
   startHosts,
   until,
   waitForConvergence,
@@ -336,14 +336,14 @@ test('every change of a host is noticed, and then corrected or reported', async 
 async function play(t: TestContext, host: LabHost, names: Names, row: Row): Promise<void> {
   const { sees } = row
   try {
-    for (const command of row.does(names)) await shell(host, command)
+    for (const command of row.does(names)) await runShellCommand(host, command)
     if (sees) await within(t, 'seen', host, (status) => isSeen(status, names, sees))
   } finally {
     // The next row must begin with a healthy host, whatever happened here.
-    for (const command of row.undo?.(names) ?? []) await shell(host, command)
+    for (const command of row.undo?.(names) ?? []) await runShellCommand(host, command)
   }
   const holds = async () => {
-    for (const command of row.holds?.(names) ?? []) await shell(host, command)
+    for (const command of row.holds?.(names) ?? []) await runShellCommand(host, command)
     return true
   }
   // The agent may not have noticed the change yet.

@@ -6,7 +6,7 @@
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { addNamespace, ip } from '../../simulations/lab/iproute.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
-import { shell } from './lab.ts'
+import { runShellCommand } from './lab.ts'
 
 export async function addPublicHost(lab: Lab, number: number): Promise<LabHost> {
   const host = await lab.addHost()
@@ -26,7 +26,7 @@ export async function addNatSite(
     `-n ${lab.name}-switch link add wan${number} type veth peer name eth0 netns ${router.namespace}`,
   )
   await connect(lab, router.namespace, `wan${number}`, number)
-  await shell(
+  await runShellCommand(
     router,
     `set -e; ip link add lan up type bridge; ip addr add ${lan}.1/24 dev lan; sysctl -qw net.ipv4.ip_forward=1
     iptables -t nat -A POSTROUTING -o eth0 -j MASQUERADE --random-fully; iptables -A INPUT -i eth0 -j DROP`,
@@ -35,8 +35,8 @@ export async function addNatSite(
   for (let last = 10; last < 10 + size; last += 1) {
     const host = await lab.addHost()
     await ip(`-n ${host.switch} link set ${host.port} netns ${router.namespace}`)
-    await shell(router, `ip link set ${host.port} master lan up`)
-    await shell(
+    await runShellCommand(router, `ip link set ${host.port} master lan up`)
+    await runShellCommand(
       host,
       `set -e; ip -4 addr flush eth0; ip addr add ${lan}.${last}/24 dev eth0; ip route add default via ${lan}.1`,
     )
@@ -50,11 +50,11 @@ export async function addNatSite(
  * gets .2.
  */
 async function connect(lab: Lab, customer: string, port: string, number: number): Promise<void> {
-  await shell(
+  await runShellCommand(
     { namespace: `${lab.name}-switch` },
     `set -e; ip link set ${port} nomaster up; ip addr add 198.18.${number}.1/24 dev ${port}; sysctl -qw net.ipv4.ip_forward=1`,
   )
-  await shell(
+  await runShellCommand(
     { namespace: customer },
     `set -e; ip -4 addr flush eth0; ip link set eth0 up; ip addr add 198.18.${number}.2/24 dev eth0; ip route add default via 198.18.${number}.1`,
   )

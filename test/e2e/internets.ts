@@ -7,7 +7,7 @@ import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import { addNatSite, addPublicHost } from './internet.ts'
-import { shell, until } from './lab.ts'
+import { runShellCommand, until } from './lab.ts'
 import { startCanaryPacketCapture, startCanaryTraffic } from './markers.ts'
 import { addContainerTo, canPing, transferBulkData, waitUntilAllHealthy } from './pair.ts'
 import {
@@ -34,12 +34,12 @@ async function serverAndHome(lab: Lab): Promise<void> {
 async function guestNetwork(lab: Lab): Promise<void> {
   await addPublicHost(lab, 1)
   const [, guest] = (await addNatSite(lab, 2, 2)) as [LabHost, LabHost]
-  await shell(
+  await runShellCommand(
     routerOf(lab, 2),
     `set -e; ip link set ${guest.port} nomaster; ip addr add 192.168.2.1/24 dev ${guest.port}
     iptables -A FORWARD -s 192.168.0.0/16 -d 192.168.0.0/16 -j DROP`,
   )
-  await shell(
+  await runShellCommand(
     guest,
     'set -e; ip -4 addr flush eth0; ip addr add 192.168.2.11/24 dev eth0; ip route add default via 192.168.2.1',
   )
@@ -49,11 +49,11 @@ async function guestNetwork(lab: Lab): Promise<void> {
 async function twoFamilies(lab: Lab): Promise<void> {
   for (const number of [1, 2]) {
     const server = await addPublicHost(lab, number)
-    await shell(
+    await runShellCommand(
       { namespace: server.switch },
       `set -e; ip addr add 2001:2:${number}::1/64 dev ${server.port} nodad; sysctl -qw net.ipv6.conf.all.forwarding=1`,
     )
-    await shell(
+    await runShellCommand(
       server,
       `set -e; ip addr add 2001:2:${number}::2/64 dev eth0 nodad; ip -6 route add default via 2001:2:${number}::1
       [ ${number} = 1 ] || ip -4 addr flush eth0`,
@@ -77,17 +77,17 @@ async function privateNetwork(lab: Lab): Promise<void> {
     [server, 'eth1', 'p-private', 2],
     [other, 'eth0', other.port, 3],
   ] as const) {
-    await shell(
+    await runShellCommand(
       { namespace: host.switch },
       `set -e; ip link set ${port} nomaster up; ip addr add 10.0.0.1/32 dev ${port}; ip route add 10.0.0.${last} dev ${port}`,
     )
-    await shell(
+    await runShellCommand(
       host,
       `set -e; ip -4 addr flush ${link}; ip link set ${link} up; ip addr add 10.0.0.${last}/32 dev ${link}
       ip route add 10.0.0.0/16 via 10.0.0.1 dev ${link} onlink`,
     )
   }
-  await shell(
+  await runShellCommand(
     { namespace: server.switch },
     'iptables -A FORWARD ! -s 10.0.0.0/16 -d 10.0.0.0/16 -j DROP',
   )
@@ -99,7 +99,7 @@ async function privateNetwork(lab: Lab): Promise<void> {
 async function serverAtHome(lab: Lab): Promise<void> {
   await addNatSite(lab, 1, 1, '192.168.7')
   for (const port of ['tcp --dport 7871', 'udp --dport 7873'])
-    await shell(
+    await runShellCommand(
       routerOf(lab, 1),
       `iptables -t nat -A PREROUTING -i eth0 -p ${port} -j DNAT --to 192.168.7.10`,
     )
@@ -122,13 +122,13 @@ async function startExitNode({ lab, near, far }: UnderlayTestContext): Promise<v
   await using captured = await startCanaryPacketCapture(lab)
   await using talk = await startCanaryTraffic(near, far)
   await talk.waitForEchoes()
-  await shell(
+  await runShellCommand(
     far.host,
     `set -e; ip route add default via 192.168.1.1 table 52; ip -6 route add default dev eth0 table 52
     ip rule add priority 5270 lookup 52; ip -6 rule add priority 5270 lookup 52`,
   )
   await until('the kill switch drops packets in both families', async () => {
-    const rules = await shell(far.host, 'nft list chain inet starling-encrypt leaving')
+    const rules = await runShellCommand(far.host, 'nft list chain inet starling-encrypt leaving')
     return (
       captured.sightings > 0 ||
       rules.match(/"starling-w" ip6? daddr \S+ counter packets \d\d/g)?.length === 2
@@ -150,7 +150,10 @@ export const internetScenarios: readonly UnderlayScenario[] = [
     event: async ({ far: { host }, start }) => {
       await host.stopAgent('SIGKILL')
       await rm(join(host.directory, 'state'), { recursive: true })
-      await shell(host, 'ip link del starling0; ip link del starling-w; nft flush ruleset')
+      await runShellCommand(
+        host,
+        'ip link del starling0; ip link del starling-w; nft flush ruleset',
+      )
       const after = host.lines.length
       await start(host)
       await host.seen('both gateways', ({ msg }) => /starling0 has .*,/.test(msg), { after })
@@ -179,7 +182,7 @@ export const internetScenarios: readonly UnderlayScenario[] = [
       assert.equal((await far.host.cli('announce', '192.168.1.0/24')).exitCode, 0)
       await until('the LAN is routed', async () => (await near.host.routes()).length === 2)
       for (const number of [1, 2]) {
-        await shell(
+        await runShellCommand(
           near.host,
           `ip link add new${number} up type bridge; ip addr add 10.9.${number}.1/24 dev new${number}`,
         )
@@ -202,7 +205,7 @@ export const internetScenarios: readonly UnderlayScenario[] = [
     options,
     firstOptions: ['--public-address', seed],
     event: async ({ lab, near, far }) => {
-      await shell(
+      await runShellCommand(
         routerOf(lab, 1),
         'set -e; ip -4 addr flush eth0; ip addr add 198.18.1.3/24 dev eth0; ip route add default via 198.18.1.1',
       )
@@ -223,7 +226,7 @@ export const internetScenarios: readonly UnderlayScenario[] = [
       await until('packets pass', () => canPing(near, far))
       assert.ok(await isRelayed())
       await transferBulkData(near.container, far.container, far.at(4, 9))
-      await shell(routerOf(lab, 2), 'iptables -F FORWARD')
+      await runShellCommand(routerOf(lab, 2), 'iptables -F FORWARD')
       await until('the direct path is back', async () => !(await isRelayed()), 70_000)
     },
     route: patternForEncryptedRoute(),

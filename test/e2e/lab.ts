@@ -13,7 +13,7 @@ import { until as pollUntil } from '../../simulations/lab/poll.ts'
 import { Lab } from '../../simulations/lab/topology.ts'
 import { ApiError } from '../../src/api/client.ts'
 import { version } from '../../src/config/version.ts'
-import type { LeaseMessage, StatusRequest, StatusResponse } from '../../src/wire/proto/starling.ts'
+import type { LeaseInfo, StatusRequest, StatusResponse } from '../../src/wire/proto/starling.ts'
 import { queryAgent } from './query-agent.ts'
 
 /**
@@ -92,7 +92,7 @@ export const isHealthy = async (host: LabHost): Promise<boolean> => {
   return status?.convergence.converged === true && status.problems.length === 0
 }
 
-export const fetchLeases = async (host: LabHost): Promise<readonly LeaseMessage[]> =>
+export const fetchLeases = async (host: LabHost): Promise<readonly LeaseInfo[]> =>
   (await queryAgent(host, 'Leases')).leases
 
 export const addressesLeasedTo = async (host: LabHost, id: string): Promise<string[]> =>
@@ -122,7 +122,10 @@ export async function fetchOwnSubnets(host: LabHost): Promise<string[]> {
 }
 
 /** Runs one shell command in the host's network namespace. Rejects if it fails or takes longer than ten seconds. */
-export async function shell(host: Pick<LabHost, 'namespace'>, command: string): Promise<string> {
+export async function runShellCommand(
+  host: Pick<LabHost, 'namespace'>,
+  command: string,
+): Promise<string> {
   const words = ['netns', 'exec', host.namespace, 'sh', '-c', command]
   const { stdout } = await promisify(execFile)('ip', words, { timeout: 10_000 })
   return stdout

@@ -6,7 +6,7 @@ import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import { addNatSite, addPublicHost } from './internet.ts'
-import { shell, statusOf, until, withLab } from './lab.ts'
+import { runShellCommand, statusOf, until, withLab } from './lab.ts'
 import { startCanaryPacketCapture, startCanaryTraffic } from './markers.ts'
 import {
   addContainerTo,
@@ -100,7 +100,7 @@ describe('behind NAT', () => {
       withLab('nat-advice', async (lab) => {
         const server = await addPublicHost(lab, 1)
         const hidden = [...(await addNatSite(lab, 2, 1)), ...(await addNatSite(lab, 3, 1))]
-        await shell(
+        await runShellCommand(
           server,
           'iptables -P FORWARD DROP; iptables -A FORWARD -i starling0 -j ACCEPT; iptables -A FORWARD -o starling0 -j ACCEPT',
         )
@@ -128,7 +128,7 @@ describe('behind NAT', () => {
           ...(await addNatSite(lab, 2, 2)),
         ] as [LabHost, LabHost, LabHost, LabHost]
         for (const port of ['tcp --dport 7871', 'udp --dport 7873'])
-          await shell(
+          await runShellCommand(
             { namespace: `${lab.name}-router1` },
             `iptables -t nat -A PREROUTING -i eth0 -p ${port} -j DNAT --to 192.168.1.10`,
           )

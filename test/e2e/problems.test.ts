@@ -24,7 +24,15 @@ import { formatCredential, formatOperatorKey, signCertificate } from '../../src/
 import { keyPairFromSeed } from '../../src/wire/signature.ts'
 import { rerunInNamespace } from '../adapters/netlink/in-namespace.ts'
 import type { CommandForHostileMember, HostileMemberSettings } from './insider.ts'
-import { isHealthy, shell, startHosts, statusOf, until, waitUntilReady, withLab } from './lab.ts'
+import {
+  isHealthy,
+  runShellCommand,
+  startHosts,
+  statusOf,
+  until,
+  waitUntilReady,
+  withLab,
+} from './lab.ts'
 import { injectNetlinkFailures } from './netlink-failures.ts'
 
 const run = promisify(execFile)
@@ -48,11 +56,11 @@ if (await rerunInNamespace(import.meta.url, '--pid')) {
 
 async function alone(t: TestContext, lab: Lab): Promise<void> {
   const host = await lab.addHost()
-  await shell(
+  await runShellCommand(
     host,
     `ip addr add ${publicAddress}/24 dev eth0; ip addr del ${host.address}/16 dev eth0`,
   )
-  await shell(
+  await runShellCommand(
     host,
     'sysctl -qw net.ipv4.ip_forward=0; ip link add starling0 type veth peer name other',
   )
@@ -73,12 +81,12 @@ async function alone(t: TestContext, lab: Lab): Promise<void> {
       await shows(host, 'bridge-failed'),
       /starling0 exists and is not a bridge \(veth\)/,
     )
-    await shell(host, 'ip link del starling0')
+    await runShellCommand(host, 'ip link del starling0')
     await ends(host, 'bridge-failed')
   })
   await t.test('IP forwarding is off, and /proc/sys is read-only', async () => {
     assert.match(await shows(host, 'forwarding-off'), /ip_forward cannot be set to 1 \(EROFS\)/)
-    await shell(host, 'sysctl -qw net.ipv4.ip_forward=1')
+    await runShellCommand(host, 'sysctl -qw net.ipv4.ip_forward=1')
     await host.ask('Resync')
     await ends(host, 'forwarding-off')
   })
@@ -92,7 +100,7 @@ async function alone(t: TestContext, lab: Lab): Promise<void> {
       await shows(host, 'open-admission'),
       new RegExp(publicAddress.replaceAll('.', '\\.')),
     )
-    await shell(
+    await runShellCommand(
       host,
       `ip addr add ${host.address}/16 dev eth0; ip addr del ${publicAddress}/24 dev eth0`,
     )
@@ -202,12 +210,12 @@ async function together(t: TestContext, lab: Lab): Promise<void> {
       await ends(h2, 'leaks-held-back')
     })
     await t.test('networks of a host cover the whole pool', async () => {
-      await shell(h3, 'ip link add vpn0 type bridge; ip link set vpn0 up')
+      await runShellCommand(h3, 'ip link add vpn0 type bridge; ip link set vpn0 up')
       for (const part of ['10.200.0.0/25', '10.200.0.128/25'])
-        await shell(h3, `ip route add ${part} dev vpn0`)
+        await runShellCommand(h3, `ip route add ${part} dev vpn0`)
       assert.match(await shows(h3, 'exclusions-too-broad'), /this node gets no subnet/)
       assert.match(await shows(h1, 'exclusions-ignored'), /node h3 \(.* excludes all of pool/)
-      await shell(h3, 'ip link del vpn0')
+      await runShellCommand(h3, 'ip link del vpn0')
       await ends(h3, 'exclusions-too-broad')
       await ends(h1, 'exclusions-ignored')
     })
@@ -218,7 +226,7 @@ async function together(t: TestContext, lab: Lab): Promise<void> {
           [h1, '10.200.0.128/25'],
           [h2, '10.200.0.96/27'],
         ] as const) {
-          await shell(
+          await runShellCommand(
             host,
             `ip link add vpn0 type bridge; ip link set vpn0 up; ip route add ${network} dev vpn0`,
           )
@@ -231,7 +239,7 @@ async function together(t: TestContext, lab: Lab): Promise<void> {
         assert.match(await shows(h4, 'clock-unset'), /clock of this host was never set/)
         assert.match(await shows(h1, 'clock-unset'), /clock of h4 was never set/)
         assert.match(await shows(h1, 'clock-skew'), /clock of h4 is \d+ s behind/)
-        for (const host of [h1, h2]) await shell(host, 'ip link del vpn0')
+        for (const host of [h1, h2]) await runShellCommand(host, 'ip link del vpn0')
         await ends(h4, 'exclusions-overridden')
         await h4.stopAgent()
         await h4.startAgent([...seed, ...options])

@@ -12,7 +12,7 @@ import {
   reachableTargets,
 } from '../runtimes/neighbourhood.ts'
 import { addNatSite, addPublicHost } from './internet.ts'
-import { isHealthy, shell, until, waitUntilReady, withLab } from './lab.ts'
+import { isHealthy, runShellCommand, until, waitUntilReady, withLab } from './lab.ts'
 import {
   addContainerTo,
   canPing,
@@ -38,7 +38,7 @@ async function start(host: LabHost, options: readonly string[]): Promise<void> {
 
 const forwardShows = (host: LabHost, pattern: RegExp, program = 'iptables') =>
   until(`FORWARD of ${program} shows ${pattern}`, async () =>
-    pattern.test(await shell(host, `${program} -S FORWARD`)),
+    pattern.test(await runShellCommand(host, `${program} -S FORWARD`)),
   )
 
 test("the cluster's packets pass the policy without openForward, and the operator has the last word", () =>
@@ -48,7 +48,7 @@ test("the cluster's packets pass the policy without openForward, and the operato
     const stop = await far.container.stream(near.container)
     await host.stopAgent()
     // Forwarding stays on, and the mark says that starling has switched it on.
-    await shell(host, addDocker.replace('ip_forward=0', 'conf.lo.tag=8311'))
+    await runShellCommand(host, addDocker.replace('ip_forward=0', 'conf.lo.tag=8311'))
     await start(host, dualStackPoolFlags)
     for (const program of ['iptables', 'ip6tables'])
       await forwardShows(host, /-P FORWARD DROP/, program)
@@ -56,26 +56,26 @@ test("the cluster's packets pass the policy without openForward, and the operato
     const { sent, received } = await stop()
     assert.equal(received, sent, 'the tunnel loses nothing')
 
-    await shell(host, 'ip6tables -F')
+    await runShellCommand(host, 'ip6tables -F')
     await until('a flush is repaired', () => canPing(far, near, 6))
 
-    await shell(host, 'nft delete table ip6 filter')
+    await runShellCommand(host, 'nft delete table ip6 filter')
     await forwardShows(host, /-P FORWARD DROP.*STARLING-PASS/s, 'ip6tables')
 
     for (const command of ['announce', 'withdraw']) {
       await host.cli(command, '192.168.8.0/24')
       await until(`the rules follow ${command}`, async () => {
-        const rules = await shell(host, 'iptables -S')
+        const rules = await runShellCommand(host, 'iptables -S')
         return rules.includes('STARLING-PASS-FROM') === (command === 'announce')
       })
     }
 
-    await shell(host, `iptables -A FORWARD -s ${far.at(4, 9)} -j DROP`)
+    await runShellCommand(host, `iptables -A FORWARD -s ${far.at(4, 9)} -j DROP`)
     await forwardShows(host, /-j DROP\n-A FORWARD -j STARLING-PASS/)
     assert.equal(await canPing(far, near), false)
 
     await host.stopAgent()
-    await shell(host, 'iptables -P FORWARD ACCEPT; iptables -D FORWARD -j STARLING-PASS')
+    await runShellCommand(host, 'iptables -P FORWARD ACCEPT; iptables -D FORWARD -j STARLING-PASS')
     await start(host, dualStackPoolFlags)
     await forwardShows(host, /-P FORWARD ACCEPT.*STARLING-PASS/s)
   }))
@@ -84,7 +84,7 @@ test('a relay passes the policy without openForward', () =>
   withLab('transit-relay', async (lab) => {
     const server = await addPublicHost(lab, 1)
     const hidden = [...(await addNatSite(lab, 2, 1)), ...(await addNatSite(lab, 3, 1))]
-    await shell(server, addDocker)
+    await runShellCommand(server, addDocker)
     const encrypted = ['--cluster-key', '5a'.repeat(32), '--encrypt', 'required']
     for (const host of lab.hosts)
       await start(host, ['--seed', '198.18.1.2', ...dualStackPoolFlags, ...encrypted])
@@ -103,7 +103,7 @@ test('a bridge that carries the LAN is opened only for containers', () =>
   withLab('transit-bridge', async (lab) => {
     const host = await lab.addHost()
     const { neighbour } = await addNeighbours(lab, host)
-    await shell(
+    await runShellCommand(
       host,
       `${addDocker}; ip link add br0 up type bridge; ip link set eth0 master br0
       ip address flush dev eth0; ip address add ${host.address}/16 dev br0`,
@@ -114,7 +114,7 @@ test('a bridge that carries the LAN is opened only for containers', () =>
     const { stdout } = await host.cli('ip', 'allocate', 'c1')
     const container = stdout.trim()
     assert.deepEqual(await reachableTargets(neighbour, { office: addressesBehindHost.office }), [])
-    await shell(
+    await runShellCommand(
       neighbour,
       `ip address add ${container}/22 dev eth0; ip route change default via ${host.address} src ${container}`,
     )
@@ -126,10 +126,10 @@ test('a bridge that carries the LAN is opened only for containers', () =>
 test('a policy that the operator has set gets no exemption', () =>
   withLab('transit-own', async (lab) => {
     const host = await lab.addHost()
-    await shell(host, `${addDocker}; iptables -P FORWARD DROP`)
+    await runShellCommand(host, `${addDocker}; iptables -P FORWARD DROP`)
     await start(host, [])
     await until('the agent has decided', async () =>
-      (await shell(host, 'sysctl -n net.ipv4.conf.lo.tag')).startsWith('8330'),
+      (await runShellCommand(host, 'sysctl -n net.ipv4.conf.lo.tag')).startsWith('8330'),
     )
-    assert.doesNotMatch(await shell(host, 'iptables -S'), /STARLING/)
+    assert.doesNotMatch(await runShellCommand(host, 'iptables -S'), /STARLING/)
   }))

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ip } from '../../simulations/lab/iproute.ts'
-import { shell, until, withLab } from './lab.ts'
+import { runShellCommand, until, withLab } from './lab.ts'
 import {
   canPing,
   type HostWithContainer,
@@ -14,10 +14,10 @@ import {
 } from './pair.ts'
 
 const isUntracked = async ({ host }: HostWithContainer) =>
-  (await shell(host, 'nft list table inet starling-tunnel')).includes('notrack')
+  (await runShellCommand(host, 'nft list table inet starling-tunnel')).includes('notrack')
 
 const entries = async ({ host }: HostWithContainer, pattern: string) =>
-  Number(await shell(host, `grep '${pattern}' /proc/net/nf_conntrack | wc -l`))
+  Number(await runShellCommand(host, `grep '${pattern}' /proc/net/nf_conntrack | wc -l`))
 
 const underlays = [
   { family: 4, here: '10.1.0.71', there: '10.2.0.72', router: '10.1.0.1', foreign: '192.0.2.9' },
@@ -35,7 +35,9 @@ for (const { family, here, there, router, foreign } of underlays) {
         (await near.host.cli('explain', ...ends)).stdout
       const filter = (mode: number) =>
         Promise.all(
-          lab.hosts.map((host) => shell(host, `sysctl -w net.ipv4.conf.all.rp_filter=${mode}`)),
+          lab.hosts.map((host) =>
+            runShellCommand(host, `sysctl -w net.ipv4.conf.all.rp_filter=${mode}`),
+          ),
         )
       await filter(1)
 
@@ -52,7 +54,7 @@ for (const { family, here, there, router, foreign } of underlays) {
         using server = await listenAndRecordSourceAddresses(far.container)
         await openTcpConnections(near.host, target, { from: here })
         const program = family === 4 ? 'iptables' : 'ip6tables'
-        await shell(
+        await runShellCommand(
           near.host,
           `${program} -t nat -A PREROUTING -i eth0 -p tcp --dport 9000 -j DNAT --to ${target}`,
         )
@@ -79,10 +81,10 @@ for (const { family, here, there, router, foreign } of underlays) {
 
       await t.test("a container cannot send to the tunnel's port as its host", async () => {
         const rule = `${family === 4 ? 'iptables' : 'ip6tables'} -t raw`
-        await shell(far.host, `${rule} -A PREROUTING -p udp --sport 5555`)
+        await runShellCommand(far.host, `${rule} -A PREROUTING -p udp --sport 5555`)
         for (const port of [4790, 4791])
           await sendUdpPacket(near.container, there, { from: own, fromPort: 5555, port })
-        assert.match(await shell(far.host, `${rule} -vS PREROUTING`), /5555 -c 1 /)
+        assert.match(await runShellCommand(far.host, `${rule} -vS PREROUTING`), /5555 -c 1 /)
       })
 
       await t.test('explain suggests --masquerade for the outside', async () => {
@@ -90,7 +92,7 @@ for (const { family, here, there, router, foreign } of underlays) {
       })
 
       await t.test('doctor takes nothing on the tunnel device for an overlap', async () => {
-        await shell(near.host, `ip addr replace ${near.at(6, 1)}/128 dev starling-x`)
+        await runShellCommand(near.host, `ip addr replace ${near.at(6, 1)}/128 dev starling-x`)
         assert.match((await near.host.cliInside('doctor')).stdout, /ok +pool-overlap/)
       })
     }))
@@ -102,8 +104,11 @@ for (const { family, here, there, router, foreign } of underlays) {
       await t.test("probes keep their source, and a container's packets do not", async () => {
         using server = await listenAndRecordSourceAddresses(far.host)
         const expected = [near.at(family, 1), near.at(family, 0).replace('::0', '::'), here]
-        await shell(near.host, 'sysctl -w net.ipv4.ip_nonlocal_bind=1 net.ipv6.ip_nonlocal_bind=1')
-        await shell(near.host, `ip addr replace ${expected[1]} dev lo`)
+        await runShellCommand(
+          near.host,
+          'sysctl -w net.ipv4.ip_nonlocal_bind=1 net.ipv6.ip_nonlocal_bind=1',
+        )
+        await runShellCommand(near.host, `ip addr replace ${expected[1]} dev lo`)
         await sendUdpPacket(near.container, there, { fromPort: 7871 })
         // The agent's own socket may hold the port. Its rules stay.
         await near.host.stopAgent()
@@ -142,13 +147,13 @@ test('outer packets are tracked for as long as the firewall needs it', () =>
       [`nft delete table inet own; ${nft('output', 'ct state new')}`, 'nft delete table inet own'],
       [iptables('iptables-nft'), 'iptables-nft -I INPUT -p udp --dport 4790 -j ACCEPT'],
     ] as const) {
-      await shell(far.host, close)
+      await runShellCommand(far.host, close)
       await until('they are tracked', async () => !(await isUntracked(far)), 3_000)
       assert.ok(await canPing(near, far), close)
-      await shell(far.host, open)
+      await runShellCommand(far.host, open)
       await until('they are not tracked', () => isUntracked(far), 3_000)
       assert.ok(await canPing(near, far), open)
     }
-    await shell(far.host, iptables('iptables-legacy'))
+    await runShellCommand(far.host, iptables('iptables-legacy'))
     await until('legacy rules pass them', () => canPing(near, far), 15_000)
   }))

@@ -14,7 +14,7 @@ import {
   fetchOwnSubnets,
   fetchProblems,
   isHealthy,
-  shell,
+  runShellCommand,
   until,
   waitForConvergence,
   waitUntilReady,
@@ -60,7 +60,7 @@ const reaches = async (container: Container, address: string): Promise<boolean> 
   (await container.ping(address, 1)).received === 1
 
 const linkOf = (host: LabHost): Promise<string> =>
-  shell(host, 'ip -br link show starling-x 2>/dev/null; nft list tables')
+  runShellCommand(host, 'ip -br link show starling-x 2>/dev/null; nft list tables')
 
 test('containers on three LANs reach each other, and a host keeps its containers when it moves to another', () =>
   withLab('routers', async (lab) => {
@@ -80,7 +80,7 @@ test('containers on three LANs reach each other, and a host keeps its containers
     }
     await all()
     const [first, second, third] = hosts as [LabHost, LabHost, LabHost]
-    const shown = await shell(first, 'ip route show proto 83')
+    const shown = await runShellCommand(first, 'ip route show proto 83')
     assert.match(shown, /encap ip id 83 src 10\.1\.0\.71 dst 10\.2\.0\.73 ttl 64 .*dev starling-x/)
     assert.equal(shown.match(/via 10\.1\.0\.72 dev eth0/g)?.length, 1, 'plain on one LAN')
     const { stdout } = await first.cli('routes')
@@ -91,7 +91,7 @@ test('containers on three LANs reach each other, and a host keeps its containers
 
     await lab.move(third, 1)
     await until('the host that moved has a plain route', async () =>
-      (await shell(first, 'ip route show proto 83')).includes('via 10.1.0.73 dev eth0'),
+      (await runShellCommand(first, 'ip route show proto 83')).includes('via 10.1.0.73 dev eth0'),
     )
     await all()
 
@@ -99,7 +99,7 @@ test('containers on three LANs reach each other, and a host keeps its containers
     const links = [1, 2, 3].map((lan) => `-n ${first.switch} link set br${lan}`)
     for (const link of links) await ip(`${link} down`)
     await until('hosts miss those behind the router', async () =>
-      (await shell(first, 'ip route show proto 83')).includes('unreachable'),
+      (await runShellCommand(first, 'ip route show proto 83')).includes('unreachable'),
     )
     for (const link of links) await ip(`${link} up`)
     await waitForConvergence(...hosts)
@@ -133,7 +133,7 @@ test("a stranger gets nothing through a tunnel, and a member cannot use others' 
     const subnet = (await fetchOwnSubnets(stranger))[0] ?? ''
     await stranger.cli('leave')
     await until('it is not let in any more', async () =>
-      shell(first, 'nft list table inet starling-tunnel').then(
+      runShellCommand(first, 'nft list table inet starling-tunnel').then(
         (table) => !table.includes('10.2.0.73'),
       ),
     )
@@ -145,7 +145,7 @@ test("a stranger gets nothing through a tunnel, and a member cannot use others' 
       `ip route add ${target.address} encap ip id 83 dst 10.1.0.71 ttl 64 dev sx src ${own}`,
       `bash -c 'echo hello > /dev/udp/${target.address}/7'`,
     ]) {
-      await shell(stranger, command)
+      await runShellCommand(stranger, command)
     }
     // The member's container pretends to be on the stranger's host.
     const way = `-n ${member.namespace} route replace ${target.address} via ${gateway}`
@@ -176,9 +176,9 @@ test('agents that restart lose no packet, and the firewall guard is restored whe
     const { sent, received } = await stop()
     assert.equal(received, sent)
     for (const host of hosts) {
-      await shell(host, 'nft flush ruleset')
+      await runShellCommand(host, 'nft flush ruleset')
       await until('its guard is back', async () =>
-        (await shell(host, 'nft list tables')).includes('starling-tunnel'),
+        (await runShellCommand(host, 'nft list tables')).includes('starling-tunnel'),
       )
       await host.note('firewall-restored')
     }
@@ -215,7 +215,7 @@ test('on one LAN there is no tunnel, unless one host says always', () =>
     await second.startAgent(['--seed', '10.1.0.71', '--tunnel', 'always'])
     await until('both wrap what they send', async () => {
       const shown = await Promise.all(
-        [first, second].map((host) => shell(host, 'ip route show proto 83')),
+        [first, second].map((host) => runShellCommand(host, 'ip route show proto 83')),
       )
       return shown.every((routes) => /\/22 +encap/.test(routes))
     })

@@ -9,7 +9,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import { internetScenarios } from './internets.ts'
-import { shell, statusOf, until, withLab } from './lab.ts'
+import { runShellCommand, statusOf, until, withLab } from './lab.ts'
 import { startCanaryPacketCapture, startCanaryTraffic } from './markers.ts'
 import {
   addContainerTo,
@@ -78,8 +78,14 @@ async function judge(lab: Lab, underlay: UnderlayScenario): Promise<void> {
     if (calls !== 'service') continue
     const [nat, service] =
       family === 4 ? ['iptables -t nat', '10.96.0.10'] : ['ip6tables -t nat', 'fd96::10']
-    await shell(near.host, `${nat} -A PREROUTING -d ${service} -j DNAT --to ${far.at(family, 9)}`)
-    await shell(near.host, `${nat} -A POSTROUTING -m conntrack --ctstate DNAT -j MASQUERADE`)
+    await runShellCommand(
+      near.host,
+      `${nat} -A PREROUTING -d ${service} -j DNAT --to ${far.at(family, 9)}`,
+    )
+    await runShellCommand(
+      near.host,
+      `${nat} -A POSTROUTING -m conntrack --ctstate DNAT -j MASQUERADE`,
+    )
     await transferBulkData(near.container, far.container, service)
   }
   if (calls !== 'host') return
@@ -116,7 +122,7 @@ async function followAdvice(
       } else if (printed.startsWith('--')) {
         await host.stopAgent()
         await start(host, printed.split(' '))
-      } else await shell(host, printed)
+      } else await runShellCommand(host, printed)
     }
   }
 }
@@ -143,7 +149,7 @@ test('traffic falls back to the tunnel, stays there through restarts, and return
     await run(lab, { network: 'nft delete table bridge check' })
     await until(
       'the tunnel is gone',
-      async () => !(await shell(near.host, 'ip link')).includes('starling-x'),
+      async () => !(await runShellCommand(near.host, 'ip link')).includes('starling-x'),
       120_000,
     )
     const { sent, received } = await stop()
@@ -216,9 +222,9 @@ async function assertSecret(
 }
 
 async function run({ hosts }: Lab, scripts: UnderlayScripts): Promise<void> {
-  await shell({ namespace: hosts[0]?.switch ?? '' }, `set -e; ${scripts.network ?? ''}`)
+  await runShellCommand({ namespace: hosts[0]?.switch ?? '' }, `set -e; ${scripts.network ?? ''}`)
   for (const [at, host] of hosts.entries())
-    await shell(host, `set -e; N=${1 + at} O=${2 - at}; ${scripts.hosts ?? ''}`)
+    await runShellCommand(host, `set -e; N=${1 + at} O=${2 - at}; ${scripts.hosts ?? ''}`)
 }
 
 /** Resolves with the flags and commands in all problems that match. */
@@ -234,4 +240,4 @@ const adviceOf = (host: LabHost, advice: RegExp): Promise<string[]> =>
   })
 
 const routesOf = ({ host }: HostWithContainer): Promise<string> =>
-  shell(host, 'ip route show proto 83 | grep /2')
+  runShellCommand(host, 'ip route show proto 83 | grep /2')

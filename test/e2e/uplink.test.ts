@@ -8,7 +8,7 @@ import {
   fetchProblems,
   fetchRouteStates,
   routeDestinations,
-  shell,
+  runShellCommand,
   startHosts,
   subnetOf,
   until,
@@ -22,8 +22,8 @@ const v4 = ['--pool', '172.16.0.0/12', '--prefix-length', '22']
 test('a first node without seeds offers its only LAN interface, whatever bridges exist', () =>
   withLab('alone', async (lab) => {
     const h1 = await lab.addHost()
-    await shell(h1, 'ip link add docker0 type bridge; ip link set docker0 up')
-    await shell(h1, 'ip addr add 172.17.0.1/16 dev docker0')
+    await runShellCommand(h1, 'ip link add docker0 type bridge; ip link set docker0 up')
+    await runShellCommand(h1, 'ip addr add 172.17.0.1/16 dev docker0')
     await h1.startAgent()
     await h1.note('claim-confirmed')
     const located = await h1.note('uplink-located')
@@ -39,8 +39,8 @@ test('a first node without seeds offers its only LAN interface, whatever bridges
 test('with two LANs and no configuration, both are named, with the option', () =>
   withLab('several', async (lab) => {
     const h1 = await lab.addHost()
-    await shell(h1, 'ip link add lan1 type veth peer name lan1p; ip link set lan1 up')
-    await shell(h1, 'ip addr add 10.7.0.1/24 dev lan1')
+    await runShellCommand(h1, 'ip link add lan1 type veth peer name lan1p; ip link set lan1 up')
+    await runShellCommand(h1, 'ip addr add 10.7.0.1/24 dev lan1')
     await h1.startAgent()
     const line = await h1.note('uplink-missing')
     assert.match(line.msg, /eth0.*lan1|lan1.*eth0/)
@@ -51,7 +51,7 @@ test('with two LANs and no configuration, both are named, with the option', () =
     assert.match(absent.msg, /there is no interface lan9/)
     assert.match(String(absent.mend), /eth0/)
     await h1.stopAgent()
-    await shell(h1, 'ip link property add dev lan1 altname the-lan-of-the-rack')
+    await runShellCommand(h1, 'ip link property add dev lan1 altname the-lan-of-the-rack')
     await h1.startAgent(['--interface', 'lan1'])
     await h1.seen('lan1', ({ msg }) => msg.startsWith('next hop 10.7.0.1'))
   }))
@@ -59,15 +59,15 @@ test('with two LANs and no configuration, both are named, with the option', () =
 test('nothing on the host is changed before there is a claim', () =>
   withLab('untouched', async (lab) => {
     const h1 = await lab.addHost()
-    await shell(h1, 'sysctl -qw net.ipv4.ip_forward=0')
+    await runShellCommand(h1, 'sysctl -qw net.ipv4.ip_forward=0')
     await h1.startAgent(['--seed', '10.0.1.99', '--join-timeout-ms', '10000'])
     await h1.note('seed-unreachable')
-    const links = await shell(h1, 'ip -br link')
+    const links = await runShellCommand(h1, 'ip -br link')
     assert.ok(!links.includes('starling0'), links)
-    assert.equal((await shell(h1, 'cat /proc/sys/net/ipv4/ip_forward')).trim(), '0')
+    assert.equal((await runShellCommand(h1, 'cat /proc/sys/net/ipv4/ip_forward')).trim(), '0')
     await h1.note('claim-confirmed')
     await until('it forwards', async () =>
-      (await shell(h1, 'cat /proc/sys/net/ipv4/ip_forward')).startsWith('1'),
+      (await runShellCommand(h1, 'cat /proc/sys/net/ipv4/ip_forward')).startsWith('1'),
     )
   }))
 
@@ -75,17 +75,23 @@ test("with --bridge and the LAN's own bridge, the host stays reachable, and anot
   withLab('brlan', async (lab) => {
     const h1 = await lab.addHost()
     const h2 = await lab.addHost()
-    await shell(h1, 'ip link add br0 type bridge; ip link set br0 up; ip link set eth0 master br0')
-    await shell(h1, `ip addr del ${h1.address}/16 dev eth0; ip addr add ${h1.address}/16 dev br0`)
+    await runShellCommand(
+      h1,
+      'ip link add br0 type bridge; ip link set br0 up; ip link set eth0 master br0',
+    )
+    await runShellCommand(
+      h1,
+      `ip addr del ${h1.address}/16 dev eth0; ip addr add ${h1.address}/16 dev br0`,
+    )
     // An operator's own address, inside the pool.
-    await shell(h1, 'ip addr add 172.30.0.1/24 dev br0')
+    await runShellCommand(h1, 'ip addr add 172.30.0.1/24 dev br0')
     const options = ['--seed', h2.address, ...v4]
     await h2.startAgent(['--seed', h2.address, ...v4])
     await h2.note('claim-confirmed')
     await h1.startAgent([...options, '--bridge', 'br0'])
     await h1.note('claim-confirmed')
     const gateway = (await subnetOf(h1)).replace('.0/22', '.1/22')
-    const shown = () => shell(h1, 'ip -br addr')
+    const shown = () => runShellCommand(h1, 'ip -br addr')
     await until('the gateway is there', async () => (await shown()).includes(gateway))
     for (const text of [`${h1.address}/16`, '172.30.0.1/24']) {
       assert.ok((await shown()).includes(text), await shown())
@@ -119,8 +125,11 @@ test("link-local next hops are looked up on their node's LAN", () =>
     await ip(`-n ${h1.switch} link set ${h3.port} master br1`)
     await ip(`-n ${h1.switch} link add p-second type veth peer name eth1 netns ${h1.namespace}`)
     await ip(`-n ${h1.switch} link set p-second master br1 up`)
-    await shell(h1, 'ip link set eth1 up; ip addr add 10.9.0.71/24 dev eth1')
-    await shell(h3, `ip addr del ${h3.address}/16 dev eth0; ip addr add 10.9.0.73/24 dev eth0`)
+    await runShellCommand(h1, 'ip link set eth1 up; ip addr add 10.9.0.71/24 dev eth1')
+    await runShellCommand(
+      h3,
+      `ip addr del ${h3.address}/16 dev eth0; ip addr add 10.9.0.73/24 dev eth0`,
+    )
     const pools = [...v4, ...v6]
     await h1.startAgent(['--interface', 'eth0', '--seed', h1.address, ...pools])
     await h1.note('claim-confirmed')
@@ -146,21 +155,27 @@ test('--table N considers the networks of every table that the rules lead to', (
     const h1 = await lab.addHost()
     const h2 = await lab.addHost()
     // Docker's network is in the main table, and a VPN's in another one.
-    await shell(h1, 'ip link add docker0 type bridge; ip link set docker0 up')
-    await shell(h1, 'ip addr add 172.16.0.1/14 dev docker0')
-    await shell(h1, 'ip route add 172.20.0.0/22 dev docker0 table 77; ip rule add lookup 77')
-    await shell(h1, 'ip rule add priority 500 lookup 100')
+    await runShellCommand(h1, 'ip link add docker0 type bridge; ip link set docker0 up')
+    await runShellCommand(h1, 'ip addr add 172.16.0.1/14 dev docker0')
+    await runShellCommand(
+      h1,
+      'ip route add 172.20.0.0/22 dev docker0 table 77; ip rule add lookup 77',
+    )
+    await runShellCommand(h1, 'ip rule add priority 500 lookup 100')
     const options = ['--seed', h1.address, '--table', '100']
     await h1.startAgent(options)
     await h1.note('claim-confirmed')
     assert.equal(await subnetOf(h1), '172.20.4.0/22')
-    await shell(h2, 'ip rule add priority 500 lookup 100')
+    await runShellCommand(h2, 'ip rule add priority 500 lookup 100')
     await h2.startAgent(options)
     await h2.note('claim-confirmed')
     await waitForConvergence(h1, h2)
     assert.deepEqual(await routeDestinations(h2), [], 'the main table is left alone')
-    assert.match(await shell(h2, 'ip route show table 100'), /172\.20\.4\.0\/22 via 10\.0\.1\.71/)
-    await shell(h2, 'ip rule del priority 500')
+    assert.match(
+      await runShellCommand(h2, 'ip route show table 100'),
+      /172\.20\.4\.0\/22 via 10\.0\.1\.71/,
+    )
+    await runShellCommand(h2, 'ip rule del priority 500')
     await until('nobody looks there', async () => {
       return (
         (await fetchProblems(h2)).has('route-shadowed') && (await h2.cli('status')).exitCode === 1
@@ -174,9 +189,9 @@ test('a second interface that appears is no reason to move', () =>
     assert.ok(h1 && h2)
     for (const host of [h1, h2]) await host.note('claim-confirmed')
     await waitForConvergence(h1, h2)
-    await shell(h1, 'ip link add lan1 type veth peer name lan1p; ip link set lan1 up')
-    await shell(h1, 'ip addr add 10.7.0.1/24 dev lan1')
-    await shell(h1, 'sleep 1')
+    await runShellCommand(h1, 'ip link add lan1 type veth peer name lan1p; ip link set lan1 up')
+    await runShellCommand(h1, 'ip addr add 10.7.0.1/24 dev lan1')
+    await runShellCommand(h1, 'sleep 1')
     assert.equal((await h1.cli('status', '--wait')).exitCode, 0)
     assert.deepEqual(
       (await h2.routes()).map((route) => route.gateway),

@@ -10,7 +10,7 @@ import { formatEndpoint } from '../../src/adapters/netlink/wireguard/control.ts'
 import { KernelWireguardControl } from '../../src/adapters/netlink/wireguard/kernel-control.ts'
 import type { WireguardPeer } from '../../src/core/kernel/resources.ts'
 import { WireguardPeerPlanner } from '../../src/core/paths/encryption/wireguard-peers.ts'
-import { shell, until, withLab } from './lab.ts'
+import { runShellCommand, until, withLab } from './lab.ts'
 import { startCanaryPacketCapture, startCanaryTraffic } from './markers.ts'
 import { canPing, dualStackPoolFlags, startHostPair, waitUntilAllHealthy } from './pair.ts'
 
@@ -76,7 +76,7 @@ test('agents encrypt both families with it', (t) =>
       await waitUntilAllHealthy(lab)
       const prefix = '10.77.0.0/24'
       const isAllowed = async () =>
-        (await shell(near.host, 'wg show starling-w allowed-ips')).includes(prefix)
+        (await runShellCommand(near.host, 'wg show starling-w allowed-ips')).includes(prefix)
       await far.host.ask('Announce', { prefix })
       await until('the prefix is allowed', isAllowed)
       await far.host.ask('Withdraw', { prefix })

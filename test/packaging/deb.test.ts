@@ -10,7 +10,7 @@ import { promisify } from 'node:util'
 import { gunzipSync } from 'node:zlib'
 import { makeDeb } from '../../packaging/debian.ts'
 import { flagNameOf } from '../../src/config/names.ts'
-import { schema } from '../product.ts'
+import { settingsSchema } from '../product.ts'
 
 const run = promisify(execFile)
 const project = join(import.meta.dirname, '../..')
@@ -66,7 +66,8 @@ describe('npm run deb', () => {
     const shown = stdout.replace(/.[\b]/g, '')
     for (const name of ['agent', 'status', 'ip allocate id', 'admin install', 'cni uninstall'])
       assert.match(shown, new RegExp(`^ +${name}\\b`, 'm'))
-    for (const key of schema.keys) assert.match(shown, new RegExp(`^ +${flagNameOf(key)}\\b`, 'm'))
+    for (const key of settingsSchema.keys)
+      assert.match(shown, new RegExp(`^ +${flagNameOf(key)}\\b`, 'm'))
   })
 
   it('includes completions where bash, zsh and fish look for them', async () => {

@@ -9,7 +9,7 @@ import type { LabHost } from '../../simulations/lab/host.ts'
 import { type LabProgramResult, run } from '../../simulations/lab/programs.ts'
 import { BareDebian } from '../deploy/bare-debian.ts'
 import { BootedSystem } from '../deploy/booted.ts'
-import { shell } from '../e2e/lab.ts'
+import { runShellCommand } from '../e2e/lab.ts'
 import { addWebServer } from './images.ts'
 import { MachineWithShell } from './machine.ts'
 
@@ -78,7 +78,7 @@ export class DockerHost extends MachineWithShell {
   /** Boots or reboots the host. Bridges, firewall rules and routes are cleared first, as after a power cut. */
   async boot(): Promise<void> {
     await this.#booted?.powerOff()
-    await shell(
+    await runShellCommand(
       this.host,
       `nft flush ruleset; ip route flush proto 83; sysctl -qw net.ipv4.ip_forward=0 net.ipv4.conf.lo.tag=0
       sysctl -qw net.ipv6.conf.all.forwarding=0 net.ipv6.conf.all.accept_ra=1; ip -6 route flush proto 83

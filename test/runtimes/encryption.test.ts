@@ -6,7 +6,7 @@ import { encodeInvitation, parseInvitation } from '../../src/config/invitation.t
 import { addNatSite, addPublicHost } from '../e2e/internet.ts'
 import { until, withLab } from '../e2e/lab.ts'
 import { plaintextCanary, startCanaryPacketCapture } from '../e2e/markers.ts'
-import { schema } from '../product.ts'
+import { settingsSchema } from '../product.ts'
 import { startDockerd } from './dockerd.ts'
 import { readCodeBlockFromGuide } from './guide.ts'
 import { saveImages, webImage } from './images.ts'
@@ -101,7 +101,7 @@ async function widenPool(machine: IsolatedMachine): Promise<void> {
 
 /** Joins with the invitation as it was before the cluster encrypted, and does what `up` then advises. */
 async function joinWithOlderInvitation(machine: IsolatedMachine, join: string): Promise<void> {
-  const values = parseInvitation(schema, join)
+  const values = parseInvitation(settingsSchema, join)
   assert.ok(typeof values === 'object')
   const older = new Map([...values].filter(([key]) => key !== 'encrypt'))
   const line = `starling up --join ${encodeInvitation(older)}`

@@ -2,7 +2,7 @@
 
 import type { LabHost } from '../../simulations/lab/host.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
-import { shell } from '../e2e/lab.ts'
+import { runShellCommand } from '../e2e/lab.ts'
 
 /**
  * Three addresses of the machine that is attached to the host's second interface. Only `plant` is in a network that the
@@ -25,20 +25,20 @@ export async function addNeighbours(
 ): Promise<Record<'neighbour' | 'office', LabHost>> {
   const neighbour = await lab.addHost()
   const office = await lab.addHost()
-  await shell(
+  await runShellCommand(
     host,
     `set -e; ip link add eth1 up type veth peer name eth1 netns ${office.namespace}
     ip address add 192.168.7.1/24 dev eth1; ip address add 192.168.8.1/24 dev eth1
     ip address add fd00:7::1/64 dev eth1 nodad; ip address add fd00:1::1/64 dev eth0 nodad`,
   )
-  await shell(
+  await runShellCommand(
     office,
     `set -e; ip link delete eth0; ip link set eth1 up
     ip address add ${addressesBehindHost.office}/24 dev eth1; ip address add ${addressesBehindHost.plant}/24 dev eth1
     ip address add ${addressesBehindHost.office6}/64 dev eth1 nodad
     ip route add default via 192.168.8.1; ip route add default via fd00:7::1`,
   )
-  await shell(
+  await runShellCommand(
     neighbour,
     `set -e; ip address add fd00:1::9/64 dev eth0 nodad
     sysctl -qw net.ipv4.conf.all.accept_redirects=0 net.ipv4.conf.eth0.accept_redirects=0
@@ -51,7 +51,7 @@ export const canPingAddress = (
   from: Pick<LabHost, 'namespace'>,
   address: string,
 ): Promise<boolean> =>
-  shell(from, `busybox ping -c 1 -W 1 ${address}`).then(
+  runShellCommand(from, `busybox ping -c 1 -W 1 ${address}`).then(
     () => true,
     () => false,
   )

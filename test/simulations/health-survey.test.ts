@@ -7,7 +7,7 @@ import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import { defaultScenarioPool, firstHostAsSeed } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
 import { toClusterHealthResponse } from '../../src/api/cluster-health.ts'
-import { restart, testWithEncryptedCluster as storyBehindNat } from './stories.ts'
+import { crashAndRestart, testWithEncryptedCluster as storyBehindNat } from './stories.ts'
 
 /** `NODES=256` measures a larger cluster, in minutes. */
 const large = Number(process.env.NODES ?? 48)
@@ -76,7 +76,7 @@ story(
 
 story('a host that has just fallen silent, or is too old, is unknown', 4, (swarm) => {
   const old = swarm.host(2)
-  restart(swarm, old, () => {
+  crashAndRestart(swarm, old, () => {
     const health = { ...old.config.health, seal: () => new Uint8Array() }
     old.nextStart = { software: '0.2.0', health }
   })
@@ -93,7 +93,7 @@ story('an earlier report does not pass for an answer', 3, (swarm) => {
   const liar = swarm.host(2)
   const { health } = liar.config
   let first: Uint8Array | undefined
-  restart(swarm, liar, () => {
+  crashAndRestart(swarm, liar, () => {
     liar.nextStart = { health: { ...health, seal: (report) => (first ??= health.seal(report)) } }
   })
   swarm.referee.rest(10_000)

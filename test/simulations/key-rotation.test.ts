@@ -18,7 +18,7 @@ import {
 import { simulate } from '../../simulations/sim/simulate.ts'
 import { createClusterKey, type KeyChange } from '../../src/wire/cluster-key.ts'
 import { seed as first } from '../seed.ts'
-import { canReach, nodeAsSeenBy, problemCodesOf, restart } from './stories.ts'
+import { canReach, crashAndRestart, nodeAsSeenBy, problemCodesOf } from './stories.ts'
 
 type Four = readonly [SimulatedHost, SimulatedHost, SimulatedHost, SimulatedHost]
 
@@ -112,7 +112,7 @@ story(
     assert.equal(nodeAsSeenBy(c, disguised), undefined)
 
     // This host drops it at its next start.
-    restart(swarm, a, () => switchClusterKey(a, line))
+    crashAndRestart(swarm, a, () => switchClusterKey(a, line))
     assertFinished(swarm, line)
     swarm.referee.rest(120_000)
     for (const host of swarm.hosts) assert.equal(host.agent?.view().nodes.length, 3)
@@ -137,7 +137,7 @@ story(
     const line = rotateClusterKey(swarm, a)
     for (const host of [b, c]) switchClusterKey(host, line)
     swarm.referee.rest(hourMs / 6)
-    for (const host of [a, b, c]) restart(swarm, host)
+    for (const host of [a, b, c]) crashAndRestart(swarm, host)
     swarm.referee.rest(10_000)
     assert.equal(a.agent?.view().tombstones, 0)
     assert.deepEqual(problemsOf(a), [
@@ -182,7 +182,7 @@ story(
     for (const host of [b, c, d]) switchClusterKey(host, line)
     assertFinished(swarm, line)
     swarm.leave(d)
-    restart(swarm, b)
+    crashAndRestart(swarm, b)
     swarm.world.runFor(1)
     assert.equal(b.agent?.view().keyIds.length, 1)
     swarm.setUpAnew(c)

@@ -8,9 +8,9 @@ import { locationBehindNat } from '../../simulations/sim/location.ts'
 import { faultsThatMoveHosts } from '../../simulations/sim/travels.ts'
 import {
   canReach,
+  crashAndRestart,
   nodeAsSeenBy,
   problemCodesOf,
-  restart,
   testWithEncryptedCluster,
 } from './stories.ts'
 
@@ -189,7 +189,7 @@ for (const [what, sharesAddress] of [
         )
       second.location = { ...second.location, outside: addressOf('203.0.113.99') }
       if (sharesAddress) second.readdress([...first.place.slice(0, 1), ...second.place.slice(1)])
-      restart(swarm, second)
+      crashAndRestart(swarm, second)
       // Two hosts with one address may go on splitting their site, at a limited rate. Others fall silent.
       const rests = () => !exceeds(15, 60_000) && (sharesAddress || !exceeds(seqno(), 120_000))
       assert.ok(rests())
@@ -291,7 +291,7 @@ testWithEncryptedCluster(
   (swarm) => {
     const host = swarm.host(1)
     swarm.powerOff(swarm.host(0))
-    restart(swarm, host)
+    crashAndRestart(swarm, host)
     swarm.referee.rest(300_000)
     assert.equal(natOf(host)?.outside.text, '203.0.113.1')
     assert.equal(nodeAsSeenBy(host, swarm.host(4))?.paths[0]?.kind, 'wireguard')

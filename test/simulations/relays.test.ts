@@ -9,9 +9,9 @@ import { enableEncryption } from '../../simulations/sim/make-host.ts'
 import { natSiteFaults } from '../../simulations/sim/sites.ts'
 import {
   canReach,
+  crashAndRestart,
   nodeAsSeenBy,
   problemCodesOf,
-  restart,
   testWithEncryptedCluster,
 } from './stories.ts'
 
@@ -58,7 +58,7 @@ testWithEncryptedCluster(
     const pair = separate(swarm, 1)
     swarm.referee.keepTraffic(() => {
       for (const hosts of [pair.slice(0, 1), pair.slice(1), pair, swarm.hosts]) {
-        for (const host of hosts) restart(swarm, host)
+        for (const host of hosts) crashAndRestart(swarm, host)
         swarm.referee.rest(30_000)
       }
     })
@@ -112,7 +112,7 @@ testWithEncryptedCluster(
     const server = swarm.host(0)
     const host = swarm.host(1)
     const guest = swarm.host(4)
-    restart(swarm, server, () =>
+    crashAndRestart(swarm, server, () =>
       enableEncryption(server, { isRequired: true, isRelay: false }, new Uint8Array(32)),
     )
     swarm.relocate(guest, guests)

@@ -7,7 +7,7 @@ import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import { defaultScenarioPool } from '../../simulations/sim/scenario.ts'
 import { SimulatedWorld } from '../../simulations/sim/world.ts'
 import { gatewayOf } from '../../src/core/ip/pool.ts'
-import { canReach, nodeAsSeenBy, restart } from './stories.ts'
+import { canReach, crashAndRestart, nodeAsSeenBy } from './stories.ts'
 
 function cluster(nodes: number, { isSigned = false } = {}): SimulatedCluster {
   const faults = { latencyMs: [1, 5], lossRate: 0, duplicateRate: 0 } as const
@@ -64,7 +64,7 @@ test('a host that died without an uplink counts as down, although its watchers h
   dead.kernel.setLink('eth0', 'down')
   swarm.world.runFor(5_000)
   swarm.powerOff(dead)
-  for (const host of swarm.running) restart(swarm, host)
+  for (const host of swarm.running) crashAndRestart(swarm, host)
   swarm.world.runFor(30_000)
   assert.deepEqual(
     swarm.running.map((host) => nodeAsSeenBy(host, dead)?.liveness),
@@ -77,12 +77,12 @@ test('a revoked host is routed again with a new certificate, although an older s
   const host = swarm.host(2)
   const copy = host.store.load()
   for (let round = 0; round < 2; round += 1) {
-    restart(swarm, host)
+    crashAndRestart(swarm, host)
     swarm.world.runFor(5_000)
   }
   swarm.revoke(host)
   swarm.world.runFor(5_000)
-  restart(swarm, host, () => swarm.restore(host, copy))
+  crashAndRestart(swarm, host, () => swarm.restore(host, copy))
   swarm.world.runFor(5_000)
   swarm.certify(host)
   swarm.world.runFor(30_000)
@@ -149,7 +149,7 @@ test('an agent in a large cluster measures the MTU of a tunnel that it had no ti
     assert.ok(route?.target.type === 'tunnel')
     const key = route
     const target = { ...route.target, mtu: 1_450 }
-    restart(swarm, host, () =>
+    crashAndRestart(swarm, host, () =>
       kernel.apply([
         { type: 'remove', key },
         { type: 'add', key, target },

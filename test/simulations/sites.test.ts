@@ -9,9 +9,9 @@ import { leasesOf } from '../../simulations/sim/stored.ts'
 import { messages } from '../product.ts'
 import {
   canReach,
+  crashAndRestart,
   nodeAsSeenBy,
   problemCodesOf,
-  restart,
   testWithEncryptedCluster,
 } from './stories.ts'
 
@@ -26,7 +26,7 @@ testWithEncryptedCluster(
       canReach(swarm, viewer, owner)
         ? []
         : [{ checker: 'traffic', host: owner.name, what: 'cut off' }]
-    restart(swarm, thief, () => {
+    crashAndRestart(swarm, thief, () => {
       thief.encryption = owner.encryption
     })
     swarm.referee.rest(30_000)
@@ -177,11 +177,11 @@ testWithEncryptedCluster(
     const former = swarm.host(1)
     const traveller = swarm.host(4)
     const neighbour = swarm.host(2)
-    restart(swarm, leaver, () => {
+    crashAndRestart(swarm, leaver, () => {
       leaver.location = publicInternetLocation
       swarm.readdress(leaver)
     })
-    restart(swarm, traveller, () => {
+    crashAndRestart(swarm, traveller, () => {
       traveller.location = locationBehindNat(addressOf('203.0.113.2'))
       swarm.readdress(traveller)
     })
@@ -228,7 +228,7 @@ testWithEncryptedCluster(
   (swarm) => {
     const host = swarm.host(2)
     for (const each of swarm.hosts)
-      restart(swarm, each, () =>
+      crashAndRestart(swarm, each, () =>
         enableEncryption(each, { isRequired: false, isRelay: true }, new Uint8Array(32)),
       )
     swarm.referee.rest(10_000)

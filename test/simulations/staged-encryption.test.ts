@@ -8,7 +8,7 @@ import { enableEncryption } from '../../simulations/sim/make-host.ts'
 import { defaultScenarioPool, firstHostAsSeed } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
 import { startWireguardKeepalives } from '../../simulations/sim/sites.ts'
-import { canReach, problemCodesOf, restart } from './stories.ts'
+import { canReach, crashAndRestart, problemCodesOf } from './stories.ts'
 
 function story(
   name: string,
@@ -35,7 +35,7 @@ function story(
 }
 
 function set(swarm: SimulatedCluster, host: SimulatedHost, value: 'required' | 'off'): void {
-  restart(swarm, host, () => {
+  crashAndRestart(swarm, host, () => {
     if (value === 'off') host.encryption = undefined
     else enableEncryption(host, { isRequired: true, isRelay: true }, swarm.world.random.bytes(32))
     host.nextStart = { staged: value === 'off' ? [] : ['encrypt'] }
@@ -66,7 +66,7 @@ story(
   (swarm, [a, b, c]) => {
     for (const host of swarm.hosts) set(swarm, host, 'required')
     set(swarm, c, 'off')
-    restart(swarm, a)
+    crashAndRestart(swarm, a)
     swarm.world.runFor(1)
     assert.ok(requires(a))
     swarm.referee.rest(30_000)

@@ -61,7 +61,7 @@ export function canReach(swarm: SimulatedCluster, a: SimulatedHost, b: Simulated
   return canExchangePackets(socketOf(a), socketOf(b))
 }
 
-export function restart(
+export function crashAndRestart(
   swarm: SimulatedCluster,
   host: SimulatedHost,
   change = (): void => undefined,

@@ -36,7 +36,7 @@ export interface BundleOptions {
   readonly secrets: readonly string[]
   readonly facts: DoctorFacts
   /** The settings that an agent started here would have. Used when no agent answers. */
-  readonly settings: readonly api.SettingMessage[]
+  readonly settings: readonly api.SettingInfo[]
   readonly report: DoctorReport
 }
 

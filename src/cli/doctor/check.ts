@@ -108,10 +108,10 @@ export interface ModuleRequirement {
 
 export interface AgentFacts {
   readonly status: api.StatusResponse
-  readonly claims: readonly api.ClaimMessage[]
-  readonly routes: readonly api.RouteMessage[]
-  readonly peers: readonly api.PeerMessage[]
-  readonly settings: readonly api.SettingMessage[]
+  readonly claims: readonly api.ClaimInfo[]
+  readonly routes: readonly api.RouteInfo[]
+  readonly peers: readonly api.PeerInfo[]
+  readonly settings: readonly api.SettingInfo[]
   /** True if the agent's socket was created in this network namespace. */
   readonly isHere: boolean
 }
@@ -163,7 +163,7 @@ export function evaluateFactIfKnown<T>(
 /** The settings that the checks use. A string is empty if its setting is unset or `none`. */
 export type DoctorSettings = ReturnType<typeof parseDoctorSettings>
 
-export function parseDoctorSettings(settings: readonly api.SettingMessage[]) {
+export function parseDoctorSettings(settings: readonly api.SettingInfo[]) {
   const values = (key: string): readonly string[] =>
     settings.find((setting) => setting.key === key)?.values ?? []
   const one = (key: string): string => {

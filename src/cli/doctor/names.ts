@@ -12,9 +12,9 @@ export interface SensitiveName {
 
 export function collectSensitiveNames(sources: {
   readonly agent: AgentFacts | undefined
-  readonly leases: readonly api.LeaseMessage[]
-  readonly events: readonly api.EventMessage[]
-  readonly settings: readonly api.SettingMessage[]
+  readonly leases: readonly api.LeaseInfo[]
+  readonly events: readonly api.EventInfo[]
+  readonly settings: readonly api.SettingInfo[]
   readonly links: readonly string[]
   readonly hostname: string
 }): readonly SensitiveName[] {
@@ -70,7 +70,7 @@ const seedCodes =
   /^(seed-|join-held|handshake-failed|dial-forbidden|peer-|not-admitted|trouble-over)/
 const leaseCodes = /^(lease-|address-lost)/
 
-function namesOfEvent({ code, fields }: api.EventMessage): string[] {
+function namesOfEvent({ code, fields }: api.EventInfo): string[] {
   const facts = JSON.parse(fields) as Record<string, unknown>
   const textsAt = (...keys: string[]): string[] =>
     keys.flatMap((key) => [facts[key] ?? []].flat()).filter((each) => typeof each === 'string')

@@ -7,7 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { mapConcurrently, probeTcp } from '../../adapters/host/probe.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
-import type { ClaimMessage } from '../../wire/proto/starling.ts'
+import type { ClaimInfo } from '../../wire/proto/starling.ts'
 import type { AgentFacts, GatewayProbe, GatewayReachability } from './check.ts'
 
 /**
@@ -83,10 +83,10 @@ export async function dismissFalseProbeFailures(
  * True if this host should have a route to the claimed subnet: the claim is another node's, is confirmed, and has not
  * lost to a competing claim.
  */
-const isRoutedClaim = ({ own, standing, state }: ClaimMessage): boolean =>
+const isRoutedClaim = ({ own, standing, state }: ClaimInfo): boolean =>
   !own && standing === 'winner' && state === 'confirmed'
 
-function gatewayOfClaim({ prefix }: Pick<ClaimMessage, 'prefix'>): string | undefined {
+function gatewayOfClaim({ prefix }: Pick<ClaimInfo, 'prefix'>): string | undefined {
   const subnet = parsePrefix(prefix)
   return subnet && gatewayOf(subnet).text
 }

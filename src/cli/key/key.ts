@@ -23,7 +23,7 @@ import {
   createKeyChange,
   type KeyChangeClassification,
 } from '../../wire/key-history.ts'
-import type { PeerMessage, StatusResponse } from '../../wire/proto/starling.ts'
+import type { PeerInfo, StatusResponse } from '../../wire/proto/starling.ts'
 import { CommandError, type CommonOptions, exitCode, fetchStatus, printJson } from '../session.ts'
 import { withSettingsLock } from '../settings-file.ts'
 import { StepReporter } from '../steps.ts'
@@ -119,7 +119,7 @@ const refusals: Readonly<Partial<Record<KeyChangeClassification, string>>> = {
     "the line does not replace this host's key: it is from an earlier rotation or another cluster, or this host has missed a rotation and needs that line first",
 }
 
-const idsOf = (nodes: readonly PeerMessage[]): NodeId[] => nodes.map(({ node }) => node as NodeId)
+const idsOf = (nodes: readonly PeerInfo[]): NodeId[] => nodes.map(({ node }) => node as NodeId)
 
 const lineOf = (change: KeyChange): string => `starling key switch ${encodeKeyChange(change)}`
 
@@ -160,7 +160,7 @@ function withKeyFile<T>(
  * Finds a node by id, name or address. Ids take precedence, because a node can choose any name, including another
  * node's id.
  */
-function nodeNamed(text: string, nodes: readonly PeerMessage[]): PeerMessage {
+function nodeNamed(text: string, nodes: readonly PeerInfo[]): PeerInfo {
   const byId = nodes.filter(({ node }) => node === text)
   const byName = nodes.filter(({ name, nextHops }) => name === text || nextHops.includes(text))
   const [found, ...others] = byId.length > 0 ? byId : byName
@@ -181,7 +181,7 @@ function nodeNamed(text: string, nodes: readonly PeerMessage[]): PeerMessage {
 
 function refuseUntimely(
   status: StatusResponse,
-  leaving: readonly PeerMessage[],
+  leaving: readonly PeerInfo[],
   steps: StepReporter,
 ): void {
   const refuse = (text: string) =>
@@ -208,7 +208,7 @@ function refuseUntimely(
 async function apply(
   change: KeyChange,
   file: KeyState,
-  { steps, nodes }: { readonly steps: StepReporter; readonly nodes: readonly PeerMessage[] },
+  { steps, nodes }: { readonly steps: StepReporter; readonly nodes: readonly PeerInfo[] },
 ): Promise<void> {
   await steps.perform('key', ['write', `a new key to ${file.path}`], () =>
     writeKeyFile(file, applyKeyChange(file, change, file.status?.keyIds)),
@@ -226,9 +226,9 @@ async function apply(
     steps.print('cluster', `${steps.isDry ? 'would lock' : 'locked'} out ${name} (${node})`)
 }
 
-function warnAbout(staying: readonly PeerMessage[], steps: StepReporter): void {
+function warnAbout(staying: readonly PeerInfo[], steps: StepReporter): void {
   const others = staying.filter(({ self }) => !self)
-  const namesOf = (nodes: readonly PeerMessage[]) =>
+  const namesOf = (nodes: readonly PeerInfo[]) =>
     formatShortList(nodes.map(({ name }) => name).sort())
   if (others.length > 0) steps.print('cluster', `waits for ${namesOf(others)}`)
   const old = others.filter(({ software }) => predatesHealthAndKeyRotation(software))

@@ -13,7 +13,7 @@ import {
 import { formatKeyChanges } from '../../config/key-changes.ts'
 import { parseAddress } from '../../core/ip/address.ts'
 import { unfinishedKeyChanges } from '../../wire/key-history.ts'
-import type { PeerMessage, StatusResponse } from '../../wire/proto/starling.ts'
+import type { PeerInfo, StatusResponse } from '../../wire/proto/starling.ts'
 import { parseSeedEndpoint } from '../../wire/seed.ts'
 import { effectiveSettingValues, type UpCommandPlan } from './plan.ts'
 
@@ -63,10 +63,10 @@ export function buildJoinInvitation(
  */
 export async function replaceDeadSeeds(
   seeds: readonly string[],
-  nodes: readonly PeerMessage[],
+  nodes: readonly PeerInfo[],
 ): Promise<string[]> {
   const found = await Promise.all(seeds.map(addressesOf))
-  const isAt = ({ seedAddresses, nextHops, address }: PeerMessage, addresses: readonly string[]) =>
+  const isAt = ({ seedAddresses, nextHops, address }: PeerInfo, addresses: readonly string[]) =>
     [...seedAddresses, ...nextHops, address.split('/')[2]].some((one) =>
       addresses.includes(one ?? ''),
     )

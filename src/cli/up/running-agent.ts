@@ -8,7 +8,7 @@ import type { ProblemCode } from '../../core/note.ts'
 import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
 import { summarizeStatus } from '../../messages/status/verdict.ts'
 import { createClusterKey } from '../../wire/cluster-key.ts'
-import type { PeerMessage, StatusResponse } from '../../wire/proto/starling.ts'
+import type { PeerInfo, StatusResponse } from '../../wire/proto/starling.ts'
 import { type CliFeatures, loadFeatureProtos } from '../feature.ts'
 import { CommandError, fetchStatus, queryTimeoutMs } from '../session.ts'
 import type { StepReporter } from '../steps.ts'
@@ -98,7 +98,7 @@ export async function waitUntilUp(
   }
 }
 
-export async function fetchNodes(socket: string): Promise<readonly PeerMessage[]> {
+export async function fetchNodes(socket: string): Promise<readonly PeerInfo[]> {
   const answer = await withApiClient(socket, (agent) => agent.call('Peers', {}, queryTimeoutMs))
   if (answer instanceof ApiError) throw new CommandError(answer.code, answer.message)
   return answer.peers

@@ -6,16 +6,16 @@ import { type ContainerAttachment, formatAttachment } from '../addresses/lease.t
 import type { NodeId } from '../records/record.ts'
 import { formatCountedNoun } from '../text/listed.ts'
 import {
-  debug,
+  debugMessage,
   defineEvent,
   defineProblem,
-  error,
+  errorMessage,
   exampleNodeId,
   examplePrefix,
-  info,
+  infoMessage,
   type ReportedProblemFields,
   secondExampleNodeName,
-  warn,
+  warningMessage,
 } from './code.ts'
 
 const address = '172.16.8.7'
@@ -30,25 +30,28 @@ export const leaseEventDefinitions = {
   'lease-granted': defineEvent<{ address: string } & ContainerAttachment>({
     meaning: 'A container got an address.',
     examples: [{ address, ...attachment }],
-    describe: (note) => debug(`granted ${note.address} to ${formatAttachment(note)}`),
+    describe: (note) => debugMessage(`granted ${note.address} to ${formatAttachment(note)}`),
   }),
   'lease-released': defineEvent<{ address: string } & ContainerAttachment>({
     meaning: 'The runtime, Docker or a person gave an address back.',
     examples: [{ address, ...attachment }],
-    describe: (note) => debug(`released ${note.address} of ${formatAttachment(note)}`),
+    describe: (note) => debugMessage(`released ${note.address} of ${formatAttachment(note)}`),
   }),
   /** The container ended without releasing its address. */
   'lease-leaked': defineEvent<{ address: string } & ContainerAttachment>({
     meaning: 'The agent freed the address of a container that is gone.',
     examples: [{ address, ...attachment }],
     describe: (note) =>
-      info(`freed ${note.address}: ${formatAttachment(note)} is gone and had not released it`),
+      infoMessage(
+        `freed ${note.address}: ${formatAttachment(note)} is gone and had not released it`,
+      ),
   }),
   /** Leases of containers that ended when the host rebooted. */
   'leases-void': defineEvent<{ leases: number }>({
     meaning: 'The host has booted, so no container from before still runs.',
     examples: [{ leases: 12 }],
-    describe: ({ leases }) => info(`freed ${leases} addresses of containers that the reboot ended`),
+    describe: ({ leases }) =>
+      infoMessage(`freed ${leases} addresses of containers that the reboot ended`),
   }),
   /** The agent is still searching these subnets for containers without a lease. */
   'leases-sought': defineProblem<{ prefixes: readonly string[] }>({
@@ -56,7 +59,7 @@ export const leaseEventDefinitions = {
       "A port of the bridge answers for no leased address, as when this host's state was lost or restored from a copy. The agent searches the subnet before it grants anything: about 2 seconds for a /22.",
     examples: [{ prefixes: [examplePrefix] }],
     describe: ({ prefixes }) =>
-      warn(
+      warningMessage(
         `looking for containers without a lease in ${prefixes.join(' and ')}: requests for addresses wait meanwhile`,
         'wait some seconds',
       ),
@@ -67,7 +70,7 @@ export const leaseEventDefinitions = {
       'Containers run whose leases were lost. They keep their addresses, and `starling ip list` shows them as `found-ADDRESS`. Such a lease ends when nobody answers for the address any more.',
     examples: [{ addresses: 3 }],
     describe: ({ addresses }) =>
-      info(
+      infoMessage(
         `${formatCountedNoun(addresses, 'container')} without a lease found: they keep their addresses`,
       ),
   }),
@@ -76,7 +79,7 @@ export const leaseEventDefinitions = {
       'More than eight containers, and over a quarter of all, disappeared at once. A missing mount is more likely, so the agent frees no address.',
     examples: [{ leases: 12 }],
     describe: ({ leases }) =>
-      warn(
+      warningMessage(
         `${leases} containers have disappeared at once: the agent does not free their addresses by itself`,
         'if they are really gone, release their addresses (starling ip list, starling ip release ADDRESS); otherwise check that the agent still sees /run/netns',
       ),
@@ -87,7 +90,7 @@ export const leaseEventDefinitions = {
     meaning: 'Every address is taken, so new containers get none.',
     examples: [{ prefix: examplePrefix }],
     describe: ({ prefix }) =>
-      warn(
+      warningMessage(
         `every address of ${prefix} is taken: new containers get none`,
         'starling ip list shows who has them; release those of containers that are gone, or make subnets larger with a lower prefixLength',
       ),
@@ -104,7 +107,7 @@ export const leaseEventDefinitions = {
       },
     ],
     describe: ({ reason }) =>
-      error(
+      errorMessage(
         `the agent grants and releases no address, because it cannot read the stored leases: ${reason}`,
         'repair that and start the agent again; routes stay meanwhile',
       ),
@@ -115,7 +118,7 @@ export const leaseEventDefinitions = {
     meaning: 'The disk of the state directory is full or read-only. New containers get no address.',
     examples: [{ reason: 'ENOSPC' }],
     describe: ({ reason }) =>
-      warn(
+      warningMessage(
         `the agent grants and releases no address, because it cannot write the leases: ${reason}`,
         'make the state directory writable, and free space on its filesystem',
       ),
@@ -126,7 +129,7 @@ export const leaseEventDefinitions = {
       'The disk of the state directory does not answer. New containers wait, or fail to start.',
     examples: [{}],
     describe: () =>
-      warn(
+      warningMessage(
         'the disk of the state directory has not answered for 2 s: no address is granted or released',
         'look at the disk (dmesg); waiting requests finish once it answers',
       ),
@@ -140,7 +143,7 @@ export const leaseEventDefinitions = {
       'After a partition two containers have one address, and the one on this host is cut off.',
     examples: [{ address, node: exampleNodeId, name: secondExampleNodeName, ...attachment }],
     describe: (note) =>
-      error(
+      errorMessage(
         `${formatAttachment(note)} has lost ${note.address}: a container of ${note.name} has the same address`,
         'restart the container: it gets another address',
       ),
@@ -150,7 +153,7 @@ export const leaseEventDefinitions = {
       'During a partition two hosts used one subnet. Containers of the other keep the addresses, and those here are cut off until you restart them.',
     examples: [{ addresses: 2 }],
     describe: ({ addresses }) =>
-      error(
+      errorMessage(
         `${formatCountedNoun(addresses, 'container')} of this host lost ${addresses === 1 ? 'its address' : 'their addresses'} to containers of other hosts`,
         'restart them: starling ip list shows which',
       ),
@@ -165,7 +168,7 @@ export const leaseEventDefinitions = {
       'This node lost its subnet. Its containers keep their addresses, and others route to them one by one.',
     examples: [{ addresses: 2, prefix: examplePrefix, name: secondExampleNodeName }],
     describe: ({ addresses, prefix, name }) =>
-      info(
+      infoMessage(
         `${formatCountedNoun(addresses, 'container')} still ${addresses === 1 ? 'has an address' : 'have addresses'} of ${prefix}, this node's previous subnet${name === '' ? '' : `, which ${name} has now`}: they work until their containers end`,
       ),
   }),
@@ -174,7 +177,7 @@ export const leaseEventDefinitions = {
     meaning: 'The other side of `addresses-kept`: this node grants those addresses to nobody else.',
     examples: [{ addresses: 2, node: exampleNodeId, name: secondExampleNodeName }],
     describe: ({ addresses, name, node }) =>
-      info(
+      infoMessage(
         `${formatCountedNoun(addresses, 'address', 'addresses')} of this node's subnet ${addresses === 1 ? 'stays' : 'stay'} with containers on ${name} (${node}), which had ${addresses === 1 ? 'it' : 'them'} when the partition healed`,
       ),
   }),
@@ -188,7 +191,7 @@ export const leaseEventDefinitions = {
       { subject: 'Docker', reason: 'cannot listen on /run/docker/plugins/starling.sock (EROFS)' },
     ],
     describe: ({ subject, reason }) =>
-      warn(
+      warningMessage(
         `${subject} gets no addresses from this agent: ${reason}`,
         'make its directory writable; the agent tries again every 30 s',
       ),

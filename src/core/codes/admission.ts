@@ -7,7 +7,7 @@ import {
   type DiagnosticMessage,
   defineEvent,
   defineProblem,
-  error,
+  errorMessage,
   exampleHostAddress,
   exampleNodeId,
   exampleNodeName,
@@ -15,7 +15,7 @@ import {
   type ReportedProblemFields,
   secondExampleNodeId,
   secondExampleNodeName,
-  warn,
+  warningMessage,
 } from './code.ts'
 
 /** Describes why this node is not admitted to the cluster. `certified` is the node name in its certificate. */
@@ -32,7 +32,7 @@ export const admissionEventDefinitions = {
       'This agent listens on an internet address without a key: anyone who reaches it may join.',
     examples: [{ addresses: ['203.0.113.9'] }],
     describe: ({ addresses }) =>
-      warn(
+      warningMessage(
         `anyone who reaches ${addresses.join(', ')} may join this cluster`,
         "set clusterKeyFile or operatorKey on every node (docs/guides/security.md), or let --listen name only the LAN's address",
       ),
@@ -60,7 +60,7 @@ export const admissionEventDefinitions = {
       "An agent refuses this node's certificate. If others accept it, nothing else is wrong.",
     examples: [{ subject: exampleHostAddress, reason: 'it has no certificate of the operator' }],
     describe: ({ subject, reason }) =>
-      warn(
+      warningMessage(
         `${subject} does not admit this node: ${reason}`,
         'another problem here says what this node lacks; if none does, compare operatorKey on both',
       ),
@@ -70,7 +70,7 @@ export const admissionEventDefinitions = {
     meaning: 'One day after the end of its certificate (`--until`), other nodes expel this one.',
     examples: [{ node: exampleNodeId, name: exampleNodeName, inMs: 100 * 3_600_000 }],
     describe: ({ node, name, inMs }) =>
-      warn(
+      warningMessage(
         inMs > 0
           ? `this node's certificate expires in ${Math.ceil(inMs / 3_600_000)} h`
           : "this node's certificate has expired; other nodes accept it for one more day",
@@ -83,7 +83,7 @@ export const admissionEventDefinitions = {
       'This node was told to announce a prefix that its certificate does not allow. Its subnet is not affected.',
     examples: [{ prefixes: ['192.168.7.0/24'] }],
     describe: ({ prefixes }) =>
-      warn(
+      warningMessage(
         `this node does not announce what its certificate does not allow: ${prefixes.join(', ')}`,
         "on the operator's machine: starling admin admit with --announce; or remove it from the configuration",
       ),
@@ -102,7 +102,7 @@ export const admissionEventDefinitions = {
       { node: exampleNodeId, name: exampleNodeName, address: '10.0.1.73:42232', why: 'expired' },
     ],
     describe: ({ node, name, address, why }) =>
-      warn(
+      warningMessage(
         `refused ${called(name, node)} at ${address}: ${describeDistrustReason(why)}`,
         fixOf(why, node, name),
       ),
@@ -128,7 +128,7 @@ export const admissionEventDefinitions = {
       },
     ],
     describe: ({ node, name, why, from, via }) =>
-      warn(
+      warningMessage(
         `refused the record of ${called(name, node)}, heard from ${from}${via === '' ? '' : ` at ${via}`}: ${describeDistrustReason(why)}`,
         fixOf(why, node, name),
       ),
@@ -138,7 +138,7 @@ export const admissionEventDefinitions = {
     meaning: 'A node is no longer admitted. Its routes and connections are gone.',
     examples: [{ node: exampleNodeId, name: exampleNodeName, why: 'revoked' }],
     describe: ({ node, name, why }) =>
-      warn(
+      warningMessage(
         `expelled ${called(name, node)}: ${describeDistrustReason(why)}`,
         fixOf(why, node, name),
       ),
@@ -162,7 +162,7 @@ export const admissionEventDefinitions = {
       },
     ],
     describe: ({ token, admitted, admittedName, refused, refusedName }) =>
-      error(
+      errorMessage(
         `join token ${token} was used twice: it admits ${called(admittedName, admitted)}, and not ${called(refusedName, refused)}`,
         `find out which is yours. On the operator's machine: starling admin revoke for the other one, and ${admit('NODE-ID', 'NAME')} for yours`,
       ),
@@ -172,12 +172,12 @@ export const admissionEventDefinitions = {
 
 function notAdmitted({ node, name, why, certified }: NotAdmitted): DiagnosticMessage {
   if (why === 'wrong-name') {
-    return error(
+    return errorMessage(
       `this node is ${name}, and its certificate is for ${certified}: no node admits it`,
       `start the agent with --name ${certified}, or on the operator's machine: ${admit(node, name)}`,
     )
   }
-  return error(
+  return errorMessage(
     why === 'no-certificate'
       ? 'this node has no certificate: no node admits it'
       : `no node admits this one: ${describeDistrustReason(why)}`,

@@ -54,14 +54,22 @@ export const defineProblem = <Facts = object>(
   message: ProblemDefinition<Readonly<NoInfer<Facts>>>,
 ): ProblemDefinition<Readonly<Facts>> => message
 
-export const debug = (message: string): DiagnosticMessage => ({ level: 'debug', message, fix: '' })
-export const info = (message: string): DiagnosticMessage => ({ level: 'info', message, fix: '' })
-export const warn = (message: string, fix: string): DiagnosticMessage => ({
+export const debugMessage = (message: string): DiagnosticMessage => ({
+  level: 'debug',
+  message,
+  fix: '',
+})
+export const infoMessage = (message: string): DiagnosticMessage => ({
+  level: 'info',
+  message,
+  fix: '',
+})
+export const warningMessage = (message: string, fix: string): DiagnosticMessage => ({
   level: 'warn',
   message,
   fix,
 })
-export const error = (message: string, fix: string): DiagnosticMessage => ({
+export const errorMessage = (message: string, fix: string): DiagnosticMessage => ({
   level: 'error',
   message,
   fix,

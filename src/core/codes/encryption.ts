@@ -10,8 +10,8 @@ import {
   exampleNodeId,
   exampleNodeName,
   examplePrefix,
-  info,
-  warn,
+  infoMessage,
+  warningMessage,
 } from './code.ts'
 
 const silent = {
@@ -60,7 +60,7 @@ export const encryptionEventDefinitions = {
       { error: 'cannot give starling-w UDP port 7873: EADDRINUSE' },
     ],
     describe: (note) =>
-      warn(`cannot encrypt: ${note.error}`, `${deviceFix(note)}; the agent tries again`),
+      warningMessage(`cannot encrypt: ${note.error}`, `${deviceFix(note)}; the agent tries again`),
     check: '`modprobe wireguard`; `ss -ulpn`',
     fix: 'Install WireGuard, or free the port. The agent tries again by itself.',
   }),
@@ -69,7 +69,7 @@ export const encryptionEventDefinitions = {
       'The kernel has no WireGuard, so the agent started [wireguard-go](../guides/encryption.md#without-the-kernel-module).',
     examples: [{}],
     describe: () =>
-      warn(
+      warningMessage(
         "encrypting with wireguard-go: it is slower, and traffic stops when the agent's service or container stops",
         'use Linux 5.6 or later; starling doctor says how to get its module wireguard',
       ),
@@ -100,7 +100,7 @@ export const encryptionEventDefinitions = {
           ],
         } as const
       )[why]
-      return warn(`no packets pass to ${name}: ${cause}`, fix)
+      return warningMessage(`no packets pass to ${name}: ${cause}`, fix)
     },
     check: '`starling status` lists the hosts that do not encrypt',
     fix: '`starling set encrypt=required` waits for all hosts. By hand, set `encrypt: on` on all hosts before `required` on any.',
@@ -115,7 +115,7 @@ export const encryptionEventDefinitions = {
       { ...silent, silence: 'unrouted' },
     ],
     describe: (note) =>
-      warn(
+      warningMessage(
         `no encrypted packets pass to ${note.prefix} of ${note.name}${note.relay && ` through ${note.relay}`}${note.endpoints.length > 0 ? `: nothing answers at ${note.endpoints.join(' or ')}` : ''}`,
         silenceFix(note),
       ),
@@ -128,7 +128,7 @@ export const encryptionEventDefinitions = {
       'Two hosts are behind NAT at different sites, and have no [relay](../guides/encryption.md#hosts-behind-nat) in common.',
     examples: [{ node: exampleNodeId, name: exampleNodeName, outside: '203.0.113.7' }],
     describe: ({ name, outside }) =>
-      warn(
+      warningMessage(
         `no packets pass to ${name}: both hosts are behind NAT, and no host relays between them`,
         `run a host that both can reach, with --encrypt and without --refuse-relay; if ${outside} leads to this one, set --public-address ${outside} here`,
       ),
@@ -139,7 +139,7 @@ export const encryptionEventDefinitions = {
       'This host is behind NAT or lacks an address family, and accepts these hosts as relays.',
     examples: [{ names: ['h1', 'h2'] }, { names: [] }],
     describe: ({ names }) =>
-      info(
+      infoMessage(
         names.length > 0
           ? `relays, which see packets to other sites in plaintext: ${names.join(', ')}`
           : 'this host has no relay',
@@ -153,7 +153,7 @@ export const encryptionEventDefinitions = {
     meaning: 'A peer sees this host at another address and cannot dial it, or that has ended.',
     examples: [{ outside: '203.0.113.7' }, { outside: '' }],
     describe: ({ outside }) =>
-      info(
+      infoMessage(
         outside ? `this host is behind NAT, at ${outside}` : 'this host is no longer behind NAT',
       ),
   }),

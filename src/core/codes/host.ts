@@ -10,17 +10,17 @@ import {
   type DiagnosticMessage,
   defineEvent,
   defineProblem,
-  error,
-  info,
+  errorMessage,
+  infoMessage,
   type ReportedProblemFields,
-  warn,
+  warningMessage,
 } from './code.ts'
 
 export const hostEventDefinitions = {
   'uplink-located': defineEvent<{ name: string; nextHops: readonly string[] }>({
     meaning: 'The agent found, or changed, the interface that leads to other hosts.',
     examples: [{ name: 'eth0', nextHops: ['10.0.1.73'] }],
-    describe: ({ name, nextHops }) => info(`next hop ${nextHops.join(', ')} on ${name}`),
+    describe: ({ name, nextHops }) => infoMessage(`next hop ${nextHops.join(', ')} on ${name}`),
   }),
   'uplink-missing': defineProblem<{ lack: MissingUplinkReason }>({
     meaning:
@@ -38,13 +38,13 @@ export const hostEventDefinitions = {
     meaning:
       "The agent reads the kernel's routes again: somebody asked, or notifications were lost.",
     examples: [{ reason: 'asked for' }],
-    describe: ({ reason }) => info(`reading the kernel's routes again: ${reason}`),
+    describe: ({ reason }) => infoMessage(`reading the kernel's routes again: ${reason}`),
   }),
   'kernel-unreadable': defineProblem<{ reason: string }>({
     meaning: 'The kernel did not answer. Routes stay, but the agent does not notice changes.',
     examples: [{ reason: 'ENOBUFS' }],
     describe: ({ reason }) =>
-      warn(
+      warningMessage(
         `cannot read the kernel's routes: ${reason}`,
         'the agent tries again; if this persists, restart it',
       ),
@@ -54,7 +54,7 @@ export const hostEventDefinitions = {
     meaning: 'The agent cannot write routes. Those in the kernel stay.',
     examples: [{}],
     describe: () =>
-      error(
+      errorMessage(
         'the kernel refuses route changes: no CAP_NET_ADMIN',
         'run as root or add the capability NET_ADMIN',
       ),
@@ -64,7 +64,7 @@ export const hostEventDefinitions = {
       'The process that reads kernel notifications ended several times, usually for lack of memory. Until it is back, the agent reads routes at intervals.',
     examples: [{ subject: 'kernel monitor', reason: 'SIGKILL' }],
     describe: ({ subject, reason }) =>
-      warn(
+      warningMessage(
         `the ${subject} ended: ${reason}`,
         'the agent starts it again; dmesg may say what killed it',
       ),
@@ -75,7 +75,7 @@ export const hostEventDefinitions = {
     meaning: 'The bridge is up, with the gateway addresses.',
     examples: [{ name: 'starling0', addresses: ['172.16.8.1/22'] }],
     describe: ({ name, addresses }) =>
-      info(`bridge ${name} has ${addresses.join(', ') || 'no address'}`),
+      infoMessage(`bridge ${name} has ${addresses.join(', ') || 'no address'}`),
   }),
   /** `ports` names the container interfaces that were reattached to the bridge `name`. */
   'ports-restored': defineEvent<{ name: string; ports: readonly string[] }>({
@@ -83,7 +83,7 @@ export const hostEventDefinitions = {
       'Another program took containers off the bridge. The agent put them back within a second.',
     examples: [{ name: 'starling0', ports: ['veth7f3a'] }],
     describe: ({ name, ports }) =>
-      warn(
+      warningMessage(
         `another program took ${formatShortList(ports)} off ${name}: put back`,
         'tell it to leave the bridge and its ports alone: starling doctor names NetworkManager and systemd-networkd',
       ),
@@ -93,7 +93,7 @@ export const hostEventDefinitions = {
       'There is no bridge: something else has its name, or the kernel [lacks the module](../guides/troubleshooting.md#kernel-modules). New containers have no gateway.',
     examples: [{ name: 'starling0', error: 'EEXIST' }],
     describe: ({ name, error }) =>
-      warn(
+      warningMessage(
         `cannot set up bridge ${name}: ${error}`,
         adviceIfModulesMissing(error, consequencesOfMissingModules.bridge) ??
           'fix the cause, or start with --bridge none; the agent tries again',
@@ -109,7 +109,7 @@ export const hostEventDefinitions = {
       { error: 'Linux 5.15.0-1034-raspi lacks the module vxlan' },
     ],
     describe: ({ error }) =>
-      warn(
+      warningMessage(
         `cannot set up the tunnel to hosts behind routers: ${error}`,
         /EEXIST|EADDRINUSE/.test(error)
           ? 'free its UDP port, or set another tunnelPort on all hosts; the agent tries again'
@@ -124,7 +124,7 @@ export const hostEventDefinitions = {
       'IP forwarding is off, and the agent cannot switch it on, as in a container. Containers reach nothing outside their host.',
     examples: [{ error: 'net.ipv4.ip_forward cannot be set to 1 (EROFS)' }],
     describe: ({ error }) =>
-      warn(
+      warningMessage(
         `IP forwarding is off and cannot be set: ${error}`,
         'set net.ipv4.ip_forward=1 (and net.ipv6.conf.all.forwarding=1) on the host',
       ),
@@ -141,8 +141,8 @@ export const hostEventDefinitions = {
     })),
     describe: ({ settings, how }) =>
       how === 'first'
-        ? info(`switched IP forwarding on: ${settings.join(', ')}`)
-        : warn(
+        ? infoMessage(`switched IP forwarding on: ${settings.join(', ')}`)
+        : warningMessage(
             `another process switched IP forwarding off; it is on again: ${settings.join(', ')}`,
             'find what sets it: grep -r forward /etc/sysctl.conf /etc/sysctl.d /etc/ufw',
           ),
@@ -156,7 +156,7 @@ export const hostEventDefinitions = {
       { part: 'tunnel', error: 'nft did not end within 10 s' },
     ],
     describe: ({ part, error, isProgramMissing }) =>
-      warn(
+      warningMessage(
         `cannot update ${rulesOf(part)}: ${error}`,
         isProgramMissing
           ? (firewallFixes[part] ?? installNft)
@@ -188,7 +188,7 @@ export const hostEventDefinitions = {
       },
     ],
     describe: ({ family, bridge, link, rule, isOpenable }) =>
-      warn(
+      warningMessage(
         `the firewall drops IPv${family} packets between ${bridge} and ${link}: ${rule}`,
         isOpenable
           ? `start the agent with --open-forward, or accept packets from and to ${bridge} in that chain`
@@ -202,7 +202,7 @@ export const hostEventDefinitions = {
       'A feature is not in use, and the agent could not make sure that no earlier run left its rules or device.',
     examples: [{ resource: 'guard', error: 'nft did not end within 10 s' }],
     describe: ({ resource, error }) =>
-      warn(
+      warningMessage(
         `cannot remove what an earlier run may have left (${resource}): ${error}`,
         'the agent tries again',
       ),
@@ -211,7 +211,7 @@ export const hostEventDefinitions = {
     meaning: 'Another process changed our part of the firewall. The agent put it back at once.',
     examples: [{ part: 'masquerade' }, { part: 'opening' }, { part: 'tunnel' }],
     describe: ({ part }) =>
-      warn(
+      warningMessage(
         `another process ${part === 'opening' ? 'removed' : 'changed'} ${rulesOf(part)}: put back`,
         'find what writes to the firewall: nft monitor',
       ),
@@ -224,7 +224,7 @@ export const hostEventDefinitions = {
       { subject: "node's own state", reason: 'ENOSPC' },
     ],
     describe: ({ subject, reason }) =>
-      warn(
+      warningMessage(
         `cannot store the ${subject}: ${reason}`,
         /ENOSPC|EDQUOT|space|full/.test(reason)
           ? 'free space on the filesystem of the state directory'
@@ -280,17 +280,17 @@ const firewallFixes: Readonly<Record<string, string>> = {
 function uplinkMissing(lack: MissingUplinkReason): DiagnosticMessage {
   switch (lack.type) {
     case 'none':
-      return warn(
+      return warningMessage(
         'no interface of this host leads to other hosts: they cannot route to this node',
         'give an interface an address, or set --interface or --next-hop',
       )
     case 'several':
-      return warn(
+      return warningMessage(
         `several interfaces may lead to other hosts (${lack.names.join(', ')}), and no setting says which to use`,
         `name it: --interface ${lack.names[0]}, or --next-hop with its address`,
       )
     case 'absent':
-      return warn(
+      return warningMessage(
         `there is no interface ${lack.wanted}`,
         `set --interface to one that exists: ${lack.names.join(', ')}`,
       )

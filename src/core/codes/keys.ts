@@ -7,9 +7,9 @@ import {
   defineProblem,
   exampleNodeId,
   exampleNodeName,
-  info,
+  infoMessage,
   secondExampleNodeName,
-  warn,
+  warningMessage,
 } from './code.ts'
 
 const line = 'the line that starling key rotate printed'
@@ -30,7 +30,7 @@ export const keyRotationEventDefinitions = {
       { nodes: [], absent: [{ id: exampleNodeId, name: exampleNodeName }] },
     ],
     describe: ({ nodes, absent }) =>
-      warn(
+      warningMessage(
         `the old cluster key is still in use on ${formatShortList([...nodes, ...absent.map(({ name }) => name)])}`,
         nodes.length > 0
           ? `there, run ${line} (starling key show prints it again)`
@@ -44,7 +44,7 @@ export const keyRotationEventDefinitions = {
       'Other hosts have a newer cluster key. Until this host switches too, it still admits the hosts that they have locked out.',
     examples: [{ nodes: [exampleNodeName] }],
     describe: ({ nodes }) =>
-      warn(
+      warningMessage(
         `this host lacks the new cluster key of ${formatShortList(nodes)}`,
         `here, run ${line} (starling key show prints it again on ${nodes[0]})`,
       ),
@@ -53,17 +53,18 @@ export const keyRotationEventDefinitions = {
   'key-switched': defineEvent({
     meaning: 'The operator has given this host a new cluster key.',
     examples: [{}],
-    describe: () => info('switched to a new cluster key'),
+    describe: () => infoMessage('switched to a new cluster key'),
   }),
   'key-retired': defineEvent({
     meaning: 'Every host has the new cluster key. The old key and its invitations no longer work.',
     examples: [{}],
-    describe: () => info('all hosts have the new cluster key, so the old key no longer works'),
+    describe: () =>
+      infoMessage('all hosts have the new cluster key, so the old key no longer works'),
   }),
   'node-locked-out': defineEvent<{ node: NodeId; name: string }>({
     meaning:
       'A node was named in `starling key rotate --without NODE`, or joined with the old key after that command. Its routes and connections are gone.',
     examples: [{ node: exampleNodeId, name: exampleNodeName }],
-    describe: ({ node, name }) => info(`locked out ${name} (${node})`),
+    describe: ({ node, name }) => infoMessage(`locked out ${name} (${node})`),
   }),
 }

@@ -6,17 +6,17 @@ import {
   type DiagnosticMessage,
   defineEvent,
   defineProblem,
-  error,
+  errorMessage,
   exampleHostAddress,
   exampleNodeId,
   exampleNodeName,
   examplePool,
   exampleRemoteAddress,
-  info,
+  infoMessage,
   type ReportedProblemFields,
   secondExampleNodeId,
   secondExampleNodeName,
-  warn,
+  warningMessage,
 } from './code.ts'
 
 /**
@@ -53,14 +53,16 @@ export const nodeEventDefinitions = {
     meaning: 'Once after each start: the agent knows the cluster, and removes stale routes.',
     examples: [{ by: 'peer' }],
     describe: ({ by }) =>
-      info(`in sync (${by}): from now on, starling removes its routes that nobody announces`),
+      infoMessage(
+        `in sync (${by}): from now on, starling removes its routes that nobody announces`,
+      ),
   }),
   'joined-alone': defineProblem<{ waitedMs: number }>({
     meaning:
       'No seed answered in time, so this node claimed a subnet alone, and may lose it when clusters merge. On the first host this ends when a second joins.',
     examples: [{ waitedMs: 30_000 }],
     describe: ({ waitedMs }) =>
-      warn(
+      warningMessage(
         `no seed answered within ${waitedMs / 1000} s: claiming alone`,
         'start an agent on each seed, and open TCP port 7871 between the hosts; the clusters merge once a seed answers',
       ),
@@ -75,7 +77,7 @@ export const nodeEventDefinitions = {
       'A seed accepts TCP, or Kubernetes lists it as a Ready node with starling, but no handshake has succeeded. A new node claims no subnet meanwhile; one with a subnet keeps it.',
     examples: [{ seeds: ['10.0.1.71', '10.0.1.72'] }],
     describe: ({ seeds }) =>
-      warn(
+      warningMessage(
         `no handshake succeeds with ${seeds.join(', ')}: no new subnet is claimed until one does, because the cluster may be there`,
         'starling status says how each handshake failed; if no agent runs there, remove the seed',
       ),
@@ -86,7 +88,7 @@ export const nodeEventDefinitions = {
       'The seed is down, runs no agent, or is behind a firewall. Once this node has found its cluster, only a seed with the address of a node is reported.',
     examples: [{ subject: '10.0.1.72', reason: 'connection refused: no agent listens there' }],
     describe: ({ subject, reason }) =>
-      warn(
+      warningMessage(
         `seed ${subject} does not answer: ${reason}`,
         'start the agent there, open TCP port 7871, or correct --seed',
       ),
@@ -97,7 +99,7 @@ export const nodeEventDefinitions = {
       'The seed has no address in DNS or /etc/hosts. Reported until this node has found its cluster.',
     examples: [{ subject: 'nobody.invalid', reason: 'no name server answers for nobody.invalid' }],
     describe: ({ subject, reason }) =>
-      warn(
+      warningMessage(
         `seed ${subject} does not resolve: ${reason}`,
         'correct the name or the DNS, or name seeds by address',
       ),
@@ -116,7 +118,7 @@ export const nodeEventDefinitions = {
       },
     ],
     describe: ({ subject, reason, keysDiffer }) =>
-      warn(
+      warningMessage(
         `no handshake with ${subject}: ${reason}`,
         keysDiffer
           ? 'if one host has missed a change of the key, run the line from starling key show there; otherwise give both hosts the same cluster key, and restart the agent that had the wrong one; if no agent belongs there, remove the seed'
@@ -132,7 +134,7 @@ export const nodeEventDefinitions = {
       { subject: '203.0.113.9', reason: 'it is outside the networks that this agent may dial' },
     ],
     describe: ({ subject, reason }) =>
-      warn(
+      warningMessage(
         `this node does not dial the node at ${subject}: ${reason}`,
         'if that network belongs to the cluster, add it to dialNetworks',
       ),
@@ -142,19 +144,19 @@ export const nodeEventDefinitions = {
   'peer-connected': defineEvent<{ peer: NodeId; address: string }>({
     meaning: 'This node is connected to another.',
     examples: [{ peer: exampleNodeId, address: '/ip4/10.0.1.73/tcp/7871' }],
-    describe: ({ peer, address }) => info(`connected to ${peer} at ${address}`),
+    describe: ({ peer, address }) => infoMessage(`connected to ${peer} at ${address}`),
   }),
   'peer-disconnected': defineEvent<{ peer: NodeId }>({
     meaning: 'A connection ended. Routes stay; `node-down` follows if the node is gone.',
     examples: [{ peer: exampleNodeId }],
-    describe: ({ peer }) => info(`connection to ${peer} closed`),
+    describe: ({ peer }) => infoMessage(`connection to ${peer} closed`),
   }),
   /** `reason` names what the peer sent too much of, such as `forged signatures`. */
   'peer-flooding': defineProblem<ReportedProblemFields>({
     meaning: 'A host sends more than a healthy agent does. This node ignores the excess.',
     examples: [{ subject: exampleHostAddress, reason: 'forged signatures' }],
     describe: ({ subject, reason }) =>
-      warn(
+      warningMessage(
         `${subject} sends more ${reason} than it may: the excess is ignored`,
         'a host that joins thousands of others may do so for minutes; otherwise find out what runs there, revoke it or change the cluster key',
       ),
@@ -163,22 +165,22 @@ export const nodeEventDefinitions = {
   'node-joined': defineEvent<{ node: NodeId; name: string }>({
     meaning: 'A new node is part of the cluster.',
     examples: [{ node: exampleNodeId, name: exampleNodeName }],
-    describe: ({ name }) => info(`node ${name} joined`),
+    describe: ({ name }) => infoMessage(`node ${name} joined`),
   }),
   'node-claimed': defineEvent<{ node: NodeId; name: string; prefix: string }>({
     meaning: 'Another node has a subnet; a route to it follows.',
     examples: [{ node: exampleNodeId, name: exampleNodeName, prefix: '172.16.8.0/22' }],
-    describe: ({ name, prefix }) => info(`node ${name} has subnet ${prefix}`),
+    describe: ({ name, prefix }) => infoMessage(`node ${name} has subnet ${prefix}`),
   }),
   'node-left': defineEvent<{ node: NodeId; name: string }>({
     meaning: 'A node left by `starling leave`. Its subnet is free.',
     examples: [{ node: exampleNodeId, name: exampleNodeName }],
-    describe: ({ name }) => info(`node ${name} left`),
+    describe: ({ name }) => infoMessage(`node ${name} left`),
   }),
   'node-evicted': defineEvent<{ node: NodeId; name: string; author: NodeId }>({
     meaning: 'A node was evicted. Its subnet is free.',
     examples: [{ node: exampleNodeId, name: exampleNodeName, author: secondExampleNodeId }],
-    describe: ({ name, author }) => warn(`node ${name} was evicted by ${author}`, ''),
+    describe: ({ name, author }) => warningMessage(`node ${name} was evicted by ${author}`, ''),
   }),
   'node-down': defineProblem<NodeDown>({
     meaning: 'The agent of a node is down, its host is silent, or another node has its address.',
@@ -232,7 +234,7 @@ export const nodeEventDefinitions = {
       { names: ['h3', 'h4'], nodes: [exampleNodeId, secondExampleNodeId], living: 2, known: 4 },
     ],
     describe: ({ names, nodes, living, known }) =>
-      warn(
+      warningMessage(
         `the subnets of ${formatShortList(names)} are not reclaimed: too few nodes answer (${living} of ${known})`,
         `for each host that is gone for good, run its command: ${formatShortList(nodes.map((node, at) => `${evict(node)} for ${names[at]}`))}`,
       ),
@@ -241,7 +243,7 @@ export const nodeEventDefinitions = {
   'node-back': defineEvent<{ node: NodeId; name: string }>({
     meaning: 'A node that was down answers again.',
     examples: [{ node: exampleNodeId, name: exampleNodeName }],
-    describe: ({ name }) => info(`node ${name} is back`),
+    describe: ({ name }) => infoMessage(`node ${name} is back`),
   }),
   /** `by` names the nodes that reported this node as unreachable. */
   'missed-by-others': defineEvent<{ incarnation: number; by: readonly string[] }>({
@@ -252,7 +254,7 @@ export const nodeEventDefinitions = {
       { incarnation: 5, by: [] },
     ],
     describe: ({ incarnation, by }) =>
-      warn(
+      warningMessage(
         by.length === 0
           ? `this node reached nobody for a while: back with incarnation ${incarnation}`
           : `${formatShortList(by)} did not reach this node: answered with incarnation ${incarnation}`,
@@ -263,7 +265,7 @@ export const nodeEventDefinitions = {
     meaning: 'Others had an eviction or an old record of this node, which has contradicted them.',
     examples: [{ incarnation: 5, what: 'eviction' }],
     describe: ({ incarnation, what }) =>
-      warn(
+      warningMessage(
         `the cluster had news of this node that it did not send (${what}): answered with incarnation ${incarnation}`,
         '',
       ),
@@ -283,11 +285,11 @@ export const nodeEventDefinitions = {
     ],
     describe: ({ at, here, yielding }) =>
       yielding
-        ? error(
+        ? errorMessage(
             `${at} runs with the identity of this host (${here}), which takes no part in the cluster`,
             copyFix('this host'),
           )
-        : warn(`${at} has a copy of the identity of this host (${here})`, copyFix(at)),
+        : warningMessage(`${at} has a copy of the identity of this host (${here})`, copyFix(at)),
     check: '`starling status` on both hosts',
     fix: 'On the host that takes no part, stop the agent, remove its whole state directory and start it again.',
   }),
@@ -297,7 +299,7 @@ export const nodeEventDefinitions = {
       'Two hosts have one identity, because a state directory was copied, as with a cloned disk. Routes lead to one of the two. Without its state the copy becomes a new node.',
     examples: [{ node: exampleNodeId, name: exampleNodeName, at: '10.0.1.73 and 10.0.1.79' }],
     describe: ({ name, at }) =>
-      warn(
+      warningMessage(
         `node ${name} runs twice with one identity, at ${at}: a copied state directory`,
         copyFix('the host whose status says that it takes no part'),
       ),
@@ -311,7 +313,7 @@ export const nodeEventDefinitions = {
       { most: 4096, node: exampleNodeId, from: secondExampleNodeId, via: exampleRemoteAddress },
     ],
     describe: ({ most, node, from, via }) =>
-      warn(
+      warningMessage(
         `${most} nodes are known, as many as nodesMax allows: further ones are ignored, the first of them ${node} (reported by ${from}${via === '' ? '' : ` at ${via}`})`,
         'evict those that are not yours (starling peers) and change the cluster key, or raise nodesMax',
       ),
@@ -327,11 +329,11 @@ export const nodeEventDefinitions = {
     fix: 'if no peer sends the lists, check the connections with `starling peers`. If there is no room, evict nodes that are not yours, or split the cluster',
     describe: ({ nodes, why }) =>
       why === 'not-sent'
-        ? warn(
+        ? warningMessage(
             `what this host knows about the containers of ${formatShortList(nodes)} is out of date, because no peer sends their lists`,
             'check with starling peers that this host is connected to them, or to a host that is',
           )
-        : warn(
+        : warningMessage(
             `what this host knows about the containers of ${formatShortList(nodes)} is out of date, because the lists of all nodes exceed 256 MB`,
             'evict nodes that are not yours (starling peers), or split the cluster',
           ),
@@ -371,11 +373,11 @@ export const nodeEventDefinitions = {
     describe: (note) => {
       const when = `this takes effect ${Math.ceil(note.inMs / 1000)} s after the first report, unless the node answers`
       return note.isOwn
-        ? warn(
+        ? warningMessage(
             `this host evicted node ${note.name}, which is down: ${when}`,
             `wait; to cancel the eviction, start the agent of ${note.name}`,
           )
-        : warn(
+        : warningMessage(
             `${authorText(note)} evicted node ${note.name}, which is down: ${when}`,
             `wait, or start the agent of ${note.name} to cancel the eviction; if nobody meant it, look at ${note.authorName}`,
           )
@@ -401,7 +403,7 @@ export const nodeEventDefinitions = {
       },
     ],
     describe: (note) =>
-      warn(
+      warningMessage(
         `eviction of ${note.name} by ${authorText(note)} is refused: it is alive`,
         `to end it, run starling leave on ${note.name}, or lock it out with starling key rotate --without ${note.node}; if nobody meant it, look at ${note.authorName}`,
       ),
@@ -412,7 +414,7 @@ export const nodeEventDefinitions = {
       "A record has another cluster's name, a subnet outside its own pool, or two subnets of one pool. It may be [forged](../guides/security.md). This node ignores it.",
     examples: [{ from: exampleNodeId, why: 'foreign-cluster' }],
     describe: ({ from, why }) =>
-      warn(
+      warningMessage(
         `rejected a record that ${from} sent: ${why}`,
         'check that all nodes have the same cluster name and version',
       ),
@@ -429,7 +431,7 @@ export const nodeEventDefinitions = {
       },
     ],
     describe: ({ name, theirs, ours }) =>
-      warn(
+      warningMessage(
         `node ${name} uses pool ${theirs}, this node ${ours}`,
         'configure the same pool and prefix length everywhere',
       ),
@@ -450,7 +452,7 @@ export const nodeEventDefinitions = {
       { node: undefined, name: secondExampleNodeName, aheadMs: 90_000 },
     ],
     describe: ({ node, name, aheadMs }) =>
-      warn(
+      warningMessage(
         `the clock of ${node === undefined ? 'this host' : name} is ${Math.abs(Math.round(aheadMs / 1000))} s ${aheadMs > 0 ? 'ahead' : 'behind'}`,
         'synchronise the clocks (NTP), then restart the agent of the one that was wrong',
       ),
@@ -462,7 +464,7 @@ export const nodeEventDefinitions = {
       "A host's clock showed a date before 2020 when its agent started. If another node claims the same subnet, this host loses it.",
     examples: [{ node: exampleNodeId, name: exampleNodeName }],
     describe: ({ node, name }) =>
-      warn(
+      warningMessage(
         `the clock of ${node === undefined ? 'this host' : name} was never set: its subnet goes to any other node that claims it`,
         'set the clock (NTP) there and restart its agent',
       ),
@@ -471,7 +473,7 @@ export const nodeEventDefinitions = {
   'trouble-over': defineEvent<{ was: string; subject: string }>({
     meaning: 'The problem `was` has ended.',
     examples: [{ was: 'seed-unreachable', subject: '10.0.1.72' }],
-    describe: ({ was, subject }) => info(`${was} is over for ${subject}`),
+    describe: ({ was, subject }) => infoMessage(`${was} is over for ${subject}`),
   }),
 }
 
@@ -498,17 +500,17 @@ const down: Readonly<
   >
 > = {
   'agent-down': ({ node, name }, found) =>
-    warn(
+    warningMessage(
       `the agent of ${name} does not answer, but its host does: its routes stay (${found})`,
       `on ${name}, look at the agent: systemctl status, docker ps -a, or its log; if you have locked it out by changing the key, ${evict(node)} removes its routes`,
     ),
   hidden: ({ node, name }, found) =>
-    warn(
+    warningMessage(
       `the agent of ${name} is away, and NAT may hide whether its host runs: its routes stay (${found})`,
       `on ${name}, look at the agent; if the host never comes back, ${evict(node)} frees its subnet`,
     ),
   'host-down': ({ node, name }, found) =>
-    warn(
+    warningMessage(
       `host ${name} does not answer: its routes are unreachable until it does (${found})`,
       `if it never comes back: ${evict(node)} frees its subnet`,
     ),
@@ -520,14 +522,14 @@ function displaced(
 ): DiagnosticMessage {
   if (successorName === name) {
     const message = `${name} (${at}) was set up anew, and its former subnet is about to be freed (${found})`
-    return { ...info(message), fix: 'wait: this ends within seconds' }
+    return { ...infoMessage(message), fix: 'wait: this ends within seconds' }
   }
   return successorName === ''
-    ? warn(
+    ? warningMessage(
         `another node answers where ${name} was: its routes are unreachable (${found})`,
         'if you reinstalled its host, do nothing: the former node is evicted soon',
       )
-    : warn(
+    : warningMessage(
         `${successorName} answers at ${at}, where ${name} was: the routes of ${name} are unreachable (${found})`,
         `if ${name} still exists, give it an address of its own; otherwise do nothing: it is evicted soon`,
       )

@@ -18,8 +18,8 @@ import {
   exampleNodeId,
   exampleNodeName,
   examplePrefix,
-  info,
-  warn,
+  infoMessage,
+  warningMessage,
 } from './code.ts'
 
 const subject = { node: exampleNodeId, name: exampleNodeName, prefix: examplePrefix }
@@ -61,7 +61,7 @@ export const networkPathEventDefinitions = {
       { ...subject, endpoint: '10.0.1.73', mtu: 1500 },
     ],
     describe: ({ name, prefix, mtu, ...path }) =>
-      info(`the path to ${prefix} of ${name} is now ${describePath(path)}, with MTU ${mtu}`),
+      infoMessage(`the path to ${prefix} of ${name} is now ${describePath(path)}, with MTU ${mtu}`),
   }),
   'path-silent': defineProblem<PathSilence>({
     meaning:
@@ -75,7 +75,7 @@ export const networkPathEventDefinitions = {
     ],
     describe: (note) => {
       const [cause, fix] = silenceTexts(note)
-      return warn(`no packets pass to ${note.prefix} of ${note.name}: ${cause}`, fix)
+      return warningMessage(`no packets pass to ${note.prefix} of ${note.name}: ${cause}`, fix)
     },
     check: '`starling peers` on both hosts',
     fix: 'Let the pool or the tunnel pass: see [networks.md](../guides/networks.md).',
@@ -94,7 +94,7 @@ export const networkPathEventDefinitions = {
       { ...subject, prefix: 'fd00:10:1::/64', measured: 1244, mtu: 1280, isSetting: false },
     ],
     describe: ({ name, prefix, measured, mtu, isSetting }) =>
-      warn(
+      warningMessage(
         `the path to ${prefix} of ${name} has MTU ${measured}, but ${isSetting ? 'the setting mtu allows' : 'its address family needs'} ${mtu}`,
         isSetting
           ? `remove the setting, or set --mtu ${measured}`
@@ -108,7 +108,7 @@ export const networkPathEventDefinitions = {
       "This host's output rules drop the agent's probes, or another program has their UDP port. Nobody knows whether packets pass.",
     examples: [{ ...subject, error: 'send EPERM 172.16.8.1:7871' }],
     describe: ({ name, prefix, error }) =>
-      warn(
+      warningMessage(
         `cannot test the path to ${prefix} of ${name}: ${error}`,
         "allow UDP to that port of the pool in this host's output rules, or end the program that has the port",
       ),
@@ -119,7 +119,7 @@ export const networkPathEventDefinitions = {
       'For 10 s or more the agent has lacked CPU time, or its probe port has been flooded, so a lost probe proves nothing. Paths stay as they are, and nobody knows whether packets pass. The problem ends 10 s after the agent has caught up.',
     examples: [{ port: 7871 }],
     describe: ({ port }) =>
-      warn(
+      warningMessage(
         `cannot test paths: the agent does not read UDP port ${port} in time`,
         'give the agent more CPU, or stop the program that floods this port of the gateway',
       ),
@@ -138,7 +138,7 @@ export const networkPathEventDefinitions = {
       const { prefix, nextHop, lack } = note
       const [cause, fix] = lackTexts(note)
       const what = lack === 'silent' || lack === 'behind-nat' ? 'does not work' : 'is not installed'
-      return warn(
+      return warningMessage(
         `route ${prefix} ${what}: next hop ${nextHop} is not on-link${cause && `, and ${cause}`}`,
         fix,
       )

@@ -8,8 +8,8 @@ import {
   exampleNodeId,
   exampleNodeName,
   examplePrefix,
-  info,
-  warn,
+  infoMessage,
+  warningMessage,
 } from './code.ts'
 import { describeRouteRefusal, type RouteRefusalReason } from './refusal.ts'
 
@@ -45,7 +45,8 @@ export const routeEventDefinitions = {
   'routes-written': defineEvent<{ added: number; removed: number }>({
     meaning: 'The agent added routes to the kernel, or removed some.',
     examples: [{ added: 3, removed: 1 }],
-    describe: ({ added, removed }) => info(`wrote routes: ${added} added, ${removed} removed`),
+    describe: ({ added, removed }) =>
+      infoMessage(`wrote routes: ${added} added, ${removed} removed`),
   }),
   /** `more`: how many other routes changed at the same moment. */
   'route-drifted': defineEvent<{ prefix: string; by: 'removed' | 'changed'; more: number }>({
@@ -53,7 +54,7 @@ export const routeEventDefinitions = {
       'Another process changed our routes. The agent put them back at once; packets in between may be lost.',
     examples: [{ prefix: examplePrefix, by: 'removed', more: 2 }],
     describe: ({ prefix, by, more }) =>
-      warn(
+      warningMessage(
         `another process ${by} route ${prefix}${more > 0 ? ` and ${more} more` : ''}: put back`,
         'find what writes to the route table: ip monitor route',
       ),
@@ -63,7 +64,7 @@ export const routeEventDefinitions = {
       "Packets follow another program's route to that prefix, which the agent never touches.",
     examples: [{ prefix: examplePrefix, origin: exampleNodeId }],
     describe: ({ prefix }) =>
-      warn(
+      warningMessage(
         `route ${prefix} is blocked by a route that is not ours`,
         `see it with: ip route show ${prefix}; remove it, and ours takes its place`,
       ),
@@ -73,7 +74,7 @@ export const routeEventDefinitions = {
     meaning: 'The interface of the route has no carrier.',
     examples: [{ prefix: examplePrefix }],
     describe: ({ prefix }) =>
-      warn(
+      warningMessage(
         `route ${prefix} is in the kernel, but its link is down`,
         'ip route show names the interface: check its cable and its switch port',
       ),
@@ -83,7 +84,7 @@ export const routeEventDefinitions = {
     meaning: 'The kernel refused the route.',
     examples: [{ prefix: examplePrefix, error: 'ENOMEM' }],
     describe: ({ prefix, error }) =>
-      warn(
+      warningMessage(
         `the kernel refused route ${prefix}: ${error}`,
         'the agent tries again; starling resync tries it now',
       ),
@@ -111,7 +112,7 @@ export const routeEventDefinitions = {
       },
     ],
     describe: (note) =>
-      warn(
+      warningMessage(
         `route ${note.prefix} of ${note.name ? `${note.name} (${note.origin})` : note.origin}${note.via ? ` at ${note.via}` : ''} is refused: ${describeRouteRefusal(note.why, note.by)}`,
         dockerFix(note.by) ?? refusalFix(note),
       ),
@@ -138,7 +139,7 @@ export const routeEventDefinitions = {
       },
     ],
     describe: (note) =>
-      warn(
+      warningMessage(
         note.part === 'all'
           ? `route ${note.prefix} is in the kernel, which uses another one: ${note.by}`
           : `a more specific route takes part of ${note.prefix}${note.name ? ` of ${note.name}` : ''}: ${note.by}`,
@@ -152,7 +153,7 @@ export const routeEventDefinitions = {
     meaning: 'Nodes announce more prefixes than `routesMax`. This host has no route to the excess.',
     examples: [{ most: 4096, leftOut: 7, node: exampleNodeId, name: exampleNodeName }],
     describe: ({ most, leftOut, node, name }) =>
-      warn(
+      warningMessage(
         `routes lead to ${most} announced prefixes, as many as routesMax allows: ${leftOut} are left out, the first of them by ${name} (${node})`,
         'withdraw what is not needed (starling routes), evict nodes that are not yours, or raise routesMax',
       ),
@@ -168,7 +169,7 @@ export const routeEventDefinitions = {
       "The prefix overlaps another node's subnet, the pool, or what another node announces. No node accepts it.",
     examples: [{ prefix: '172.16.0.64/26', why: 'inside-subnet', by: '172.16.0.0/22 of h1' }],
     describe: ({ prefix, why, by }) =>
-      warn(
+      warningMessage(
         `no node routes ${prefix} to this one: ${describeRouteRefusal(why, by)}`,
         `starling withdraw ${prefix}, or take it out of the configuration (announce)`,
       ),
@@ -178,13 +179,13 @@ export const routeEventDefinitions = {
     meaning: 'After a start, the agent removed stale routes of the previous run.',
     examples: [{ routes: 2 }],
     describe: ({ routes }) =>
-      info(`removed ${routes} owned routes of a previous run that are no longer wanted`),
+      infoMessage(`removed ${routes} owned routes of a previous run that are no longer wanted`),
   }),
   purged: defineProblem<{ routes: number }>({
     meaning: 'Somebody ran `starling purge`. This host reaches no containers of other hosts.',
     examples: [{ routes: 2 }],
     describe: ({ routes }) =>
-      warn(
+      warningMessage(
         `removed all ${routes} owned routes; the agent writes none until resync`,
         'starling resync',
       ),

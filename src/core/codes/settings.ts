@@ -5,9 +5,9 @@ import {
   defineEvent,
   defineProblem,
   exampleNodeName,
-  info,
+  infoMessage,
   secondExampleNodeName,
-  warn,
+  warningMessage,
 } from './code.ts'
 
 const example = { setting: 'encrypt', value: 'required' }
@@ -23,11 +23,11 @@ export const settingsEventDefinitions = {
     ],
     describe: ({ setting, value, nodes }) =>
       nodes.length > 0
-        ? warn(
+        ? warningMessage(
             `${setting}=${value} is not in full effect yet: it waits for ${formatShortList(nodes)}`,
             `there, run starling set ${setting}=${value}; if you have, starling status --cluster shows what they lack`,
           )
-        : warn(
+        : warningMessage(
             `${setting}=${value} is not in full effect yet: this host is not ready for it`,
             'wait a few seconds; if this lasts, another problem here names the cause',
           ),
@@ -37,6 +37,6 @@ export const settingsEventDefinitions = {
   'setting-in-effect': defineEvent<{ setting: string; value: string }>({
     meaning: 'All hosts can follow a staged setting. It keeps its full effect until you change it.',
     examples: [example],
-    describe: ({ setting, value }) => info(`${setting}=${value} is in full effect`),
+    describe: ({ setting, value }) => infoMessage(`${setting}=${value} is in full effect`),
   }),
 }

@@ -4,16 +4,16 @@ import type { NodeId } from '../records/record.ts'
 import {
   defineEvent,
   defineProblem,
-  error,
+  errorMessage,
   exampleNodeId,
   exampleNodeName,
   examplePool,
   examplePrefix,
-  info,
+  infoMessage,
   type ReportedProblemFields,
   secondExampleNodeId,
   secondExampleNodeName,
-  warn,
+  warningMessage,
 } from './code.ts'
 
 interface FullPool {
@@ -41,19 +41,19 @@ export const subnetEventDefinitions = {
     meaning: 'This node waits for objections to its claim.',
     examples: [{ prefix: examplePrefix, fence: 0 }],
     describe: ({ prefix, fence }) =>
-      info(`claiming ${prefix}${fence > 0 ? ` at fence ${fence}` : ''}`),
+      infoMessage(`claiming ${prefix}${fence > 0 ? ` at fence ${fence}` : ''}`),
   }),
   'claim-confirmed': defineEvent<{ prefix: string; afterMs: number }>({
     meaning: 'Nobody objected. Containers get addresses, and others route the subnet here.',
     examples: [{ prefix: examplePrefix, afterMs: 612 }],
     describe: ({ prefix, afterMs }) =>
-      info(`subnet ${prefix} is ours, ${Math.round(afterMs)} ms after start`),
+      infoMessage(`subnet ${prefix} is ours, ${Math.round(afterMs)} ms after start`),
   }),
   'claim-lost': defineEvent<{ prefix: string; winner: NodeId; name: string }>({
     meaning: 'Two nodes had one subnet, as after a partition, and the other keeps it.',
     examples: [{ prefix: examplePrefix, winner: secondExampleNodeId, name: secondExampleNodeName }],
     describe: ({ prefix, name, winner }) =>
-      warn(
+      warningMessage(
         `lost subnet ${prefix} to ${name} (${winner})`,
         'this node claims another subnet, and containers keep their addresses: starling ip list',
       ),
@@ -83,7 +83,7 @@ export const subnetEventDefinitions = {
       },
     ],
     describe: ({ prefix, name, rival, rivalName, via }) =>
-      warn(
+      warningMessage(
         `${rivalName} (${rival}${via === '' ? '' : `, by way of ${via}`}) says that it had ${prefix} before ${name}, to which this node has long routed it`,
         `the holder that most nodes witnessed keeps it. If ${rivalName} is not your host: starling evict ${rival}, and change the cluster key or use operatorKey`,
       ),
@@ -93,7 +93,7 @@ export const subnetEventDefinitions = {
     meaning: 'A client of the Stellar API deleted the subnet of this node.',
     examples: [{ prefix: examplePrefix }],
     describe: ({ prefix }) =>
-      warn(
+      warningMessage(
         `gave up subnet ${prefix} as asked, and claims no other`,
         'to claim one again, call AllocateSubnet for this node or restart the agent',
       ),
@@ -110,7 +110,7 @@ export const subnetEventDefinitions = {
       { pool: examplePool, wider: '', prefixLength: 22 },
     ],
     describe: (note) =>
-      warn(
+      warningMessage(
         // Do not reword the text before the colon: clients written for Stellar's API match on it.
         `no available subnets in network configuration: pool ${note.pool} is fully claimed`,
         `evict nodes that are gone for good (starling evict NODE), or ${wideningText(note)}`,
@@ -124,7 +124,7 @@ export const subnetEventDefinitions = {
       'The pool was widened, and containers or other nodes kept this host at the small subnets of the earlier one.',
     examples: [{ subject: '10.48.0.0/12', reason: '/30' }],
     describe: ({ subject, reason }) =>
-      warn(
+      warningMessage(
         `pool ${subject} is still divided into subnets of ${reason}, as an earlier, smaller pool was`,
         `set prefixLength on all hosts: to ${reason.slice(1)} to keep them, or lower for larger subnets`,
       ),
@@ -136,14 +136,16 @@ export const subnetEventDefinitions = {
       'No node claims subnets that overlap networks of this host, or addresses that it translates.',
     examples: [{ prefixes: ['172.17.0.0/16'] }],
     describe: ({ prefixes }) =>
-      info(`no node claims what this host uses inside the pool: ${prefixes.join(', ') || 'none'}`),
+      infoMessage(
+        `no node claims what this host uses inside the pool: ${prefixes.join(', ') || 'none'}`,
+      ),
   }),
   'exclusions-too-broad': defineProblem<{ pool: string }>({
     meaning:
       "This host's addresses or routes overlap every subnet of the pool, so it claims none. A single route to the whole pool does not count.",
     examples: [{ pool: examplePool }],
     describe: ({ pool }) =>
-      error(
+      errorMessage(
         `local networks cover all of pool ${pool}: this node gets no subnet`,
         'remove the routes inside the pool or configure another pool',
       ),
@@ -159,7 +161,7 @@ export const subnetEventDefinitions = {
       { node: exampleNodeId, name: exampleNodeName, pool: examplePool, via: '10.0.1.73:42232' },
     ],
     describe: ({ node, name, pool, via }) =>
-      warn(
+      warningMessage(
         `node ${name} (${node}${via === '' ? '' : ` at ${via}`}) excludes all of pool ${pool}: all nodes ignore that`,
         'remove the routes inside the pool there; if it is not your host, evict it and change the cluster key',
       ),
@@ -171,7 +173,7 @@ export const subnetEventDefinitions = {
       "This node's subnet overlaps a network of another host: the network was made later, or no other subnet was free. That host may not reach this one's containers.",
     examples: [{ prefix: examplePrefix, names: 'h1, h2' }],
     describe: ({ prefix, names }) =>
-      warn(
+      warningMessage(
         `subnet ${prefix} of this node overlaps a network of ${names}`,
         `${names} may not reach this node: starling status there names the network to remove`,
       ),

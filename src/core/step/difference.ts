@@ -1,6 +1,6 @@
 /** Finds what has changed between two versions of a long list, without looking at the items that have kept their place. */
 
-export interface Difference<Item> {
+export interface AddedAndRemovedItems<Item> {
   readonly added: readonly Item[]
   readonly removed: readonly Item[]
 }
@@ -12,7 +12,7 @@ export interface Difference<Item> {
 export function diffByIdentity<Item>(
   before: readonly Item[],
   after: readonly Item[],
-): Difference<Item> {
+): AddedAndRemovedItems<Item> {
   if (before === after) return { added: [], removed: [] }
   const { head, tail } = commonHeadAndTailLengths(before, after)
   const old = new Set(before.slice(head, before.length - tail))

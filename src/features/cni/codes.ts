@@ -1,6 +1,6 @@
 /** The problem codes and messages of the CNI feature. */
 
-import { defineProblem, type ReportedProblemFields, warn } from '../../core/codes/code.ts'
+import { defineProblem, type ReportedProblemFields, warningMessage } from '../../core/codes/code.ts'
 
 declare module '../../core/note.ts' {
   interface FeatureEventDefinitions {
@@ -20,7 +20,7 @@ export const codes = {
       },
     ],
     describe: ({ subject, reason }) =>
-      warn(
+      warningMessage(
         `CNI runtimes get no network from this agent in ${subject}: ${reason}`,
         'fix that; the agent tries again every 30 s',
       ),
@@ -35,7 +35,7 @@ export const codes = {
       "Another file in `cniConfDir` comes before the agent's by name, so most runtimes use that. No route leads to their containers.",
     examples: [{ subject: '/etc/cni/net.d', reason: '/etc/cni/net.d/05-other.conflist' }],
     describe: ({ reason }) =>
-      warn(
+      warningMessage(
         `CNI runtimes use another network than this agent's: ${reason} comes first, and most use only the first file`,
         'rename or remove that file, unless it is meant to come first',
       ),

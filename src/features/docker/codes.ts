@@ -1,7 +1,12 @@
 /** The problem codes and messages of the Docker feature. */
 
 import { clusterNameserver } from '../../core/addresses/naming.ts'
-import { defineProblem, error, type ReportedProblemFields, warn } from '../../core/codes/code.ts'
+import {
+  defineProblem,
+  errorMessage,
+  type ReportedProblemFields,
+  warningMessage,
+} from '../../core/codes/code.ts'
 import { formatShortList } from '../../core/text/listed.ts'
 
 declare module '../../core/note.ts' {
@@ -17,7 +22,7 @@ export const codes = {
       'Docker could not restart these containers, because the agent was not there to give them addresses. Docker does not try again.',
     examples: [{ subject: 'Docker', reason: 'shop-db-1 shop-web-1' }],
     describe: ({ subject, reason }) =>
-      error(
+      errorMessage(
         `${subject} gave up on ${formatShortList(reason.split(' '))} while the agent was down`,
         `docker start ${reason}`,
       ),
@@ -37,8 +42,11 @@ export const codes = {
     ],
     describe: ({ subject, reason }) =>
       reason === 'removed'
-        ? error(`Docker's network ${subject} was removed`, `starling docker network ${subject}`)
-        : error(
+        ? errorMessage(
+            `Docker's network ${subject} was removed`,
+            `starling docker network ${subject}`,
+          )
+        : errorMessage(
             `Docker's network ${subject} has ${reason}, which is no longer this host's subnet`,
             `docker network rm ${subject} && starling docker network ${subject}`,
           ),
@@ -51,7 +59,7 @@ export const codes = {
       "Docker gives the agent's resolver to all containers, also to those that do not use starling. They may reach a stranger's container by name, and lose all names when starling goes.",
     examples: [{ subject: '/etc/docker/daemon.json', reason: '"dns", "dns-search", "dns-opts"' }],
     describe: ({ subject, reason }) =>
-      warn(
+      warningMessage(
         `${subject} makes all of Docker's containers depend on starling's resolver`,
         `remove ${reason} from it and restart Docker; give --dns ${clusterNameserver[4].text} to the containers that need names`,
       ),
@@ -68,7 +76,7 @@ export const codes = {
       },
     ],
     describe: ({ subject, reason }) =>
-      warn(
+      warningMessage(
         `new containers of ${subject} have no names: ${reason}`,
         "set dockerSocket to Docker's socket, and mount it if the agent runs in a container",
       ),
@@ -81,7 +89,7 @@ export const codes = {
       "A container that uses another one's network, as with `network_mode: service:NAME`, has a label of starling. Both have one address, for which only the labels of the network's owner count.",
     examples: [{ subject: 'Docker', reason: 'shop-exporter-1' }],
     describe: ({ subject, reason }) =>
-      warn(
+      warningMessage(
         `starling ignores its labels on ${formatShortList(reason.split(' '))}, which ${subject} runs in the network of another container`,
         'move the labels to the container that owns the network, and create both again',
       ),

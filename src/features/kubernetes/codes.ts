@@ -1,6 +1,11 @@
 /** The problem codes and messages of the Kubernetes feature. */
 
-import { defineProblem, error, type ReportedProblemFields, warn } from '../../core/codes/code.ts'
+import {
+  defineProblem,
+  errorMessage,
+  type ReportedProblemFields,
+  warningMessage,
+} from '../../core/codes/code.ts'
 
 declare module '../../core/note.ts' {
   interface FeatureEventDefinitions {
@@ -21,8 +26,8 @@ export const codes = {
       const fix =
         "check the API server and this node's kube-proxy; if the request is forbidden, apply the manifest again"
       return /Pods|namespaces|NetworkPolicies/.test(subject)
-        ? error(`${cause}; network policy misses changes, and new Pods may not start`, fix)
-        : warn(`${cause}; routes are not affected`, fix)
+        ? errorMessage(`${cause}; network policy misses changes, and new Pods may not start`, fix)
+        : warningMessage(`${cause}; routes are not affected`, fix)
     },
     check: '`kubectl auth can-i watch nodes --as system:serviceaccount:starling:starling`',
   }),
@@ -31,7 +36,7 @@ export const codes = {
       'The cluster has NetworkPolicies, but this installation is older than their enforcement. Every Pod reaches every other.',
     examples: [{ subject: 'NetworkPolicies', reason: 'shop/db' }],
     describe: ({ subject, reason }) =>
-      warn(
+      warningMessage(
         `starling does not enforce the cluster's ${subject}: ${reason}`,
         'set STARLING_ISOLATE=policies in the ConfigMap starling and restart the agents; STARLING_ISOLATE=off ends this warning',
       ),
@@ -45,7 +50,7 @@ export const codes = {
       { subject: 'net.bridge.bridge-nf-call-iptables', reason: 'br_netfilter is not loaded' },
     ],
     describe: ({ subject, reason }) =>
-      warn(
+      warningMessage(
         `Pods cannot reach Services on their own node: ${reason}`,
         `on the node, now and at each boot: modprobe br_netfilter && sysctl -w ${subject}=1`,
       ),

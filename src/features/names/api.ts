@@ -8,7 +8,7 @@ import { clusterDomain, clusterNameserver } from '../../core/addresses/naming.ts
 import { compareStrings } from '../../core/text/order.ts'
 import type { AgentView } from '../../core/view.ts'
 import files from './proto/files.json' with { type: 'json' }
-import type { NameMessage } from './proto/starling.ts'
+import type { NameInfo } from './proto/starling.ts'
 
 export const proto = {
   descriptor: readProto(new URL('./proto/starling.proto', import.meta.url)),
@@ -16,7 +16,7 @@ export const proto = {
 }
 
 export const rpcHandlers: FeatureApi['rpcHandlers'] = ({ operator }) => ({
-  Names: async () => ({ names: await nameMessages(operator.view()) }),
+  Names: async () => ({ names: await toNameInfoList(operator.view()) }),
 })
 
 export const statusFields: FeatureApi['statusFields'] = ({ names, ipam }) => {
@@ -26,7 +26,7 @@ export const statusFields: FeatureApi['statusFields'] = ({ names, ipam }) => {
   return { dns: names ? { addresses, domain: clusterDomain, nameservers } : null }
 }
 
-async function nameMessages({ names, services, nodes, own }: AgentView): Promise<NameMessage[]> {
+async function toNameInfoList({ names, services, nodes, own }: AgentView): Promise<NameInfo[]> {
   if (!names)
     throw new CallRefusedError('dns-off', 'this agent keeps no names: start it with --dns')
   const records = [own, ...nodes.map(({ record }) => record)]

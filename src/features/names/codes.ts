@@ -1,6 +1,6 @@
 /** Defines the diagnostic codes and messages for container DNS. */
 
-import { defineProblem, type ReportedProblemFields, warn } from '../../core/codes/code.ts'
+import { defineProblem, type ReportedProblemFields, warningMessage } from '../../core/codes/code.ts'
 import type { BlockingFirewallRule } from '../../core/kernel/resources.ts'
 import { formatCountedNoun } from '../../core/text/listed.ts'
 
@@ -16,7 +16,7 @@ export const codes = {
       "The agent cannot answer DNS, because another program has its port. Routing goes on, the host's resolver answers outside names, and runtimes are not told of the agent's.",
     examples: [{ subject: 'port 7853', reason: 'cannot listen on 172.16.8.1 (EADDRINUSE)' }],
     describe: ({ subject, reason }) =>
-      warn(
+      warningMessage(
         `containers cannot look up names on ${subject}: ${reason}`,
         'ss -tulpn sport 7853 shows who has the port; bind that program to its own addresses, or set dns to false',
       ),
@@ -31,7 +31,7 @@ export const codes = {
       { subject: '/etc/resolv.conf', reason: 'lists only resolvers that do not answer (10.0.1.1)' },
     ],
     describe: ({ subject, reason }) =>
-      warn(
+      warningMessage(
         `containers cannot look up outside names: ${subject} ${reason}`,
         'repair the resolver, or set dnsResolver to one that works (none if this host has none)',
       ),
@@ -45,7 +45,7 @@ export const codes = {
       { family: 4, bridge: 'starling0', rule: 'policy drop of INPUT (iptables, table filter)' },
     ],
     describe: ({ family, bridge, rule }) =>
-      warn(
+      warningMessage(
         `the firewall drops IPv${family} DNS queries from ${bridge}: ${rule}`,
         `accept UDP and TCP port 53 from ${bridge} before that rule; with ufw: ufw allow in on ${bridge} to any port 53`,
       ),
@@ -57,7 +57,7 @@ export const codes = {
       "Agents before 0.3.0 get only 12 KiB of a host's names, and so do hosts that reach it only through them. They cannot look up its newest containers. Later agents get 2 MiB.",
     examples: [{ containers: 12 }],
     describe: ({ containers }) =>
-      warn(
+      warningMessage(
         `some hosts cannot look up ${formatCountedNoun(containers, 'container')} of this host, because its list of names is too long for them`,
         'upgrade all agents (starling status --cluster shows their versions); if that is done, use fewer aliases',
       ),

@@ -6,8 +6,8 @@ import type { Address } from '../../core/ip/address.ts'
 import {
   type DnsLookupResult,
   type DnsRecordData,
-  type NonAddressRecordData,
-  soa,
+  type PtrOrSoaRecordData,
+  soaRecord,
   ttlSeconds,
 } from './zone.ts'
 
@@ -162,7 +162,7 @@ export function encodeLookupResult(
     return encode(query, {
       code,
       flags,
-      authorities: [zone === clusterDomain ? ownSoa : recordOf(zone, soa)],
+      authorities: [zone === clusterDomain ? ownSoa : recordOf(zone, soaRecord)],
     })
   }
   const udpBytes = Math.min(udpBytesMax, udpBytesOf(query))
@@ -234,14 +234,14 @@ function optRecord(code: number, flags: number): Buffer {
   return record
 }
 
-const recordOf = (name: string, data: NonAddressRecordData): Buffer =>
+const recordOf = (name: string, data: PtrOrSoaRecordData): Buffer =>
   packet.encode({ answers: [{ name, ttl: ttlSeconds, ...data } as Answer] }).subarray(headerBytes)
 
 /**
  * Precomputed because it is needed often. Clients query both address families, so in a single-stack cluster half of all
  * responses are negative and carry this SOA.
  */
-const ownSoa = recordOf(clusterDomain, soa)
+const ownSoa = recordOf(clusterDomain, soaRecord)
 
 /** Prefixes a message with its length, as DNS over TCP requires. */
 export function frameForTcp(message: Buffer): Buffer {

@@ -6,8 +6,8 @@ import { type Address, parseAddress } from '../../core/ip/address.ts'
 import type { ContainerNamesView, ServicesView } from '../offers.ts'
 
 /** The data of an answer record. The record's name is always the queried name. */
-export type DnsRecordData = Address | NonAddressRecordData
-export type NonAddressRecordData = Pick<Answer & { type: 'PTR' | 'SOA' }, 'type' | 'data'>
+export type DnsRecordData = Address | PtrOrSoaRecordData
+export type PtrOrSoaRecordData = Pick<Answer & { type: 'PTR' | 'SOA' }, 'type' | 'data'>
 
 export interface DnsLookupResult {
   /** Undefined if the name does not exist. */
@@ -36,7 +36,7 @@ export interface DnsClientContext {
 export const ttlSeconds = 1
 
 /** The SOA record, which tells caches how long to keep a negative response. */
-export const soa: NonAddressRecordData = {
+export const soaRecord: PtrOrSoaRecordData = {
   type: 'SOA',
   data: { mname: clusterDomain, rname: clusterDomain, serial: 1, minimum: ttlSeconds },
 }
@@ -63,7 +63,7 @@ export function answerFromClusterNames(
   const name = question.name.toLowerCase()
   const relative = relativeOf(name)
   if (relative === '')
-    return { answers: matchesQueryType('SOA', type) ? [soa] : [], zone: clusterDomain }
+    return { answers: matchesQueryType('SOA', type) ? [soaRecord] : [], zone: clusterDomain }
   if (relative !== undefined) {
     const answers = addressRecords(names, relative, type, asker)
     // If `db.shop` exists, `shop` must get an empty answer. NXDOMAIN would mean that no name below it exists either

@@ -15,10 +15,10 @@ export interface SnapshotHeader extends Omit<api.StatusResponse, 'uptimeMs'> {
   readonly hasMoreNames: boolean
 }
 
-export type ClaimWithCellRange = api.ClaimMessage & CellRange
+export type ClaimWithCellRange = api.ClaimInfo & CellRange
 
 /** A part of a pool that is excluded because hosts use it for other networks. */
-export interface ExcludedPrefixMessage extends CellRange {
+export interface ExcludedPrefixInfo extends CellRange {
   readonly prefix: string
   /** The names of the first few nodes that exclude the prefix. */
   readonly by: readonly string[]
@@ -42,11 +42,11 @@ export interface ServiceRow {
 }
 
 export type SnapshotLists = {
-  readonly nodes: ReadonlyMap<string, api.PeerMessage>
+  readonly nodes: ReadonlyMap<string, api.PeerInfo>
   readonly claims: ReadonlyMap<string, ClaimWithCellRange>
-  readonly excluded: ReadonlyMap<string, ExcludedPrefixMessage>
-  readonly routes: ReadonlyMap<string, api.RouteMessage>
-  readonly leases: ReadonlyMap<string, api.LeaseMessage>
+  readonly excluded: ReadonlyMap<string, ExcludedPrefixInfo>
+  readonly routes: ReadonlyMap<string, api.RouteInfo>
+  readonly leases: ReadonlyMap<string, api.LeaseInfo>
   readonly names: ReadonlyMap<string, NamedContainerRow>
   readonly services: ReadonlyMap<string, ServiceRow>
 }
@@ -56,4 +56,4 @@ export interface WebPageSnapshot {
   readonly lists: SnapshotLists
 }
 
-export type WebPageLogEvent = Omit<api.EventMessage, 'fields' | 'dropped'>
+export type WebPageLogEvent = Omit<api.EventInfo, 'fields' | 'dropped'>

@@ -4,15 +4,15 @@
  */
 
 import { explainPrefix } from '../../api/explain-node.ts'
-import { toLeaseMessages } from '../../api/lease-views.ts'
+import { toLeaseInfoList } from '../../api/lease-views.ts'
 import { readLinkNames } from '../../api/link-names.ts'
 import {
   type LinkNamesByIndex,
-  statusMessage,
-  toClaimMessage,
-  toEventMessage,
-  toPeerMessage,
-  toRouteMessage,
+  toClaimInfo,
+  toEventInfo,
+  toPeerInfo,
+  toRouteInfo,
+  toStatusResponse,
 } from '../../api/views.ts'
 import { clusterDomain } from '../../core/addresses/naming.ts'
 import { exclusionsThatApplyToAnyPool } from '../../core/claims/subnets.ts'
@@ -25,7 +25,7 @@ import type * as api from '../../wire/proto/starling.ts'
 import type { ContainerNamesView, ServicesView } from '../offers.ts'
 import type {
   ClaimWithCellRange,
-  ExcludedPrefixMessage,
+  ExcludedPrefixInfo,
   NamedContainerRow,
   WebPageLogEvent,
   WebPageSnapshot,
@@ -35,7 +35,7 @@ import { RowCache, tableRowsMax } from './rows.ts'
 
 interface HostSide {
   readonly links: LinkNamesByIndex
-  readonly inabilities: readonly api.InabilityMessage[]
+  readonly inabilities: readonly api.MissingPrivilegeInfo[]
 }
 
 /**
@@ -68,7 +68,7 @@ export async function createSnapshotSource({
       }
     },
     event: (noted: TimestampedNote): WebPageLogEvent | undefined => {
-      const { fields, dropped, ...event } = toEventMessage(noted, describe)
+      const { fields, dropped, ...event } = toEventInfo(noted, describe)
       return event.level === 'debug' ? undefined : event
     },
     explainPrefix: (prefix: Prefix) => explainPrefix(view(), prefix, host.links),
@@ -79,9 +79,9 @@ export async function createSnapshotSource({
 export function createSnapshotBuilder(
   describe: NoteFormatter,
 ): (live: AgentView, host: HostSide) => WebPageSnapshot {
-  const nodes = new RowCache<NodeView, api.PeerMessage>()
+  const nodes = new RowCache<NodeView, api.PeerInfo>()
   const claims = new RowCache<ClaimView, ClaimWithCellRange>()
-  const routes = new RowCache<RouteView, api.RouteMessage>()
+  const routes = new RowCache<RouteView, api.RouteInfo>()
   let named = namedIn(undefined)
   let served = servedIn(undefined)
   return (live, host) => {
@@ -95,7 +95,7 @@ export function createSnapshotBuilder(
     const excluded = exclusionsOf(view, pools)
     if (named.revision !== view.names?.revision) named = namedIn(view.names)
     if (served.revision !== view.services?.revision) served = servedIn(view.services)
-    const { uptimeMs, problems, ...status } = statusMessage(view, 0, links, describe)
+    const { uptimeMs, problems, ...status } = toStatusResponse(view, 0, links, describe)
     return {
       head: {
         ...status,
@@ -116,7 +116,7 @@ export function createSnapshotBuilder(
         },
       },
       lists: {
-        nodes: nodes.of(view.nodes, {}, { key: ({ record }) => record.origin, row: toPeerMessage }),
+        nodes: nodes.of(view.nodes, {}, { key: ({ record }) => record.origin, row: toPeerInfo }),
         claims: claims.of(
           view.claims,
           {
@@ -127,7 +127,7 @@ export function createSnapshotBuilder(
           {
             key: ({ claim, origin }) => `${claim.prefix.text} ${origin}`,
             row: (claim) => ({
-              ...toClaimMessage(claim),
+              ...toClaimInfo(claim),
               ...cellRangeOf(pools, claim.claim.prefix),
             }),
           },
@@ -140,11 +140,11 @@ export function createSnapshotBuilder(
             key: ({ prefix, origin = '', kind, wanted, kernel }) =>
               // Unwanted kernel routes can share a prefix, so include their metric to keep the row keys unique.
               `${prefix.text} ${origin} ${wanted ? kind : kernel?.metric}`,
-            row: (route) => toRouteMessage(route, phase, links),
+            row: (route) => toRouteInfo(route, phase, links),
           },
         ),
         leases: new Map(
-          toLeaseMessages(leases.slice(0, tableRowsMax), view).map((lease) => [
+          toLeaseInfoList(leases.slice(0, tableRowsMax), view).map((lease) => [
             lease.address,
             lease,
           ]),
@@ -192,8 +192,8 @@ const differingFirst = (routes: readonly RouteView[]): readonly RouteView[] =>
 function exclusionsOf(
   { nodes, own }: AgentView,
   pools: readonly PoolMapLayout[],
-): Map<string, ExcludedPrefixMessage> {
-  const found = new Map<string, ExcludedPrefixMessage>()
+): Map<string, ExcludedPrefixInfo> {
+  const found = new Map<string, ExcludedPrefixInfo>()
   for (const { record } of nodes) {
     for (const prefix of exclusionsThatApplyToAnyPool(own.pools, record.exclusions)) {
       const { by = [], nodes: count = 0 } = found.get(prefix.text) ?? {}

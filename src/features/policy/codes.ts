@@ -1,6 +1,12 @@
 /** Defines the diagnostic codes and messages for network policy. */
 
-import { debug, defineEvent, defineProblem, error, warn } from '../../core/codes/code.ts'
+import {
+  debugMessage,
+  defineEvent,
+  defineProblem,
+  errorMessage,
+  warningMessage,
+} from '../../core/codes/code.ts'
 import { adviceIfModulesMissing } from '../../core/text/kernel-modules.ts'
 import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
 import { adviceIfNftCrashed } from '../../core/text/nft-crash.ts'
@@ -30,7 +36,7 @@ export const codes = {
       { why: 'lan-bridge', error: '' },
     ],
     describe: ({ why, error: detail }) =>
-      warn(
+      warningMessage(
         `this host cannot isolate containers: ${formatEnforcementObstacle(why, detail)}`,
         adviceIfNftCrashed(detail) ??
           adviceIfModulesMissing(detail) ??
@@ -44,7 +50,7 @@ export const codes = {
       "Since its start, the agent has not got all Pods, namespaces and NetworkPolicies. The rules of its last run stay, no Pod starts on this node, and the agent's Pod is not ready.",
     examples: [{ kinds: ['Pods', 'namespaces'] }],
     describe: ({ kinds }) =>
-      error(
+      errorMessage(
         `no Pod can start here, because network policy still waits for Kubernetes to list its ${formatShortList(kinds)}`,
         'check that this node reaches the API server; if the request is forbidden, apply the manifest again',
       ),
@@ -55,7 +61,7 @@ export const codes = {
       "The NetworkPolicies of this node's Pods exceed a [limit](../guides/policy.md#kubernetes), so the largest is left out. It still isolates its Pods, but admits nobody.",
     examples: [{ policy: 'shop/partners', limit: '50000 networks and ports' }],
     describe: ({ policy, limit }) =>
-      error(
+      errorMessage(
         `NetworkPolicy ${policy} is too large for this node, so it admits nobody and its Pods stay closed`,
         `shorten it: the policies of a node's Pods may together have ${limit}`,
       ),
@@ -66,7 +72,7 @@ export const codes = {
       'Several projects have the same name in DNS. They stay isolated from each other, so a lookup may give a container that does not admit the caller.',
     examples: [{ name: 'billing', projects: ['Billing', 'billing'] }],
     describe: ({ name, projects }) =>
-      warn(
+      warningMessage(
         `the projects ${formatShortList(projects.map((each) => `"${each}"`))} share the DNS name ${name}, so lookups may give the wrong one's containers`,
         'rename all but one of them',
       ),
@@ -81,7 +87,7 @@ export const codes = {
       'Only the operator grants access, and the agent cannot tell who set a label of starling: the image has the same value, Docker no longer has the image, or podman got the label otherwise than by `--label`. A container without a project is still closed to those whom the label does not name.',
     examples: [{ containers: ['shop-db-1'], labels: ['starling.allow'] }],
     describe: ({ containers, labels }) =>
-      warn(
+      warningMessage(
         `starling ignores what ${formatShortList(labels)} would grant on ${formatShortList(containers)}, because the label may come from the image`,
         "remove it from the image, or give the container the label with a value that is not the image's; a comma at the end is enough",
       ),
@@ -98,7 +104,7 @@ export const codes = {
       },
     ],
     describe: ({ container, mistake }) =>
-      warn(
+      warningMessage(
         `${container} stays closed, because its label ${mistake}`,
         'correct the label and create the container again; docs/guides/policy.md shows the forms',
       ),
@@ -108,7 +114,7 @@ export const codes = {
     meaning: 'A container has the label `starling.allow`, but the setting `isolate` is off here.',
     examples: [{ containers: ['shop-db-1'] }],
     describe: ({ containers }) =>
-      warn(
+      warningMessage(
         `every container can reach ${formatShortList(containers)} despite the label starling.allow, because this host does not isolate`,
         'run starling set isolate=projects on all hosts, or remove the label',
       ),
@@ -122,7 +128,7 @@ export const codes = {
       { nodes: ['h3', 'h9'], isOnHere: false },
     ],
     describe: ({ nodes, isOnHere }) =>
-      warn(
+      warningMessage(
         isOnHere
           ? `isolate is projects here but off on ${formatShortList(nodes)}, whose containers are open and cannot reach their projects here`
           : `isolate is off here but projects on ${formatShortList(nodes)}, where this host's containers cannot reach their projects once that is in effect`,
@@ -135,7 +141,7 @@ export const codes = {
       "The agent does not know a container's project and labels, or its Pod, so it keeps the container closed.",
     examples: [{ containers: ['172.16.8.7'] }],
     describe: ({ containers }) =>
-      warn(
+      warningMessage(
         `no runtime has described ${formatShortList(containers)}, so network policy admits nobody there`,
         "for Docker, let the agent reach its API (dockerSocket); restart other runtimes' containers",
       ),
@@ -151,11 +157,11 @@ export const codes = {
     ],
     describe: ({ why, names }) =>
       why === 'no-lease'
-        ? warn(
+        ? warningMessage(
             `network policy cuts off ${formatShortList(names)} on the bridge, where every port needs a lease`,
             'restart its container, or lease its address with starling ip allocate NAME --address ADDRESS',
           )
-        : warn(
+        : warningMessage(
             `network policy cuts off ${formatShortList(names)}, after a change of hardware address`,
             'restart the container, and let its runtime set the hardware address',
           ),
@@ -167,7 +173,7 @@ export const codes = {
       "Agents before 0.3.0 get only 20 KiB of a host's projects and names, and so do hosts that reach it only through them. Names of single containers are left out first, and projects last. Later agents get 2 MiB.",
     examples: [{ names: 12 }],
     describe: ({ names }) =>
-      warn(
+      warningMessage(
         `labels on some hosts cannot admit ${formatCountedNoun(names, 'name')} of this host's containers, because its list of members is too long for them`,
         'upgrade all agents (starling status --cluster shows their versions); if that is done, use fewer aliases',
       ),
@@ -177,7 +183,7 @@ export const codes = {
     meaning: "The kernel has new rules for this host's containers.",
     examples: [{ containers: 12 }],
     describe: ({ containers }) =>
-      debug(`wrote the network policy of ${formatCountedNoun(containers, 'container')}`),
+      debugMessage(`wrote the network policy of ${formatCountedNoun(containers, 'container')}`),
   }),
   'isolation-off': {
     meaning: 'The setting isolate is off, so every container reaches every other.',

@@ -9,7 +9,7 @@ import { nameOfIsolatedAddressSet, type PolicyDirection } from './core/connectio
 import { describePeer, formatPorts, unrestrictedPolicy } from './core/isolation.ts'
 import type { LocalContainer } from './core/layout.ts'
 import type { PolicyView } from './core/policy.ts'
-import type { DirectionPolicyMessage } from './proto/starling.ts'
+import type { DirectionPolicyInfo } from './proto/starling.ts'
 
 export const createContainerPolicyLister = (
   policy: PolicyView,
@@ -37,7 +37,7 @@ async function describer(
   containers: readonly LocalContainer[],
   direction: PolicyDirection,
   table: string,
-): Promise<(container: LocalContainer) => DirectionPolicyMessage> {
+): Promise<(container: LocalContainer) => DirectionPolicyInfo> {
   const isolated = containers
     .filter((each) => each[direction].rules)
     .flatMap(({ addresses }) => addresses)

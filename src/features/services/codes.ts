@@ -1,12 +1,12 @@
 /** Defines the diagnostic codes and messages for service addresses. */
 
 import {
-  debug,
+  debugMessage,
   defineEvent,
   defineProblem,
-  info,
+  infoMessage,
   type ReportedProblemFields,
-  warn,
+  warningMessage,
 } from '../../core/codes/code.ts'
 import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
 import { quoteShellWord } from '../../core/text/shell-word.ts'
@@ -36,7 +36,7 @@ export const codes = {
       { service: 'api.shop', cause: 'it has no container', isEmpty: true, others: 3 },
     ],
     describe: ({ service, cause, isEmpty, others }) =>
-      warn(
+      warningMessage(
         `the service ${service} refuses connections, because ${cause}${others > 0 ? `; so ${others === 1 ? 'does' : 'do'} ${formatCountedNoun(others, 'other')}` : ''}`,
         isEmpty
           ? `start one; if the service has gone for good, run starling services ${quoteShellWord(service)} --forget`
@@ -54,7 +54,7 @@ export const codes = {
       },
     ],
     describe: ({ container, mistake }) =>
-      warn(
+      warningMessage(
         `${container} is in no service, because its label ${mistake}`,
         'correct the label and create the container again; docs/guides/services.md shows the forms',
       ),
@@ -74,7 +74,7 @@ export const codes = {
       },
     ],
     describe: ({ container, service, asked, cause }) =>
-      warn(
+      warningMessage(
         `${container} cannot give ${service} the address ${asked}, because ${cause}`,
         asked === 'auto'
           ? 'widen the pool: see docs/guides/operations.md'
@@ -92,7 +92,7 @@ export const codes = {
       },
     ],
     describe: ({ container, address, cause }) =>
-      warn(
+      warningMessage(
         `${container} does not get the LAN address ${address}, because ${cause}`,
         "give its label starling.lan a free address of this host's LAN",
       ),
@@ -103,7 +103,7 @@ export const codes = {
       "A container answers its gateway, but not this host's address on the LAN. So its LAN address is dead while this host holds it.",
     examples: [{ container: 'shop-web-1' }],
     describe: ({ container }) =>
-      warn(
+      warningMessage(
         `${container} cannot answer clients of its LAN address: its default route is missing, or is on another network and a strict rp_filter drops the packets`,
         'make its other network internal (Compose: internal: true), or set net.ipv4.conf.all.rp_filter=2 on the host and in the container',
       ),
@@ -114,7 +114,7 @@ export const codes = {
       "A container without a project has a name such as `db.shop`, which a project's service or other containers have too. They keep the name.",
     examples: [{ container: 'db.shop', name: 'db.shop' }],
     describe: ({ container, name }) =>
-      warn(
+      warningMessage(
         `the name ${name} does not lead to the service of the container ${container}, because a project or other containers have that name`,
         'give the container another name or first alias',
       ),
@@ -125,7 +125,7 @@ export const codes = {
       'These agents are too old for service addresses. Their hosts and containers cannot call them, and their containers are in no service.',
     examples: [{ nodes: ['h3'] }],
     describe: ({ nodes }) =>
-      warn(
+      warningMessage(
         `${formatShortList(nodes)} cannot call service addresses, because the agent there is too old`,
         'upgrade starling there',
       ),
@@ -136,7 +136,7 @@ export const codes = {
       'Service addresses lie where this host has another network or route. That keeps its packets, so this host cannot call those services.',
     examples: [{ subnets: ['172.31.192.0/22'] }],
     describe: ({ subnets }) =>
-      warn(
+      warningMessage(
         `this host cannot call the services in ${formatShortList(subnets)}, where it has another network`,
         'renumber that network, or give those services other addresses with the label starling.address',
       ),
@@ -147,7 +147,7 @@ export const codes = {
       "Agents before 0.3.0 get only 12 KiB of a host's services, and so do hosts that reach it only through them. They send no connections to the containers that are left out. Later agents get 2 MiB.",
     examples: [{ services: 12 }],
     describe: ({ services }) =>
-      warn(
+      warningMessage(
         `some hosts do not know all of this host's containers of ${formatCountedNoun(services, 'service')}, because its list of services is too long for them`,
         'upgrade all agents (starling status --cluster shows their versions); if that is done, use shorter names',
       ),
@@ -162,7 +162,7 @@ export const codes = {
       },
     ],
     describe: ({ subject, reason }) =>
-      warn(
+      warningMessage(
         `service addresses cannot ${subject}: ${reason}`,
         'on the host, run modprobe nf_conntrack_netlink, and read dmesg',
       ),
@@ -171,13 +171,13 @@ export const codes = {
   'services-found': defineEvent({
     meaning: 'The agent has seen its first service, and loads the code for service addresses.',
     examples: [{}],
-    describe: () => info('the cluster has a service'),
+    describe: () => infoMessage('the cluster has a service'),
   }),
   'services-written': defineEvent({
     meaning:
       'The rules for service addresses have lost a container, or those of this host have changed.',
     examples: [{}],
-    describe: () => debug('wrote the rules for service addresses'),
+    describe: () => debugMessage('wrote the rules for service addresses'),
   }),
   'service-in-use': {
     meaning: 'A service that has containers cannot be forgotten.',

@@ -1,12 +1,12 @@
 /** Formats subnet claims, leases, node details, times and durations for status output. */
 
-import type { ClaimMessage, LeaseMessage } from '../../wire/proto/starling.ts'
+import type { ClaimInfo, LeaseInfo } from '../../wire/proto/starling.ts'
 
 /**
  * Describes a claim, such as `confirmed 12:00:00, yielding: the claim of h2 was confirmed earlier, reclaimed once
  * before`.
  */
-export function describeClaim(claim: ClaimMessage, timeText: (time: string) => string): string {
+export function describeClaim(claim: ClaimInfo, timeText: (time: string) => string): string {
   const { state, confirmedAt, standing, lostTo, lostBy, fence } = claim
   const facts = [
     confirmedAt === '' ? state : `confirmed ${timeText(confirmedAt)}`,
@@ -35,7 +35,7 @@ const stepTexts: ReadonlyMap<string, (winner: string) => string> = new Map([
 ])
 
 /** Formats a lease's names, such as `shop-db-1, db.shop`. Empty if it has none. */
-export const formatLeaseNames = ({ name, names }: LeaseMessage): string => names.join(', ') || name
+export const formatLeaseNames = ({ name, names }: LeaseInfo): string => names.join(', ') || name
 
 export const formatLiveness = (liveness: string): string => livenessTexts.get(liveness) ?? liveness
 

@@ -1,8 +1,8 @@
 /** Arranges problems as a tree, with each problem below its cause. */
 
-import type { ProblemMessage } from '../../wire/proto/starling.ts'
+import type { ProblemInfo } from '../../wire/proto/starling.ts'
 
-export interface NestedProblem extends ProblemMessage {
+export interface NestedProblem extends ProblemInfo {
   /** The nesting depth: 0 for a problem without a known cause. A nested problem is fixed by fixing its cause. */
   readonly depth: number
 }
@@ -13,12 +13,12 @@ export interface NestedProblem extends ProblemMessage {
  * screen.
  */
 export function nestProblemsUnderCauses(
-  problems: readonly ProblemMessage[],
+  problems: readonly ProblemInfo[],
   atMost: number,
 ): readonly NestedProblem[] {
   const shown: NestedProblem[] = []
   const seen = new Map<string, number>()
-  const show = (problem: ProblemMessage, place: number, depth: number): void => {
+  const show = (problem: ProblemInfo, place: number, depth: number): void => {
     const alike = (seen.get(problem.code) ?? 0) + 1
     seen.set(problem.code, alike)
     if (alike > alikeMax || shown.length >= atMost) return

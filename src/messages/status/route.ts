@@ -3,7 +3,7 @@
 import { describePath } from '../../core/text/path.ts'
 import type * as api from '../../wire/proto/starling.ts'
 
-export function formatRouteTarget({ type, nextHop, interface: link }: api.TargetMessage): string {
+export function formatRouteTarget({ type, nextHop, interface: link }: api.RouteTargetInfo): string {
   const on = link === '' ? '' : `dev ${link}`
   if (type === 'tunnel') return `wrapped to ${nextHop} ${on}`.trimEnd()
   if (type === 'via') return `via ${nextHop} ${on}`.trimEnd()
@@ -11,7 +11,7 @@ export function formatRouteTarget({ type, nextHop, interface: link }: api.Target
 }
 
 /** Describes the desired route, including why it uses a tunnel. Empty if no route is desired. */
-export function formatWantedRoute({ wanted, wrapped, path }: api.RouteMessage): string {
+export function formatWantedRoute({ wanted, wrapped, path }: api.RouteInfo): string {
   if (!wanted) return ''
   if (wanted.type === 'encrypted' && path) return describePath(path)
   // Omit the interface name for a tunnel route, because all tunnels share one interface.
@@ -21,7 +21,7 @@ export function formatWantedRoute({ wanted, wrapped, path }: api.RouteMessage): 
 }
 
 /** Formats a kernel route. Another program's route is marked: `alien: via 10.0.1.72 dev eth0 metric 20`. */
-export const formatKernelRoute = ({ target, owned, metric }: api.KernelRouteMessage): string =>
+export const formatKernelRoute = ({ target, owned, metric }: api.KernelRouteInfo): string =>
   owned ? formatRouteTarget(target) : `alien: ${formatRouteTarget(target)} metric ${metric}`
 
 export const formatRouteState = (state: string): string => stateTexts.get(state) ?? state
@@ -34,7 +34,7 @@ const stateTexts: ReadonlyMap<string, string> = new Map([
 ])
 
 /** Formats a route lookup, such as `takes 172.16.4.0/22 via 10.0.1.72 dev eth0 (ours); 10.0.1.72 answers on eth0`. */
-export function formatRouteLookup(kernel: api.LookupMessage, address: string): string {
+export function formatRouteLookup(kernel: api.RouteLookupInfo, address: string): string {
   const { route, owned, down, error, nextHop, neighbour } = kernel
   if (error !== '') return `has no route to it: ${[route, error].filter(Boolean).join(', ')}`
   const who = neighbourTexts.get(neighbour)

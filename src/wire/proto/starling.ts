@@ -40,34 +40,34 @@ export interface StatusResponse {
   readonly node: string
   readonly cluster: string
   readonly phase: string
-  readonly convergence: ConvergenceMessage
-  readonly problems: readonly ProblemMessage[]
-  readonly claims: readonly OwnClaimMessage[]
+  readonly convergence: ConvergenceInfo
+  readonly problems: readonly ProblemInfo[]
+  readonly claims: readonly OwnClaimInfo[]
   readonly announced: readonly string[]
   readonly nextHops: readonly string[]
   readonly nodes: number
   readonly peersConnected: number
-  readonly routes: RouteCountsMessage
+  readonly routes: RouteCountsInfo
   readonly digest: string
   readonly tombstones: number
   readonly incarnation: number
   readonly software: string
   readonly uptimeMs: number
-  readonly subnets: readonly SubnetUseMessage[]
-  readonly inabilities: readonly InabilityMessage[]
+  readonly subnets: readonly SubnetUseInfo[]
+  readonly inabilities: readonly MissingPrivilegeInfo[]
   readonly bridge: string
   readonly uplink: string
   readonly admission: string
-  readonly missed: MissedMessage
-  readonly kept: readonly KeptUseMessage[]
-  readonly differing: readonly DifferingMessage[]
+  readonly missed: UnresponsiveNodeCounts
+  readonly kept: readonly AddressesInLostSubnetInfo[]
+  readonly differing: readonly PeerWithDifferentDigest[]
   readonly differingPeers: number
-  readonly openRoutes: readonly RouteMessage[]
-  readonly versions: readonly VersionCountMessage[]
-  readonly discovery: DiscoveryMessage | null
+  readonly openRoutes: readonly RouteInfo[]
+  readonly versions: readonly VersionCountInfo[]
+  readonly discovery: DiscoveryInfo | null
   readonly looksForNobody: boolean
-  readonly paths: PathCountsMessage
-  readonly encryption: EncryptionMessage | null
+  readonly paths: PathCountsInfo
+  readonly encryption: EncryptionInfo | null
   readonly natAddress: string
   readonly keyIds: readonly string[]
   readonly staged: readonly string[]
@@ -77,20 +77,20 @@ export type ClusterHealthRequest = Readonly<Record<never, never>>
 
 export interface ClusterHealthResponse {
   readonly well: boolean
-  readonly hosts: readonly HostHealthMessage[]
+  readonly hosts: readonly HostHealthInfo[]
 }
 
-export interface HostHealthMessage {
+export interface HostHealthInfo {
   readonly name: string
   readonly node: string
   readonly software: string
   readonly state: string
   readonly reason: string
-  readonly problems: readonly ProblemMessage[]
+  readonly problems: readonly ProblemInfo[]
   readonly problemCount: number
 }
 
-export interface EncryptionMessage {
+export interface EncryptionInfo {
   readonly mode: string
   readonly publicKey: string
   readonly port: number
@@ -100,36 +100,36 @@ export interface EncryptionMessage {
   readonly relayFor: number
 }
 
-export interface PathCountsMessage {
+export interface PathCountsInfo {
   readonly works: number
   readonly silent: number
   readonly untested: number
 }
 
-export interface DiscoveryMessage {
+export interface DiscoveryInfo {
   readonly link: string
   readonly heard: number
 }
 
-export interface DifferingMessage {
+export interface PeerWithDifferentDigest {
   readonly name: string
   readonly node: string
   readonly digest: string
 }
 
-export interface VersionCountMessage {
+export interface VersionCountInfo {
   readonly software: string
   readonly nodes: number
 }
 
-export interface MissedMessage {
+export interface UnresponsiveNodeCounts {
   readonly suspect: number
   readonly agentDown: number
   readonly hostDown: number
   readonly displaced: number
 }
 
-export interface ConvergenceMessage {
+export interface ConvergenceInfo {
   readonly converged: boolean
   readonly claimed: boolean
   readonly digestsEqual: boolean
@@ -137,7 +137,7 @@ export interface ConvergenceMessage {
   readonly pathsTested: boolean
 }
 
-export interface ProblemMessage {
+export interface ProblemInfo {
   readonly code: string
   readonly level: string
   readonly message: string
@@ -145,14 +145,14 @@ export interface ProblemMessage {
   readonly cause: number
 }
 
-export interface OwnClaimMessage {
+export interface OwnClaimInfo {
   readonly prefix: string
   readonly state: string
   readonly gateway: string
   readonly pool: string
 }
 
-export interface RouteCountsMessage {
+export interface RouteCountsInfo {
   readonly wanted: number
   readonly installed: number
   readonly missing: number
@@ -169,10 +169,10 @@ export interface RouteCountsMessage {
 export type ClaimsRequest = Readonly<Record<never, never>>
 
 export interface ClaimsResponse {
-  readonly claims: readonly ClaimMessage[]
+  readonly claims: readonly ClaimInfo[]
 }
 
-export interface ClaimMessage {
+export interface ClaimInfo {
   readonly prefix: string
   readonly name: string
   readonly node: string
@@ -189,10 +189,10 @@ export interface ClaimMessage {
 export type RoutesRequest = Readonly<Record<never, never>>
 
 export interface RoutesResponse {
-  readonly routes: readonly RouteMessage[]
+  readonly routes: readonly RouteInfo[]
 }
 
-export interface RouteMessage {
+export interface RouteInfo {
   readonly prefix: string
   readonly name: string
   readonly node: string
@@ -200,13 +200,13 @@ export interface RouteMessage {
   readonly state: string
   readonly reason: string
   readonly mend: string
-  readonly wanted: TargetMessage | null
-  readonly kernel: KernelRouteMessage | null
+  readonly wanted: RouteTargetInfo | null
+  readonly kernel: KernelRouteInfo | null
   readonly wrapped: string
-  readonly path: PathMessage | null
+  readonly path: PathInfo | null
 }
 
-export interface PathMessage {
+export interface PathInfo {
   readonly family: number
   readonly kind: string
   readonly endpoint: string
@@ -219,14 +219,14 @@ export interface PathMessage {
   readonly relay: string
 }
 
-export interface TargetMessage {
+export interface RouteTargetInfo {
   readonly type: string
   readonly nextHop: string
   readonly interface: string
 }
 
-export interface KernelRouteMessage {
-  readonly target: TargetMessage
+export interface KernelRouteInfo {
+  readonly target: RouteTargetInfo
   readonly owned: boolean
   readonly metric: number
 }
@@ -234,10 +234,10 @@ export interface KernelRouteMessage {
 export type PeersRequest = Readonly<Record<never, never>>
 
 export interface PeersResponse {
-  readonly peers: readonly PeerMessage[]
+  readonly peers: readonly PeerInfo[]
 }
 
-export interface PeerMessage {
+export interface PeerInfo {
   readonly name: string
   readonly node: string
   readonly self: boolean
@@ -252,7 +252,7 @@ export interface PeerMessage {
   readonly liveness: string
   readonly since: string
   readonly missedBy: readonly string[]
-  readonly paths: readonly PathMessage[]
+  readonly paths: readonly PathInfo[]
   readonly seedAddresses: readonly string[]
 }
 
@@ -287,7 +287,7 @@ export interface CommandResponse {
   readonly unconfirmed: boolean
 }
 
-export interface SubnetUseMessage {
+export interface SubnetUseInfo {
   readonly prefix: string
   readonly gateway: string
   readonly size: number
@@ -297,14 +297,14 @@ export interface SubnetUseMessage {
   readonly withheld: number
 }
 
-export interface KeptUseMessage {
+export interface AddressesInLostSubnetInfo {
   readonly prefix: string
   readonly holder: string
   readonly addresses: number
   readonly lost: number
 }
 
-export interface LeaseMessage {
+export interface LeaseInfo {
   readonly address: string
   readonly subnet: string
   readonly door: string
@@ -319,7 +319,7 @@ export interface LeaseMessage {
   readonly names: readonly string[]
 }
 
-export interface InabilityMessage {
+export interface MissingPrivilegeInfo {
   readonly code: string
   readonly message: string
   readonly mend: string
@@ -328,8 +328,8 @@ export interface InabilityMessage {
 export type LeasesRequest = Readonly<Record<never, never>>
 
 export interface LeasesResponse {
-  readonly subnets: readonly SubnetUseMessage[]
-  readonly leases: readonly LeaseMessage[]
+  readonly subnets: readonly SubnetUseInfo[]
+  readonly leases: readonly LeaseInfo[]
 }
 
 export interface AllocateLeaseRequest {
@@ -345,12 +345,12 @@ export interface ReleaseLeaseRequest {
 }
 
 export interface AdoptLeasesRequest {
-  readonly leases: readonly LeaseMessage[]
+  readonly leases: readonly LeaseInfo[]
 }
 
 export interface LeaseResponse {
   readonly message: string
-  readonly leases: readonly LeaseMessage[]
+  readonly leases: readonly LeaseInfo[]
 }
 
 export interface ExplainRequest {
@@ -359,20 +359,20 @@ export interface ExplainRequest {
 
 export interface ExplainResponse {
   readonly address: string
-  readonly claims: readonly ClaimMessage[]
-  readonly announcers: readonly AnnouncerMessage[]
-  readonly route: RouteMessage | null
+  readonly claims: readonly ClaimInfo[]
+  readonly announcers: readonly AnnouncerInfo[]
+  readonly route: RouteInfo | null
   readonly state: string
-  readonly lease: LeaseMessage | null
-  readonly last: LeaseMessage | null
+  readonly lease: LeaseInfo | null
+  readonly last: LeaseInfo | null
   readonly released: string
   readonly unanswered: string
-  readonly owner: PeerMessage | null
-  readonly kernel: LookupMessage | null
+  readonly owner: PeerInfo | null
+  readonly kernel: RouteLookupInfo | null
   readonly translation: string
 }
 
-export interface LookupMessage {
+export interface RouteLookupInfo {
   readonly route: string
   readonly owned: boolean
   readonly down: boolean
@@ -388,11 +388,11 @@ export interface ExplainPrefixRequest {
 
 export interface ExplainPrefixResponse {
   readonly prefix: string
-  readonly claims: readonly ClaimMessage[]
-  readonly announcers: readonly AnnouncerMessage[]
-  readonly routes: readonly RouteMessage[]
+  readonly claims: readonly ClaimInfo[]
+  readonly announcers: readonly AnnouncerInfo[]
+  readonly routes: readonly RouteInfo[]
   readonly leftOut: number
-  readonly excludedBy: readonly AnnouncerMessage[]
+  readonly excludedBy: readonly AnnouncerInfo[]
 }
 
 export interface ExplainNodeRequest {
@@ -400,9 +400,9 @@ export interface ExplainNodeRequest {
 }
 
 export interface ExplainNodeResponse {
-  readonly peer: PeerMessage
-  readonly claims: readonly ClaimMessage[]
-  readonly routes: readonly RouteMessage[]
+  readonly peer: PeerInfo
+  readonly claims: readonly ClaimInfo[]
+  readonly routes: readonly RouteInfo[]
   readonly incarnation: number
   readonly started: string
   readonly pools: readonly string[]
@@ -420,21 +420,21 @@ export interface ExplainPathRequest {
 export interface ExplainPathResponse {
   readonly from: string
   readonly to: string
-  readonly hops: readonly HopMessage[]
+  readonly hops: readonly TraceHopInfo[]
   readonly verdict: string
   readonly message: string
   readonly mend: string
 }
 
-export interface HopMessage {
+export interface TraceHopInfo {
   readonly direction: string
   readonly name: string
   readonly node: string
   readonly unanswered: string
-  readonly steps: readonly StepMessage[]
+  readonly steps: readonly TraceStepInfo[]
 }
 
-export interface StepMessage {
+export interface TraceStepInfo {
   readonly code: string
   readonly verdict: string
   readonly message: string
@@ -449,11 +449,11 @@ export interface InspectRequest {
 }
 
 export interface InspectResponse {
-  readonly there: readonly StepMessage[]
-  readonly back: readonly StepMessage[]
+  readonly there: readonly TraceStepInfo[]
+  readonly back: readonly TraceStepInfo[]
 }
 
-export interface AnnouncerMessage {
+export interface AnnouncerInfo {
   readonly prefix: string
   readonly name: string
   readonly node: string
@@ -468,23 +468,23 @@ export interface EventsRequest {
 }
 
 export interface EventsResponse {
-  readonly events: readonly EventMessage[]
+  readonly events: readonly EventInfo[]
 }
 
 export type SettingsRequest = Readonly<Record<never, never>>
 
 export interface SettingsResponse {
-  readonly settings: readonly SettingMessage[]
+  readonly settings: readonly SettingInfo[]
 }
 
-export interface SettingMessage {
+export interface SettingInfo {
   readonly key: string
   readonly values: readonly string[]
   readonly from: string
   readonly where: string
 }
 
-export interface EventMessage {
+export interface EventInfo {
   readonly time: string
   readonly code: string
   readonly level: string

@@ -11,7 +11,7 @@ import { createNoteFanOut } from '../../../src/adapters/telemetry/notes.ts'
 import type { Note } from '../../../src/core/note.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import type { Clock } from '../../../src/ports/clock.ts'
-import { catalogue } from '../../product.ts'
+import { messageCatalogue } from '../../product.ts'
 
 let directory = ''
 let fd = 0
@@ -53,7 +53,7 @@ const log = (options: Partial<LogOptions> = {}): Log =>
     level: 'info',
     format: 'json',
     clock: steppedClock(),
-    describe: catalogue.describe,
+    describe: messageCatalogue.describe,
     fd,
     ...options,
   })

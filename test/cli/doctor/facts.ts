@@ -6,9 +6,9 @@
 import { knownFact } from '../../../src/adapters/doctor/fact.ts'
 import { availabilityByModule } from '../../../src/adapters/doctor/modules.ts'
 import type { HostRoute } from '../../../src/adapters/doctor/routes.ts'
-import { statusMessage, toClaimMessage, toPeerMessage } from '../../../src/api/views.ts'
+import { toClaimInfo, toPeerInfo, toStatusResponse } from '../../../src/api/views.ts'
 import type { AgentFacts, DoctorFacts, DoctorSettings } from '../../../src/cli/doctor/check.ts'
-import { catalogue } from '../../product.ts'
+import { messageCatalogue } from '../../product.ts'
 import { healthyView, prefixOf } from '../fake-agent.ts'
 
 export const doctorSettings: DoctorSettings = {
@@ -36,10 +36,13 @@ export const makeHostRoute = (
 export function agentFacts(): AgentFacts {
   const view = healthyView()
   return {
-    status: { ...statusMessage(view, 1_000, new Map(), catalogue.describe), inabilities: [] },
-    claims: view.claims.map(toClaimMessage),
+    status: {
+      ...toStatusResponse(view, 1_000, new Map(), messageCatalogue.describe),
+      inabilities: [],
+    },
+    claims: view.claims.map(toClaimInfo),
     routes: [],
-    peers: view.nodes.map(toPeerMessage),
+    peers: view.nodes.map(toPeerInfo),
     settings: [],
     isHere: true,
   }

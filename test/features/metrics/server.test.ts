@@ -16,7 +16,7 @@ import { addToMessageCounts, emptyTrafficCounters } from '../../../src/ports/tra
 import { findFreePort } from '../../adapters/free-port.ts'
 import { makeClusterView } from '../../cli/cluster-view.ts'
 import { healthyView, prefixOf, viewWithProblems } from '../../cli/fake-agent.ts'
-import { catalogue } from '../../product.ts'
+import { messageCatalogue } from '../../product.ts'
 import { allMetrics, featureMetrics } from './all.ts'
 
 const hostile = 'h3"} 1\nevil_total{a="\u001b[31m'
@@ -48,7 +48,7 @@ async function open(): Promise<void> {
     applied,
     metrics: featureMetrics,
     offers: {},
-    describe: catalogue.describe,
+    describe: messageCatalogue.describe,
     linesLost: () => 0,
     software: '0.1.0',
     kernelWaitMs: () => kernelWaitMs,

@@ -8,7 +8,7 @@ import type { Page } from 'playwright-core'
 import { buildPage } from '../../../packaging/page.ts'
 import { toClusterHealthResponse } from '../../../src/api/cluster-health.ts'
 import { explainPrefix } from '../../../src/api/explain-node.ts'
-import { toEventMessage } from '../../../src/api/views.ts'
+import { toEventInfo } from '../../../src/api/views.ts'
 import type { NodeHealth } from '../../../src/core/health.ts'
 import type { Liveness } from '../../../src/core/liveness/failure-reports.ts'
 import type { Note } from '../../../src/core/note.ts'
@@ -17,7 +17,7 @@ import { serveWebPage } from '../../../src/features/page/server.ts'
 import { createSnapshotBuilder } from '../../../src/features/page/snapshot.ts'
 import { defaultPool, fakeNodeId, makeClusterView } from '../../cli/cluster-view.ts'
 import { addressOf, fakeContainerNamesView, realClock } from '../../cli/fake-agent.ts'
-import { catalogue } from '../../product.ts'
+import { messageCatalogue } from '../../product.ts'
 import { launchBrowser } from './browser.ts'
 
 const port = 17_872
@@ -89,8 +89,9 @@ function healthOf({ record, liveness, self }: NodeView, view: AgentView): NodeHe
 async function show(view: AgentView, refresh: () => Promise<void>): Promise<void> {
   const page = await serveWebPage({
     endpoint: { host: '127.0.0.1', port, names: [], tls: undefined },
-    follow: () => () => createSnapshotBuilder(catalogue.describe)(view, { links, inabilities: [] }),
-    event: (noted) => toEventMessage(noted, catalogue.describe),
+    follow: () => () =>
+      createSnapshotBuilder(messageCatalogue.describe)(view, { links, inabilities: [] }),
+    event: (noted) => toEventInfo(noted, messageCatalogue.describe),
     recent: () => notes.map((note) => ({ note, timeMs: Date.now() })),
     watch: () => () => undefined,
     explainPrefix: (prefix) => explainPrefix(view, prefix, links),

@@ -12,7 +12,7 @@ import type { ClosableListener } from '../../../src/ports/listener.ts'
 import { findFreePort } from '../../adapters/free-port.ts'
 import { makeClusterView } from '../../cli/cluster-view.ts'
 import { realClock } from '../../cli/fake-agent.ts'
-import { catalogue } from '../../product.ts'
+import { messageCatalogue } from '../../product.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
 
 let port = 0
@@ -31,7 +31,7 @@ let surveys = 0
 const optionsAt = (at: number): WebPageOptions => ({
   endpoint: { host: '127.0.0.1', port: at, names: [], tls: undefined },
   follow: () => () =>
-    createSnapshotBuilder(catalogue.describe)(view, { links: new Map(), inabilities: [] }),
+    createSnapshotBuilder(messageCatalogue.describe)(view, { links: new Map(), inabilities: [] }),
   event: ({ note: { code } }) => ({ code }),
   recent: () => [],
   health: async () => ({ surveys: ++surveys }),

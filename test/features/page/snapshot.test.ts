@@ -25,13 +25,13 @@ import { createSnapshotBuilder } from '../../../src/features/page/snapshot.ts'
 import { summarizeStatus } from '../../../src/messages/status/verdict.ts'
 import { defaultPool, makeClusterView } from '../../cli/cluster-view.ts'
 import { addressOf, fakeContainerNamesView, nodeB, prefixOf } from '../../cli/fake-agent.ts'
-import { catalogue } from '../../product.ts'
+import { messageCatalogue } from '../../product.ts'
 
 type View = ReturnType<typeof makeClusterView>
 
 const textOf = (view: View) =>
   serializeSnapshot(
-    createSnapshotBuilder(catalogue.describe)(view, {
+    createSnapshotBuilder(messageCatalogue.describe)(view, {
       links: new Map([[1, 'eth0']]),
       inabilities: [],
     }),
@@ -181,7 +181,7 @@ describe('the map', () => {
 
   test('shows the used part wherever it lies, and moves its cells when that grows', () => {
     const all = makeClusterView({ nodes: 34 })
-    const snapshot = createSnapshotBuilder(catalogue.describe)
+    const snapshot = createSnapshotBuilder(messageCatalogue.describe)
     const placeOfLast = (claims: View['claims']) => {
       const { head, lists } = snapshot({ ...all, claims }, { links: new Map(), inabilities: [] })
       return [

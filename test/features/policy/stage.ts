@@ -11,7 +11,7 @@ import { runProgram } from '../../../src/adapters/firewall/program.ts'
 import { ManagedTable } from '../../../src/adapters/firewall/table.ts'
 import { buildPolicyTable } from '../../../src/features/policy/core/connection-rules.ts'
 import type { PolicyRuleInputs } from '../../../src/features/policy/core/layout.ts'
-import { shell } from '../../e2e/lab.ts'
+import { runShellCommand } from '../../e2e/lab.ts'
 import {
   type ConnectionAttempt,
   type KubernetesClusterState,
@@ -78,7 +78,7 @@ export class PolicyTestbed {
 
   async #addHost(lab: Lab, index: 0 | 1): Promise<void> {
     const host = await lab.addHost()
-    await shell(
+    await runShellCommand(
       host,
       `set -e; sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1 net.ipv6.conf.default.accept_dad=0
       sysctl -qw net.bridge.bridge-nf-call-iptables=0 net.bridge.bridge-nf-call-ip6tables=0
@@ -115,7 +115,7 @@ export class PolicyTestbed {
       ...neighbours.map((address) => `ip route replace ${address} dev eth0`),
       ...gateways.map((gateway) => `ip route add default via ${gateway} dev eth0 onlink`),
     ]
-    await shell({ namespace }, lines.join('\n'))
+    await runShellCommand({ namespace }, lines.join('\n'))
     const caller = await ConnectivityTester.start(namespace, [80, 81])
     for (const address of addresses) {
       await own.ip(`route add ${address} dev pods`)

@@ -12,7 +12,7 @@ import {
   type RuntimeSetupPlan,
 } from '../../../cli/runtime.ts'
 import { formatShortList } from '../../../core/text/listed.ts'
-import type { ProblemMessage, StatusResponse } from '../../../wire/proto/starling.ts'
+import type { ProblemInfo, StatusResponse } from '../../../wire/proto/starling.ts'
 import { dnsServersFromStatus } from '../../offers.ts'
 import {
   daemonJsonPath,
@@ -73,7 +73,7 @@ function advice(status: StatusResponse): string[] {
  * Rewrites a problem report to refer to a Docker network by name rather than by id. Keeps the id if Docker does not
  * respond within a second.
  */
-async function reword(problem: ProblemMessage): Promise<ProblemMessage> {
+async function reword(problem: ProblemInfo): Promise<ProblemInfo> {
   const id = /^docker network rm (\w+)/.exec(problem.mend)?.[1]
   if (!id) return problem
   const host = process.env.DOCKER_HOST ?? 'unix:///var/run/docker.sock'

@@ -5,14 +5,14 @@ import { formatTable, type TableColumn } from '../../../cli/layout.ts'
 import { formatTableOrPlaceholder } from '../../../cli/lists.ts'
 import { type CommonOptions, callAndPrint, mutatingCallTimeoutMs } from '../../../cli/session.ts'
 import { formatShortList } from '../../../core/text/listed.ts'
-import type { NameMessage } from '../proto/starling.ts'
+import type { NameInfo } from '../proto/starling.ts'
 
 export const listNames = (shared: CommonOptions): Promise<number> =>
   callAndPrint(shared, 'Names', {}, ({ names: all }) =>
     formatTableOrPlaceholder(formatTable(all, nameColumns), 'no container has a name'),
   )
 
-const nameColumns: readonly TableColumn<NameMessage>[] = [
+const nameColumns: readonly TableColumn<NameInfo>[] = [
   { title: 'NAME', text: (each) => each.name },
   { title: 'ADDRESSES', text: ({ addresses }) => addresses.join(' ') },
   { title: 'NODE', text: ({ nodeName }) => nodeName, shorten: { to: 12, keep: 'start' } },

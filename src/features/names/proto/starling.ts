@@ -5,11 +5,11 @@ declare module '../../../wire/proto/starling.ts' {
     readonly Names: [NamesRequest, NamesResponse]
   }
   interface StatusResponse {
-    readonly dns?: DnsMessage | null
+    readonly dns?: DnsInfo | null
   }
 }
 
-export interface DnsMessage {
+export interface DnsInfo {
   readonly addresses: readonly string[]
   readonly domain: string
   readonly nameservers: readonly string[]
@@ -18,10 +18,10 @@ export interface DnsMessage {
 export type NamesRequest = Readonly<Record<never, never>>
 
 export interface NamesResponse {
-  readonly names: readonly NameMessage[]
+  readonly names: readonly NameInfo[]
 }
 
-export interface NameMessage {
+export interface NameInfo {
   readonly name: string
   readonly addresses: readonly string[]
   readonly node: string

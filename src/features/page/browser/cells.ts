@@ -2,7 +2,7 @@
 
 import { addressBits } from '../../../core/ip/address.ts'
 import { prefix } from '../../../core/ip/prefix.ts'
-import type { ClaimWithCellRange, ExcludedPrefixMessage, SnapshotLists } from '../messages.ts'
+import type { ClaimWithCellRange, ExcludedPrefixInfo, SnapshotLists } from '../messages.ts'
 import type { PoolMapLayout } from '../pool-map.ts'
 import type { ClientSnapshot } from './snapshot.ts'
 
@@ -25,7 +25,7 @@ export interface PoolCell {
   readonly state: CellState
   /** The claims in this cell, winning claim first. */
   readonly claims: readonly ClaimWithCellRange[]
-  readonly excluded: ExcludedPrefixMessage | undefined
+  readonly excluded: ExcludedPrefixInfo | undefined
   /** The name of a node that held this subnet earlier, while the page was open. Empty if there was none. */
   readonly former: string
 }

@@ -110,7 +110,7 @@ function prefixText({ prefix, claims, announcers, excludedBy }: api.ExplainPrefi
 }
 
 /** Returns a suffix such as `; host down` if the claim's node is not alive. */
-function missedText({ node, own }: api.ClaimMessage): string {
+function missedText({ node, own }: api.ClaimInfo): string {
   const liveness = own ? 'alive' : (nodes.value.get(node)?.liveness ?? 'alive')
   return liveness === 'alive' ? '' : `; ${formatLiveness(liveness)}`
 }
@@ -199,13 +199,13 @@ function AddressFacts({ answer }: { readonly answer: api.ExplainResponse }) {
   )
 }
 
-const announcerFact = ({ prefix, name, node }: api.AnnouncerMessage) => (
+const announcerFact = ({ prefix, name, node }: api.AnnouncerInfo) => (
   <Fact key={`${prefix} ${node}`} term="Announced">
     <span class="mono">{prefix}</span> by <ExplainLink of={node}>{name}</ExplainLink>
   </Fact>
 )
 
-function ClaimFact({ claim }: { readonly claim: api.ClaimMessage }) {
+function ClaimFact({ claim }: { readonly claim: api.ClaimInfo }) {
   const { prefix, node, name, own, standing } = claim
   return (
     <Fact term={standing === 'winner' ? 'Subnet' : 'Also'}>
@@ -215,7 +215,7 @@ function ClaimFact({ claim }: { readonly claim: api.ClaimMessage }) {
   )
 }
 
-function RouteFact({ route }: { readonly route: api.RouteMessage }) {
+function RouteFact({ route }: { readonly route: api.RouteInfo }) {
   return (
     <Fact term="Route">
       <span class="mono">{`${route.prefix} ${formatWantedRoute(route) || '–'}`}</span>
@@ -231,7 +231,7 @@ function RouteFact({ route }: { readonly route: api.RouteMessage }) {
   )
 }
 
-function NodeFacts({ peer }: { readonly peer: api.PeerMessage }) {
+function NodeFacts({ peer }: { readonly peer: api.PeerInfo }) {
   const own = [...routes.value.values()].filter(({ node }) => node === peer.node)
   return (
     <dl>

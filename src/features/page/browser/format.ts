@@ -22,11 +22,11 @@ export const formatCount = (count: number, one: string, many = `${one}s`): strin
 export const formatWithThousandsSeparators = (count: number | string): string =>
   BigInt(count).toLocaleString('en')
 
-export const formatKernelRouteCell = ({ kernel }: api.RouteMessage): string =>
+export const formatKernelRouteCell = ({ kernel }: api.RouteInfo): string =>
   kernel ? formatKernelRoute(kernel) : '–'
 
 /** Returns the name of the container, or how its runtime identifies it. */
-export const formatLeaseHolder = (lease: api.LeaseMessage): string =>
+export const formatLeaseHolder = (lease: api.LeaseInfo): string =>
   `${formatLeaseNames(lease) || lease.id || 'somebody'} (${[lease.door, lease.network].filter((part) => part !== '').join(', ')})`
 
 export function describeAddress(answer: api.ExplainResponse): string {

@@ -5,7 +5,7 @@ import {
   displayStyleForHostState,
   summarizeClusterHealth,
 } from '../../../messages/status/cluster.ts'
-import type { ClusterHealthResponse, HostHealthMessage } from '../../../wire/proto/starling.ts'
+import type { ClusterHealthResponse, HostHealthInfo } from '../../../wire/proto/starling.ts'
 import { ExplainLink } from './lists.tsx'
 import { Table, type WebPageTableColumn } from './table.tsx'
 
@@ -50,7 +50,7 @@ export function HealthSection() {
   )
 }
 
-const columns: readonly WebPageTableColumn<HostHealthMessage>[] = [
+const columns: readonly WebPageTableColumn<HostHealthInfo>[] = [
   {
     title: 'Host',
     class: 'name',
@@ -67,7 +67,7 @@ const columns: readonly WebPageTableColumn<HostHealthMessage>[] = [
   { title: 'Problems', cell: (host) => <Problems host={host} /> },
 ]
 
-function Problems({ host }: { readonly host: HostHealthMessage }) {
+function Problems({ host }: { readonly host: HostHealthInfo }) {
   const more = host.problemCount - host.problems.length
   return (
     <>

@@ -10,12 +10,7 @@ import {
 } from '../../../messages/status/path.ts'
 import { formatPeerState, unresponsiveNodeCounts } from '../../../messages/status/peer.ts'
 import { formatRouteState, formatWantedRoute } from '../../../messages/status/route.ts'
-import type {
-  LeaseMessage,
-  PathMessage,
-  PeerMessage,
-  RouteMessage,
-} from '../../../wire/proto/starling.ts'
+import type { LeaseInfo, PathInfo, PeerInfo, RouteInfo } from '../../../wire/proto/starling.ts'
 import type { ClaimWithCellRange, NamedContainerRow } from '../messages.ts'
 import { showExplanation } from './explained.ts'
 import {
@@ -66,7 +61,7 @@ const nodeRows = computed(() =>
   ),
 )
 
-const rank = (peer: PeerMessage): number => {
+const rank = (peer: PeerInfo): number => {
   if (!peer.self && peer.liveness !== 'alive') return 0
   if (peer.paths.some(({ state }) => state === 'silent')) return 0
   return peer.digest === 'different' && !peer.self ? 1 : 2
@@ -128,7 +123,7 @@ export function FilterInput({
   )
 }
 
-const nodeColumns: readonly WebPageTableColumn<PeerMessage>[] = [
+const nodeColumns: readonly WebPageTableColumn<PeerInfo>[] = [
   {
     title: 'Node',
     class: 'name',
@@ -149,7 +144,7 @@ const nodeColumns: readonly WebPageTableColumn<PeerMessage>[] = [
   { title: 'Version', class: 'wide', cell: ({ software }) => software },
 ]
 
-function Paths({ peer: { paths, nextHops } }: { readonly peer: PeerMessage }) {
+function Paths({ peer: { paths, nextHops } }: { readonly peer: PeerInfo }) {
   if (paths.length === 0) return <small>{`at ${nextHops.join(' ')}`}</small>
   return paths.map((path) => (
     <div key={path.family}>
@@ -161,7 +156,7 @@ function Paths({ peer: { paths, nextHops } }: { readonly peer: PeerMessage }) {
   ))
 }
 
-export function PeerStateLabel({ peer }: { readonly peer: PeerMessage }) {
+export function PeerStateLabel({ peer }: { readonly peer: PeerInfo }) {
   const tone =
     peer.self || peer.liveness === 'alive'
       ? peer.digest === 'different'
@@ -178,7 +173,7 @@ export function PeerStateLabel({ peer }: { readonly peer: PeerMessage }) {
   )
 }
 
-function Missed({ peer: { since, missedBy } }: { readonly peer: PeerMessage }) {
+function Missed({ peer: { since, missedBy } }: { readonly peer: PeerInfo }) {
   const by = missedBy.slice(0, 2).join(', ') + (missedBy.length > 2 ? ', …' : '')
   return (
     <>
@@ -188,7 +183,7 @@ function Missed({ peer: { since, missedBy } }: { readonly peer: PeerMessage }) {
   )
 }
 
-const isWell = ({ state, path }: RouteMessage): boolean =>
+const isWell = ({ state, path }: RouteInfo): boolean =>
   state === 'installed' && path?.state !== 'silent'
 
 const routeRows = computed(() =>
@@ -228,7 +223,7 @@ const ownerColumn: WebPageTableColumn<Record<'name' | 'node', string>> = {
     node === '' ? '–' : <ExplainLink of={node}>{name || node}</ExplainLink>,
 }
 
-const routeColumns: readonly WebPageTableColumn<RouteMessage>[] = [
+const routeColumns: readonly WebPageTableColumn<RouteInfo>[] = [
   { title: 'Prefix', class: 'mono', cell: ({ prefix }) => <ExplainLink of={prefix} /> },
   ownerColumn,
   { title: 'Wanted (RIB)', class: 'mono', cell: (route) => formatWantedRoute(route) || '–' },
@@ -247,7 +242,7 @@ const routeColumns: readonly WebPageTableColumn<RouteMessage>[] = [
   },
 ]
 
-function Path({ path }: { readonly path: PathMessage }) {
+function Path({ path }: { readonly path: PathInfo }) {
   const facts = [
     `MTU ${path.mtu}`,
     formatRtt(path),
@@ -339,7 +334,7 @@ export function LeasesSection() {
   )
 }
 
-const leaseColumns: readonly WebPageTableColumn<LeaseMessage>[] = [
+const leaseColumns: readonly WebPageTableColumn<LeaseInfo>[] = [
   { title: 'Address', class: 'mono', cell: ({ address }) => <ExplainLink of={address} /> },
   { title: 'Holder', cell: formatLeaseHolder },
   { title: 'Interface', class: 'wide', cell: (lease) => lease.interface },

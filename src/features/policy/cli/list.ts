@@ -5,7 +5,7 @@ import { colourize, wrapText } from '../../../cli/layout.ts'
 import { type CommonOptions, callAndPrint, mutatingCallTimeoutMs } from '../../../cli/session.ts'
 import { formatCountedNoun, formatShortList } from '../../../core/text/listed.ts'
 import { toPrintable } from '../../../core/text/printable.ts'
-import type { ContainerPolicyMessage, DirectionPolicyMessage } from '../proto/starling.ts'
+import type { ContainerPolicyInfo, DirectionPolicyInfo } from '../proto/starling.ts'
 
 export const showPolicy = (shared: CommonOptions): Promise<number> =>
   callAndPrint(shared, 'Policy', {}, ({ containers }) =>
@@ -14,7 +14,7 @@ export const showPolicy = (shared: CommonOptions): Promise<number> =>
       : containers.flatMap(linesOf).join('\n'),
   )
 
-function linesOf({ name, addresses, port, ingress, egress }: ContainerPolicyMessage): string[] {
+function linesOf({ name, addresses, port, ingress, egress }: ContainerPolicyInfo): string[] {
   return [
     `${colourize('bold', toPrintable(name))}  ${addresses.join(' ')}`,
     ...(port === '' ? wrapText('  ', 'cut off: the agent knows no port of the bridge for it') : []),
@@ -25,7 +25,7 @@ function linesOf({ name, addresses, port, ingress, egress }: ContainerPolicyMess
 
 function directionLines(
   direction: 'ingress' | 'egress',
-  policy: DirectionPolicyMessage | null,
+  policy: DirectionPolicyInfo | null,
 ): string[] {
   if (!policy) return []
   const { isolated, reason, allowed, droppedPackets } = policy

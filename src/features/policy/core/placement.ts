@@ -7,8 +7,8 @@
 
 import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import {
+  type AddedAndRemovedItems,
   commonHeadAndTailLengths,
-  type Difference,
   diffByIdentity,
 } from '../../../core/step/difference.ts'
 import { isEqual } from '../../../core/step/equal.ts'
@@ -139,7 +139,7 @@ export class ContainerToBridgePortMatcher {
     return !isReported && this.#havePorts(leases) && leases.every(({ former }) => !former)
   }
 
-  #index({ added, removed }: Difference<LocalContainer>): void {
+  #index({ added, removed }: AddedAndRemovedItems<LocalContainer>): void {
     for (const container of removed) {
       for (const { text } of container.addresses) this.#byAddress.delete(text)
       this.#countLeases(container, -1)

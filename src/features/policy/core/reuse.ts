@@ -14,7 +14,7 @@ import type { Base } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { fullMeshNodeLimit } from '../../../core/records/peers.ts'
 import type { Context } from '../../../core/step/context.ts'
-import type { Difference } from '../../../core/step/difference.ts'
+import type { AddedAndRemovedItems } from '../../../core/step/difference.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { ContainerIsolation } from './isolation.ts'
 import type { LocalContainer } from './layout.ts'
@@ -72,7 +72,7 @@ export class AddressReuseGuard {
    * Records which containers have taken or released addresses. A changed container appears in both `removed` and
    * `added`.
    */
-  update({ added, removed }: Difference<LocalContainer>): void {
+  update({ added, removed }: AddedAndRemovedItems<LocalContainer>): void {
     const { wallMs } = this.#context
     const ended = new Set([
       ...this.#restored.splice(0),

@@ -13,25 +13,25 @@ declare module '../../../wire/proto/starling.ts' {
 export type PolicyRequest = Readonly<Record<never, never>>
 
 export interface PolicyResponse {
-  readonly containers: readonly ContainerPolicyMessage[]
+  readonly containers: readonly ContainerPolicyInfo[]
 }
 
-export interface ContainerPolicyMessage {
+export interface ContainerPolicyInfo {
   readonly name: string
   readonly addresses: readonly string[]
   readonly port: string
-  readonly ingress: DirectionPolicyMessage
-  readonly egress: DirectionPolicyMessage
+  readonly ingress: DirectionPolicyInfo
+  readonly egress: DirectionPolicyInfo
 }
 
-export interface DirectionPolicyMessage {
+export interface DirectionPolicyInfo {
   readonly isolated: boolean
   readonly reason: string
-  readonly allowed: readonly PermissionMessage[]
+  readonly allowed: readonly PermissionInfo[]
   readonly droppedPackets: number
 }
 
-export interface PermissionMessage {
+export interface PermissionInfo {
   readonly peers: string
   readonly ports: string
   readonly by: string
@@ -42,10 +42,10 @@ export interface FindContainersRequest {
 }
 
 export interface FindContainersResponse {
-  readonly found: readonly FoundContainersMessage[]
+  readonly found: readonly FoundContainersInfo[]
 }
 
-export interface FoundContainersMessage {
+export interface FoundContainersInfo {
   readonly name: string
   readonly addresses: readonly string[]
 }

@@ -5,7 +5,7 @@ import { colourize, wrapText } from '../../../cli/layout.ts'
 import { type CommonOptions, callAndPrint, mutatingCallTimeoutMs } from '../../../cli/session.ts'
 import { toPrintable } from '../../../core/text/printable.ts'
 import { errorCodeOf } from '../../../ports/errors.ts'
-import type { ServiceMessage } from '../proto/starling.ts'
+import type { ServiceInfo } from '../proto/starling.ts'
 
 export function servicesCommand(
   name: string | undefined,
@@ -26,7 +26,7 @@ export function servicesCommand(
   )
 }
 
-function linesOf({ name, addresses, containers, lan }: ServiceMessage): string[] {
+function linesOf({ name, addresses, containers, lan }: ServiceInfo): string[] {
   const row = (word: string, isGood: boolean, text: string) =>
     wrapText(colourize(isGood ? 'green' : 'yellow', `  ${word.padEnd(11)}`), text)
   return [

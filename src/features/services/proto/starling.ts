@@ -15,17 +15,17 @@ export interface ServicesRequest {
 }
 
 export interface ServicesResponse {
-  readonly services: readonly ServiceMessage[]
+  readonly services: readonly ServiceInfo[]
 }
 
-export interface ServiceMessage {
+export interface ServiceInfo {
   readonly name: string
   readonly addresses: readonly string[]
-  readonly containers: readonly ServiceContainerMessage[]
-  readonly lan: readonly LanAddressMessage[]
+  readonly containers: readonly ServiceContainerInfo[]
+  readonly lan: readonly LanAddressInfo[]
 }
 
-export interface ServiceContainerMessage {
+export interface ServiceContainerInfo {
   readonly name: string
   readonly addresses: readonly string[]
   readonly node: string
@@ -34,7 +34,7 @@ export interface ServiceContainerMessage {
   readonly reason: string
 }
 
-export interface LanAddressMessage {
+export interface LanAddressInfo {
   readonly address: string
   readonly holders: readonly string[]
 }

@@ -29,7 +29,7 @@ import {
   fetchLeases,
   fetchOwnSubnets,
   findUnusedSlash24,
-  shell,
+  runShellCommand,
   startHosts,
   statusOf,
   subnetOf,
@@ -200,7 +200,7 @@ test('containers get addresses through the bridge plugin, reach each other, and 
 
       await ip(`-n ${h1.namespace} link del starling0`)
       await until('the bridge is there again', async () =>
-        (await shell(h1, 'ip -o addr show starling0 || true')).includes('172.16.'),
+        (await runShellCommand(h1, 'ip -o addr show starling0 || true')).includes('172.16.'),
       )
       // The port of the former bridge is attached again, and knows its neighbour.
       await until(

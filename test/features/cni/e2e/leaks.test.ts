@@ -18,7 +18,7 @@ import { loadService } from '../../../../src/api/service.ts'
 import { rerunInNamespace } from '../../../adapters/netlink/in-namespace.ts'
 import {
   fetchLeases,
-  shell,
+  runShellCommand,
   startHosts,
   until,
   waitForConvergence,
@@ -257,7 +257,7 @@ async function forgetSoon(host: LabHost): Promise<void> {
   const settings = ['base_reachable_time_ms=500', 'delay_first_probe_time=1', 'retrans_time_ms=250']
   for (const family of ['ipv4', 'ipv6']) {
     for (const setting of settings) {
-      await shell(host, `sysctl -qw net.${family}.neigh.starling0.${setting}`)
+      await runShellCommand(host, `sysctl -qw net.${family}.neigh.starling0.${setting}`)
     }
   }
 }

@@ -12,7 +12,7 @@ import type { Lab } from '../../../../simulations/lab/topology.ts'
 import {
   fetchPeerNames,
   fetchProblems,
-  shell,
+  runShellCommand,
   subnetOf,
   until,
   waitForConvergence,
@@ -65,7 +65,10 @@ test('hosts with only IPv6 find each other, too', () =>
     const pool = ['--pool', 'fd00:10::/40', '--prefix-length', '64']
     for (const [index, host] of hosts.entries()) {
       const address = `fd00:1::${index + 1}/64`
-      await shell(host, `ip -4 addr flush dev eth0; ip -6 addr add ${address} dev eth0 nodad`)
+      await runShellCommand(
+        host,
+        `ip -4 addr flush dev eth0; ip -6 addr add ${address} dev eth0 nodad`,
+      )
     }
     // Once this address has passed its duplicate check, the kernel would rather send from the link-local one.
     for (const host of hosts)
@@ -74,7 +77,7 @@ test('hosts with only IPv6 find each other, too', () =>
     await waitUntilReady(hosts)
     await met(...hosts)
     for (const host of hosts) {
-      assert.match(await shell(host, 'ip maddr show dev eth0'), /ff02::fb/)
+      assert.match(await runShellCommand(host, 'ip maddr show dev eth0'), /ff02::fb/)
     }
   }))
 
@@ -91,7 +94,7 @@ async function met(...hosts: readonly LabHost[]): Promise<void> {
 async function moves(lab: Lab, [h1, h2]: readonly [LabHost, LabHost]): Promise<void> {
   await h1.stopAgent()
   const before = h2.lines.length
-  await shell(h2, 'ip addr flush dev eth0 scope global; ip addr add 10.0.9.9/16 dev eth0')
+  await runShellCommand(h2, 'ip addr flush dev eth0 scope global; ip addr add 10.0.9.9/16 dev eth0')
   await h2.note('uplink-located', { after: before })
   const late = await lab.addHost()
   await late.startAgent(key)
@@ -105,7 +108,7 @@ async function moves(lab: Lab, [h1, h2]: readonly [LabHost, LabHost]): Promise<v
 async function rehearses(lab: Lab, member: LabHost): Promise<void> {
   const host = await lab.addHost()
   const copy = await lab.addHost()
-  await shell(host, 'sysctl -qw net.ipv4.ip_forward=0')
+  await runShellCommand(host, 'sysctl -qw net.ipv4.ip_forward=0')
   await until('its addresses stand', async () => !(await stateOf(host)).includes('tentative'))
   const state = await stateOf(host)
   const peers = await fetchPeerNames(member)
@@ -114,15 +117,15 @@ async function rehearses(lab: Lab, member: LabHost): Promise<void> {
   assert.equal(await stateOf(host), state)
   assert.deepEqual(await fetchPeerNames(member), peers)
 
-  await shell(copy, plan.commands.join('\n'))
+  await runShellCommand(copy, plan.commands.join('\n'))
   await host.startAgent(key)
   await host.note('claim-confirmed')
   await waitForConvergence(host)
   assert.equal(await subnetOf(host), plan.subnets[0]?.prefix)
   const written = async (on: LabHost) => [
     await on.routes(),
-    await shell(on, 'ip -o addr show starling0 | awk \'$3 == "inet" { print $4 }\''),
-    await shell(on, 'cat /proc/sys/net/ipv4/ip_forward'),
+    await runShellCommand(on, 'ip -o addr show starling0 | awk \'$3 == "inet" { print $4 }\''),
+    await runShellCommand(on, 'cat /proc/sys/net/ipv4/ip_forward'),
   ]
   assert.deepEqual(await written(copy), await written(host))
 
@@ -149,15 +152,15 @@ async function stateOf(host: LabHost): Promise<string> {
   const network = 'ip -j link; ip -j addr; ip -j route show table all; ip -j rule; nft list ruleset'
   const settings = 'grep -rs . /proc/sys/net/ipv4/conf /proc/sys/net/ipv4/ip_forward'
   return [
-    (await shell(host, network)).replaceAll(/"(preferred|valid)_life_time":[0-9]+/g, ''),
-    await shell(host, settings),
+    (await runShellCommand(host, network)).replaceAll(/"(preferred|valid)_life_time":[0-9]+/g, ''),
+    await runShellCommand(host, settings),
     await readdir(host.directory).catch(() => 'no directory'),
   ].join('\n')
 }
 
 /** Creates a bridge as Docker does, with a container behind it. Packets to port 5353 are counted per interface. */
 async function addBridge(host: LabHost): Promise<void> {
-  await shell(
+  await runShellCommand(
     host,
     [
       'ip link add docker0 type bridge; ip link add veth0 type veth peer name veth1',
@@ -175,9 +178,9 @@ async function spoken(
   host: LabHost,
   link: string,
 ): Promise<{ packets: number; isMember: boolean }> {
-  const rules = await shell(host, 'nft list chain inet seen out')
+  const rules = await runShellCommand(host, 'nft list chain inet seen out')
   const [, packets] = new RegExp(`"${link}".*packets ([0-9]+)`).exec(rules) ?? []
-  const groups = await shell(host, `ip maddr show dev ${link}`)
+  const groups = await runShellCommand(host, `ip maddr show dev ${link}`)
   return { packets: Number(packets), isMember: groups.includes('224.0.0.251') }
 }
 

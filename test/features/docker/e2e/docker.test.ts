@@ -21,7 +21,7 @@ import {
   fetchProblems,
   findUnusedSlash24,
   isHealthy,
-  shell,
+  runShellCommand,
   subnetOf,
   until,
   waitForConvergence,
@@ -54,7 +54,8 @@ async function withDockerds(
       const seed = lab.hosts[0]?.address ?? ''
       const startDockerds = () => Promise.all(dockerds.map((dockerd) => dockerd.start()))
       if (order === 'dockerd first') {
-        for (const host of lab.hosts) await shell(host, 'sysctl -q -w net.ipv4.ip_forward=0')
+        for (const host of lab.hosts)
+          await runShellCommand(host, 'sysctl -q -w net.ipv4.ip_forward=0')
         await startDockerds()
       }
       for (const [index, host] of lab.hosts.entries())
@@ -118,7 +119,7 @@ test('containers of two hosts get addresses and reach each other, even after res
     assert.ok(isIn(subnets[1], there.address), there.address)
     assert.equal((await here.ping(there)).received, 3, 'across hosts')
     assert.equal((await there.ping(here)).received, 3, 'and back')
-    const nat = await shell(h1, 'iptables -t nat -S POSTROUTING')
+    const nat = await runShellCommand(h1, 'iptables -t nat -S POSTROUTING')
     assert.doesNotMatch(nat, /MASQUERADE/, 'others see the own addresses of containers')
 
     const chosen = `${findUnusedSlash24(subnets[0], here.address)}.77`
@@ -179,14 +180,14 @@ test("dockerd's FORWARD DROP is reported, and --open-forward fixes it, also thro
       const [h1, h2] = hosts
       const [d1, d2] = dockerds
       assert.ok(h1 && h2 && d1 && d2)
-      assert.match(await shell(h1, 'iptables -S FORWARD'), /-P FORWARD DROP/)
+      assert.match(await runShellCommand(h1, 'iptables -S FORWARD'), /-P FORWARD DROP/)
       await makeNetwork(h1, d1)
       await makeNetwork(h2, d2)
       // A published port must not hide the drop.
       const here = await d1.run('here', '--publish', '8080:80', ...onPods, ...sleeps)
       const there = await d2.run('there', ...onPods, ...sleeps)
       assert.equal((await here.ping(there)).received, 0)
-      await shell({ namespace: h1.switch }, antiSpoofingScript())
+      await runShellCommand({ namespace: h1.switch }, antiSpoofingScript())
       for (const [at, host] of hosts.entries()) {
         await until('status names the flag', async () =>
           (await host.cli('status')).stdout.includes('--open-forward'),
@@ -196,24 +197,24 @@ test("dockerd's FORWARD DROP is reported, and --open-forward fixes it, also thro
       await until('all is well', async () => (await isHealthy(h1)) && isHealthy(h2))
       await transferBulkData(here, there, there.address)
       await until('the rule is there', async () =>
-        (await shell(h1, 'iptables -S DOCKER-USER')).includes('--comment starling'),
+        (await runShellCommand(h1, 'iptables -S DOCKER-USER')).includes('--comment starling'),
       )
       assert.equal((await here.ping(there)).received, 3)
       assert.equal((await there.ping(here)).received, 3)
       // The usual rules for ufw let private sources leave the chain early.
-      await shell(h1, 'iptables -I DOCKER-USER -s 172.16.0.0/12 -j RETURN')
+      await runShellCommand(h1, 'iptables -I DOCKER-USER -s 172.16.0.0/12 -j RETURN')
       await until('FORWARD has the rule too', async () =>
-        (await shell(h1, 'iptables -S FORWARD')).includes('--comment starling'),
+        (await runShellCommand(h1, 'iptables -S FORWARD')).includes('--comment starling'),
       )
       assert.equal((await there.ping(here)).received, 3)
-      await shell(h1, `iptables -I DOCKER-USER -s ${there.address} -j DROP`)
+      await runShellCommand(h1, `iptables -I DOCKER-USER -s ${there.address} -j DROP`)
       assert.equal((await there.ping(here)).received, 0)
-      await shell(h1, 'iptables -D DOCKER-USER 1')
+      await runShellCommand(h1, 'iptables -D DOCKER-USER 1')
       await d1.stop()
       await d1.start()
       assert.equal((await there.ping(here)).received, 3)
       assert.equal((await h1.cli('purge')).exitCode, 0)
-      assert.doesNotMatch(await shell(h1, 'iptables -S'), /comment starling|STARLING/)
+      assert.doesNotMatch(await runShellCommand(h1, 'iptables -S'), /comment starling|STARLING/)
     },
     'dockerd first',
   ))
@@ -359,7 +360,7 @@ test("after a running agent's state is restored, Docker gets no address of a run
     await host.stopAgent('SIGKILL')
     await rm(state, { recursive: true })
     await cp(copy, state, { recursive: true })
-    await shell(host, 'ip neigh flush dev starling0')
+    await runShellCommand(host, 'ip neigh flush dev starling0')
     const after = host.lines.length
     await host.startAgent(flags)
     await host.note('in-sync', { after })

@@ -15,7 +15,7 @@ import { alertRules, alertRulesPath } from '../../../deploy/alert-rules.ts'
 import {
   copyProgramWithFakeVersion,
   routeDestinations,
-  shell,
+  runShellCommand,
   subnetOf,
   until,
   waitForConvergence,
@@ -114,11 +114,11 @@ if (await rerunInNamespace(import.meta.url, '--pid')) {
         await truncate(join(h2.directory, 'state', 'leases'), 3_000)
         await start(h2)
         await firing('StarlingError', { instance: targetOf(h2), code: 'leases-unreadable' })
-        await shell(h1, 'iptables -A INPUT -p udp -j DROP')
+        await runShellCommand(h1, 'iptables -A INPUT -p udp -j DROP')
         await firing('StarlingPacketsLost', { instance: targetOf(h1), code: 'path-silent' })
         const silent = `starling_path_up{instance="${targetOf(h1)}", subnet="${await subnetOf(h3)}"} == 0`
         await until('the path is down', async () => (await prometheus.query(silent)).length === 1)
-        await shell(h3, cutOff)
+        await runShellCommand(h3, cutOff)
         await firing('StarlingNodesDown', { job, liveness: 'host-down' })
         await firing('StarlingDigestsDiffer', { job })
         await firing('StarlingSplit', { job })
@@ -209,7 +209,7 @@ async function leak(host: LabHost): Promise<void> {
 
 /** Returns the whole answer. */
 const ask = (host: LabHost, path: string): Promise<string> =>
-  shell(
+  runShellCommand(
     host,
     `bash -c 'exec 3<>/dev/tcp/${host.address}/${port}; printf "GET ${path} HTTP/1.0\\r\\nHost: ${host.address}\\r\\n\\r\\n" >&3; cat <&3'`,
   )

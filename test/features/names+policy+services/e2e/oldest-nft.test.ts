@@ -13,7 +13,7 @@ import { scriptToReplaceTable } from '../../../../src/adapters/firewall/table-sc
 import { trafficActivityTable } from '../../../../src/core/kernel/tables/activity.ts'
 import { features } from '../../../../src/features/features.ts'
 import { prefixOf } from '../../../core/fixtures.ts'
-import { shell, withLab } from '../../../e2e/lab.ts'
+import { runShellCommand, withLab } from '../../../e2e/lab.ts'
 import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import { writeLauncherWithCustomNft } from '../../../e2e/with-nft.ts'
 import { projectRoot } from '../../../tiers.ts'
@@ -105,12 +105,12 @@ test('with the oldest nft', (t) =>
 
     await t.test('every table loads', async () => {
       await waitUntilAllHealthy({ hosts: [...hosts] })
-      let tables = await shell(h1, 'nft list tables')
+      let tables = await runShellCommand(h1, 'nft list tables')
       for (const host of hosts) await host.stopAgent()
       for (const host of hosts)
         await host.startAgent([...options, '--encrypt', 'required'], program)
       await waitUntilAllHealthy({ hosts: [...hosts] })
-      tables += await shell(h1, 'nft list tables')
+      tables += await runShellCommand(h1, 'nft list tables')
       // Only a larger cluster has this one.
       const groups = [['172.16.0.0/12', '10.9.0.0/16'], ['fd00:10::/48']].map((texts, at) => ({
         within: texts.map((text) => prefixOf(text)),
@@ -123,7 +123,7 @@ test('with the oldest nft', (t) =>
       })
       const file = join(lab.directory, 'paths.nft')
       await writeFile(file, scriptToReplaceTable('inet starling-paths', contents))
-      tables += await shell(outside, `${nft.join(' ')} -f ${file}; nft list tables`)
+      tables += await runShellCommand(outside, `${nft.join(' ')} -f ${file}; nft list tables`)
       const all = listOwnNftTables(features).flatMap((table) => kernelTableNames('starling', table))
       assert.deepEqual(
         all.filter((name) => !tables.includes(`table ${name}\n`)),

@@ -21,7 +21,7 @@ import {
   fetchProblems,
   isHealthy,
   routeDestinations,
-  shell,
+  runShellCommand,
   until,
   waitUntilReady,
   withLab,
@@ -134,13 +134,13 @@ test('names', (t) =>
       ])
       await writeFile(resolvConfPathOf(h1), 'nameserver 127.0.0.53\noptions edns0\nsearch .\n')
       await answers(near, 'www.test', ['192.0.2.1'])
-      await shell(h2, 'iptables -A INPUT -i eth0 -p udp --dport 53 -j DROP')
+      await runShellCommand(h2, 'iptables -A INPUT -i eth0 -p udp --dport 53 -j DROP')
       const servers = [near.at(4, 1), h2.address, outside.address]
       const lines = servers.map((address) => `nameserver ${address}\n`)
       await writeFile(resolvConfPathOf(h1), `${lines.join('')}search corp.test\n`)
       await answers(near, 'www.test', ['192.0.2.2'])
       assert.deepEqual((await ask(near, '+tcp', 'www.test')).answers, ['192.0.2.2'])
-      await shell(h2, 'iptables -F INPUT')
+      await runShellCommand(h2, 'iptables -F INPUT')
       await until('h1 is well', () => isHealthy(h1))
     })
 
@@ -159,15 +159,15 @@ test('names', (t) =>
         await writeFile(resolvConfPathOf(h1), text)
         await until(`${text} works`, async () => (await status()) === 'NOERROR')
       }
-      const [{ ifindex }] = JSON.parse(await shell(h1, 'ip -json link show eth0'))
+      const [{ ifindex }] = JSON.parse(await runShellCommand(h1, 'ip -json link show eth0'))
       await use('nameserver fe80::53%eth0')
       await use(`nameserver fe80::53%${ifindex}`)
-      await shell(h2, 'ip6tables -A INPUT -p udp --dport 53 -j DROP')
+      await runShellCommand(h2, 'ip6tables -A INPUT -p udp --dport 53 -j DROP')
       await use(`nameserver fe80::53%${ifindex}\noptions use-vc`)
       const cut = await ask(near, '+noedns', '+ignore', 'many.test')
       assert.match(cut.output, /flags:.* tc\b/)
       assert.deepEqual((await ask(near, '+noedns', 'many.test')).answers, many.toSorted())
-      await shell(h2, 'ip6tables -F INPUT')
+      await runShellCommand(h2, 'ip6tables -F INPUT')
       await writeFile(resolvConfPathOf(h1), before)
       await answers(near, 'www.test', ['192.0.2.2'])
     })
@@ -245,7 +245,7 @@ test('names', (t) =>
 
     await t.test('cost one retry while the agent restarts', async () => {
       await h1.stopAgent('SIGKILL')
-      await shell(
+      await runShellCommand(
         h1,
         `nft 'add table inet seen; add chain inet seen in { type filter hook input priority 0; }
         add rule inet seen in ip protocol udp th dport 53 counter
@@ -263,9 +263,9 @@ test('names', (t) =>
       ])
       await until(
         'all have asked',
-        async () => !/packets 0 /.test(await shell(h1, 'nft list table inet seen')),
+        async () => !/packets 0 /.test(await runShellCommand(h1, 'nft list table inet seen')),
       )
-      assert.doesNotMatch(await shell(h1, 'nft list table inet refused'), /packets [1-9]/)
+      assert.doesNotMatch(await runShellCommand(h1, 'nft list table inet refused'), /packets [1-9]/)
       await startAgentWithDns(h1, options)
       const [glibc, ...digs] = await lookups
       assert.ok(glibc.includes(four), glibc)
@@ -293,9 +293,9 @@ test('names', (t) =>
     })
 
     await t.test('that a firewall drops are reported', async () => {
-      await shell(h1, 'iptables -A INPUT -i starling0 -p tcp --dport 53 -j DROP')
+      await runShellCommand(h1, 'iptables -A INPUT -i starling0 -p tcp --dport 53 -j DROP')
       await until('it is reported', async () => (await fetchProblems(h1)).has('dns-dropped'))
-      await shell(h1, 'iptables -I INPUT -i starling0 -p tcp --dport 53 -j ACCEPT')
+      await runShellCommand(h1, 'iptables -I INPUT -i starling0 -p tcp --dport 53 -j ACCEPT')
       await until('h1 is well', () => isHealthy(h1))
     })
 
@@ -314,7 +314,7 @@ test('names', (t) =>
       await h1.startAgent(options)
       await until(
         'the table goes',
-        async () => !/starling-dns/.test(await shell(h1, 'nft list tables')),
+        async () => !/starling-dns/.test(await runShellCommand(h1, 'nft list tables')),
       )
       assert.match((await h1.cli('names')).stderr, /start it with --dns/)
       assert.doesNotMatch(await readFile(`/proc/${h1.agentPid}/net/udp`, 'utf8'), /:1EAD 0/)

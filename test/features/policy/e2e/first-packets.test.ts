@@ -7,7 +7,7 @@ import { json } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { ConnectivityTester } from '../../../../simulations/lab/connectivity-tester.ts'
 import { addNamespace } from '../../../../simulations/lab/iproute.ts'
-import { fetchOwnSubnets, shell, waitUntilReady, withLab } from '../../../e2e/lab.ts'
+import { fetchOwnSubnets, runShellCommand, waitUntilReady, withLab } from '../../../e2e/lab.ts'
 import { dualStackPoolFlags } from '../../../e2e/pair.ts'
 import { assertOpenPorts, CniRuntimeForPolicyTests, testedPorts } from './containers.ts'
 
@@ -55,7 +55,7 @@ test("Docker's container calls out before the agent has found its port, and nobo
         ...granted.map((each) => `ip addr add ${each} dev eth0`),
         ...gateways.map((each) => `ip route add default via ${each}`),
       ]
-      await shell({ namespace }, lines.join('\n'))
+      await runShellCommand({ namespace }, lines.join('\n'))
       return {
         caller: await ConnectivityTester.start(namespace, testedPorts),
         addresses: granted.map((each) => each.replace(/\/.*/, '')),

@@ -8,7 +8,7 @@ import {
   FakeKubernetes,
   type KubernetesResourcePlural,
 } from '../../../../simulations/lab/fake-kubernetes.ts'
-import { fetchProblems, shell, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
+import { fetchProblems, runShellCommand, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
 import { manyIpBlocks, manyPorts } from '../sizes.ts'
 import { assertOpenPorts, CniRuntimeForPolicyTests, eventually } from './containers.ts'
 
@@ -56,7 +56,7 @@ test('Pods of two nodes', (t) =>
     const api = await run(near, 'api')
     const web = await run(far, 'web')
     const other = await run(far, 'other')
-    const rules = () => shell(h1, 'nft -s list table inet starling-policy | grep saddr')
+    const rules = () => runShellCommand(h1, 'nft -s list table inet starling-policy | grep saddr')
     const node = { caller: await ConnectivityTester.start(h2.namespace, []) }
 
     await t.test('admit each other before kubelet has reported them', async () => {
@@ -98,9 +98,9 @@ test('Pods of two nodes', (t) =>
       await eventually(() =>
         Promise.all([assertOpenPorts(other, api, '80/tcp'), assertOpenPorts(web, api, 'none')]),
       )
-      const listing = await shell(h1, 'nft -t list table inet starling-policy')
+      const listing = await runShellCommand(h1, 'nft -t list table inet starling-policy')
       assert.ok((listing.match(/ accept$/gm)?.length ?? 0) < 20, listing)
-      await shell(h1, '(echo flush ruleset; nft list ruleset) | nft -f -')
+      await runShellCommand(h1, '(echo flush ruleset; nft list ruleset) | nft -f -')
       assert.match((await h1.cli('policy')).stdout, /4968 more networks/)
     })
 

@@ -3,7 +3,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { FakeKubernetes } from '../../../../simulations/lab/fake-kubernetes.ts'
-import { fetchProblems, shell, statusOf, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
+import {
+  fetchProblems,
+  runShellCommand,
+  statusOf,
+  until,
+  waitUntilReady,
+  withLab,
+} from '../../../e2e/lab.ts'
 import { assertOpenPorts, CniRuntimeForPolicyTests, canConnect, eventually } from './containers.ts'
 
 const metadata = (name: string) => ({ name, namespace: 'shop', uid: name, labels: { app: name } })
@@ -37,7 +44,7 @@ test('Pods', (t) =>
       await until('the agent listens', () => statusOf(host))
     }
     const readiness = () =>
-      shell(host, 'busybox wget -qO- http://127.0.0.1:7872/readyz 2>&1 || true')
+      runShellCommand(host, 'busybox wget -qO- http://127.0.0.1:7872/readyz 2>&1 || true')
 
     await t.test(
       'of an earlier installation stay open, and status names the policies',
@@ -115,10 +122,10 @@ test('Pods', (t) =>
 
     await t.test('keep their rules when the agent starts without the API server', async () => {
       await api[Symbol.asyncDispose]()
-      const before = await shell(host, 'nft -s list table inet starling-policy')
+      const before = await runShellCommand(host, 'nft -s list table inet starling-policy')
       await restart()
       await assert.rejects(run('open'), /rules of network policy are not written yet/)
-      assert.equal(await shell(host, 'nft -s list table inet starling-policy'), before)
+      assert.equal(await runShellCommand(host, 'nft -s list table inet starling-policy'), before)
       await Promise.all([assertOpenPorts(other, db, 'all'), assertOpenPorts(web, db, 'none')])
     })
   }))

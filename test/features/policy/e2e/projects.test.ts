@@ -8,7 +8,7 @@ import {
   fetchOwnSubnets,
   fetchProblems,
   findUnusedSlash24,
-  shell,
+  runShellCommand,
   subnetOf,
   until,
   waitUntilReady,
@@ -70,7 +70,7 @@ test('projects', (t) =>
     await t.test('are open on a host that does not isolate, which both hosts report', async () => {
       await assertOpenPorts(blog, db, 'all')
       assert.doesNotMatch(
-        await shell(h1, 'nft list ruleset; ip -d link show starling0'),
+        await runShellCommand(h1, 'nft list ruleset; ip -d link show starling0'),
         /policy {|nf_call_iptables 1/,
       )
       assert.match((await fetchProblems(h1)).get('label-ignored') ?? '', /db\.shop/)
@@ -147,7 +147,7 @@ test('projects', (t) =>
         flat(stdout),
         /db.shop [^a-z]*\S+ ingress isolated, [1-9]\d* packets dropped.* from backup.ops on 5432\/tcp, by its label/,
       )
-      const metrics = await shell(h1, 'busybox wget -qO- http://127.0.0.1:7872/metrics')
+      const metrics = await runShellCommand(h1, 'busybox wget -qO- http://127.0.0.1:7872/metrics')
       assert.match(
         metrics,
         /^starling_policy_dropped_packets_total\{container="db.shop",.*"ingress"\} [1-9]/m,
@@ -180,15 +180,15 @@ test('projects', (t) =>
 
     await t.test('give nothing to a container that takes the address of another', async () => {
       const macOf = async (each: ContainerForPolicyTests) =>
-        (await shell(each, 'cat /sys/class/net/eth0/address')).trim()
-      const linkLocal = /fe80::\S+(?=\/)/.exec(await shell(db, 'ip addr show eth0'))?.[0]
+        (await runShellCommand(each, 'cat /sys/class/net/eth0/address')).trim()
+      const linkLocal = /fe80::\S+(?=\/)/.exec(await runShellCommand(db, 'ip addr show eth0'))?.[0]
       const own = await macOf(blog)
       const mac = await macOf(db)
       const taken = [...web.addresses, ...app.addresses]
       const neighbours = db.addresses.map(
         (each) => `ip neigh replace ${each} lladdr ${mac} dev eth0 nud permanent`,
       )
-      await shell(
+      await runShellCommand(
         blog,
         [
           ...neighbours,
@@ -206,14 +206,17 @@ test('projects', (t) =>
       ].map((ends) => ({ ...ends, protocol: 'udp', port: 80, isExpected: false }) as const)
       for (const each of [db, app]) each.caller.received.length = 0
       await blog.caller.call(attempts)
-      await shell(blog, `ip link set eth0 address ${await macOf(web)}; ${neighbours.join(';')}`)
+      await runShellCommand(
+        blog,
+        `ip link set eth0 address ${await macOf(web)}; ${neighbours.join(';')}`,
+      )
       await blog.caller.call(attempts)
-      await shell(blog, `ip link set eth0 address ${own}`)
+      await runShellCommand(blog, `ip link set eth0 address ${own}`)
       assert.deepEqual([db.caller.received, app.caller.received], [[], []])
       // Its answers to ARP and neighbour solicitations do not take the other's packets either.
-      await shell(db, 'ip neigh flush all')
+      await runShellCommand(db, 'ip neigh flush all')
       await assertOpenPorts(db, web, 'all')
-      await shell(
+      await runShellCommand(
         blog,
         taken
           .map((each) => `ip addr del ${each}/${each.includes(':') ? 128 : 32} dev eth0`)
@@ -234,7 +237,7 @@ test('projects', (t) =>
       await addNamespace(machine.namespace)
       await h1.ip(`link add tap0 up master starling0 ${vxlan} ${second}`)
       await h2.ip(`link add tap0 netns ${machine.namespace} ${vxlan} ${seed}`)
-      await shell(
+      await runShellCommand(
         machine,
         `ip addr add ${ofMachine}/22 dev tap0; ip link set tap0 up; ip route add default via ${gateway}`,
       )
@@ -246,7 +249,7 @@ test('projects', (t) =>
         assertOpenPorts(manual, target, 'none'),
         assertOpenPorts(free, { addresses: [address] }, 'none'),
       ])
-      assert.doesNotMatch(await shell(free, `ip neigh show ${address}`), /lladdr/)
+      assert.doesNotMatch(await runShellCommand(free, `ip neigh show ${address}`), /lladdr/)
       const isReported = async (text = 'needs a lease') =>
         (await h1.ask('Status')).problems.some(
           ({ code, message }) => code === 'container-cut-off' && message.includes(text),
@@ -277,7 +280,10 @@ test('projects', (t) =>
 
     await t.test('let a container route the prefixes of its label, and no others', async () => {
       const router = await near.run('router', 'starling.routes=10.8.0.0/24')
-      await shell(router, 'ip addr add 10.8.0.1/32 dev lo; ip addr add 10.9.0.1/32 dev lo')
+      await runShellCommand(
+        router,
+        'ip addr add 10.8.0.1/32 dev lo; ip addr add 10.9.0.1/32 dev lo',
+      )
       await h1.ip(`route add 10.8.0.0/15 via ${router.addresses[0]}`)
       assert.ok(await canConnect(web, { to: '10.8.0.1', port: 80, protocol: 'tcp' }, true))
       await assertOpenPorts(web, { addresses: ['10.9.0.1'] }, 'none')
@@ -288,7 +294,7 @@ test('projects', (t) =>
       const parts = ['172.30.0.1', await unusedAddress('c')]
       const router = await near.run('inner', `starling.routes=${parts.join()}`)
       for (const to of parts) {
-        await shell(router, `ip addr add ${to} dev lo`)
+        await runShellCommand(router, `ip addr add ${to} dev lo`)
         await h1.ip(`route add ${to} via ${router.addresses[0]}`)
         assert.ok(await canConnect(web, { to, port: 80, protocol: 'tcp' }, true), to)
         await h1.ip(`route del ${to}`)
@@ -304,12 +310,12 @@ test('projects', (t) =>
       assert.ok(await canConnect(old, { ...target, fromPort: 7000 }, true))
       await old.stop()
       assert.match(
-        await shell(h2, `grep -F "src=${address} " /proc/net/nf_conntrack || true`),
+        await runShellCommand(h2, `grep -F "src=${address} " /proc/net/nf_conntrack || true`),
         /sport=7000/,
       )
       const next = await far.run('next.other', `IP=${address}`)
       assert.doesNotMatch(
-        await shell(h2, `grep -F "src=${address} " /proc/net/nf_conntrack || true`),
+        await runShellCommand(h2, `grep -F "src=${address} " /proc/net/nf_conntrack || true`),
         /sport=7000/,
       )
       db.caller.received.length = 0
@@ -328,7 +334,10 @@ test('projects', (t) =>
         const namespace = `${h1.namespace}-other${last}`
         await addNamespace(namespace)
         await h1.ip(`link add other${last} up master other type veth peer eth0 netns ${namespace}`)
-        await shell({ namespace }, `ip addr add 10.7.0.${last}/24 dev eth0; ip link set eth0 up`)
+        await runShellCommand(
+          { namespace },
+          `ip addr add 10.7.0.${last}/24 dev eth0; ip link set eth0 up`,
+        )
         others.push({
           caller: await ConnectivityTester.start(namespace, testedPorts),
           addresses: [`10.7.0.${last}`],
@@ -336,7 +345,7 @@ test('projects', (t) =>
       }
       for (const from of others) for (const to of others) await assertOpenPorts(from, to, 'all')
       assert.match(
-        await shell(h1, 'ip -d link show other; sysctl net.bridge'),
+        await runShellCommand(h1, 'ip -d link show other; sysctl net.bridge'),
         /nf_call_iptables 0.*call-iptables = 0/s,
       )
     })
@@ -346,9 +355,9 @@ test('projects', (t) =>
       assert.ok(await canConnect(app, kept, true))
       await h1.stopAgent('SIGKILL')
       await Promise.all([assertOpenPorts(app, db, 'all'), assertOpenPorts(blog, db, 'none')])
-      const listing = await shell(h1, 'nft -s list ruleset')
+      const listing = await runShellCommand(h1, 'nft -s list ruleset')
       assert.doesNotMatch(listing, /invalid type/)
-      await shell(h1, '(echo flush ruleset; nft list ruleset) | nft -f -')
+      await runShellCommand(h1, '(echo flush ruleset; nft list ruleset) | nft -f -')
       await h1.startAgent(options)
       await h1.note('policy-written')
       assert.ok(await canConnect(app, kept, true))
@@ -362,7 +371,7 @@ test('projects', (t) =>
         'nft flush ruleset',
       ]
       for (const damage of damages) {
-        await shell(h1, damage)
+        await runShellCommand(h1, damage)
         await eventually(() =>
           Promise.all([assertOpenPorts(blog, db, 'none'), assertOpenPorts(web, db, 'all')]),
         )
@@ -380,7 +389,7 @@ test('projects', (t) =>
       await restart(plain)
       await eventually(async () =>
         assert.doesNotMatch(
-          await shell(h1, 'nft list ruleset; ip -d link show starling0'),
+          await runShellCommand(h1, 'nft list ruleset; ip -d link show starling0'),
           /policy {|nf_call_ip6?tables 1/,
         ),
       )

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { shell, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
+import { runShellCommand, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
 import { assertOpenPorts, CniRuntimeForPolicyTests, fetchContainerPolicy } from './containers.ts'
 
 test('the rules of network policy', (t) =>
@@ -17,13 +17,13 @@ test('the rules of network policy', (t) =>
 
     await t.test('come back after a flush of one set', async () => {
       const after = host.lines.length
-      await shell(host, 'nft flush set inet starling-policy ingress_isolated4')
+      await runShellCommand(host, 'nft flush set inet starling-policy ingress_isolated4')
       await host.note('firewall-restored', { after })
       await Promise.all([assertOpenPorts(blog, db, 'none'), assertOpenPorts(web, db, 'all')])
     })
 
     await t.test('are written again by resync, which keeps the count of drops', async () => {
-      const handles = () => shell(host, 'nft -as list chain inet starling-policy ingress')
+      const handles = () => runShellCommand(host, 'nft -as list chain inet starling-policy ingress')
       const dropped = async () =>
         (await fetchContainerPolicy(host, 'db.shop'))?.ingress?.droppedPackets ?? 0
       const before = await handles()

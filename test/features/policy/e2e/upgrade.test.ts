@@ -8,7 +8,7 @@ import {
   commitBeforeExactProjectNames,
 } from '../../../../simulations/chaos/earlier-version.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
-import { fetchProblems, shell, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
+import { fetchProblems, runShellCommand, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
 import {
   assertOpenPorts,
   CniRuntimeForPolicyTests,
@@ -20,7 +20,7 @@ import {
 async function segmentsOf(
   container: ContainerForPolicyTests,
 ): Promise<Record<'sent' | 'received', number>> {
-  const values = (await shell(container, 'grep ^Tcp: /proc/net/snmp | tail -1'))
+  const values = (await runShellCommand(container, 'grep ^Tcp: /proc/net/snmp | tail -1'))
     .split(' ')
     .map(Number)
   const [received = 0, first = 0, again = 0] = values.slice(10)

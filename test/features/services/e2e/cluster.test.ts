@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { runInNamespace } from '../../../../simulations/lab/iproute.ts'
-import { fetchProblems, shell, subnetOf, until, withLab } from '../../../e2e/lab.ts'
+import { fetchProblems, runShellCommand, subnetOf, until, withLab } from '../../../e2e/lab.ts'
 import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import {
   assertProblem,
@@ -35,7 +35,7 @@ test('a service', (t) =>
     }
     await waitUntilAllHealthy(lab)
     const web = await startServiceContainer(h1, { name: 'web', service: 'web.shop' })
-    const state = (host: LabHost) => shell(host, 'nft list tables; ip route; ip -6 route')
+    const state = (host: LabHost) => runShellCommand(host, 'nft list tables; ip route; ip -6 route')
 
     await t.test('costs no rule and no route until it exists', async () => {
       assert.doesNotMatch(await state(h1), /services|172\.31/)
@@ -94,19 +94,22 @@ test('a service', (t) =>
         async () => (await counter('TcpExtEmbryonicRsts')) > resets + 4,
       )
       assert.equal(await counter('TcpPassiveOpens'), opened)
-      const tracked = await shell(h2, 'grep ^ipv4 /proc/net/nf_conntrack | grep -v SYN_SENT')
+      const tracked = await runShellCommand(
+        h2,
+        'grep ^ipv4 /proc/net/nf_conntrack | grep -v SYN_SENT',
+      )
       assert.ok(tracked.split('dport=8080').length <= 3, tracked)
     })
 
     await t.test('avoids a container behind a silent path', async () => {
-      await shell(
+      await runShellCommand(
         h3,
         `nft 'table inet cut { chain in { type filter hook input priority -400; udp dport 4790 drop; }; }'`,
       )
       await waitForBackends([h1], 'api.shop', 2)
       await inBoth(async (address) => assert.equal(await web.peer.reaches(address, many), 'a b'))
       assert.match((await h1.cli('services')).stdout, /not ready .* on h3 .*packets from this host/)
-      await shell(h3, 'nft delete table inet cut')
+      await runShellCommand(h3, 'nft delete table inet cut')
       await waitForBackends(hosts, 'api.shop', 3)
       await waitUntilAllHealthy(lab)
     })

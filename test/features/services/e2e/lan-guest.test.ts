@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { runInNamespace } from '../../../../simulations/lab/iproute.ts'
-import { fetchProblems, shell, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
+import { fetchProblems, runShellCommand, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
 import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import { assertProblem, pollUntilResultIs, startServiceContainer } from '../containers.ts'
 import { PeerForServiceTests } from '../peer.ts'
@@ -115,7 +115,7 @@ test('a LAN address', (t) =>
     await t.test(
       'is reported if a strict filter drops the answers of a container on two networks',
       async () => {
-        await shell(
+        await runShellCommand(
           h2,
           `ip link add side type veth peer name eth1 netns ${b.namespace}
         ip address add 192.168.5.1/24 dev side; ip link set side up`,
@@ -126,7 +126,7 @@ test('a LAN address', (t) =>
         await assertProblem(h2, 'lan-answers-dropped', /api.shop cannot answer .* strict rp_filter/)
         assert.equal(await client.reaches('10.1.0.200', { withinMs: 300 }), 'silent')
         const loose = 'sysctl -w net.ipv4.conf.all.rp_filter=2'
-        await Promise.all([inside(loose), shell(h2, loose)])
+        await Promise.all([inside(loose), runShellCommand(h2, loose)])
         await answers('b')
         await until('it ends', async () => !(await fetchProblems(h2)).has('lan-answers-dropped'))
       },
@@ -136,7 +136,7 @@ test('a LAN address', (t) =>
       'goes to another machine that answers for it, which may then be silent',
       async () => {
         const mac = /ether (\S+)/.exec(await nas.ip('link show eth0'))?.[1]
-        await shell(
+        await runShellCommand(
           nas,
           'ip address add 10.1.0.200/24 dev eth0; ip address add fd00:1::200/64 dev eth0 nodad',
         )

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
-import { fetchProblems, shell, until, withLab } from '../../../e2e/lab.ts'
+import { fetchProblems, runShellCommand, until, withLab } from '../../../e2e/lab.ts'
 import { injectNetlinkFailures } from '../../../e2e/netlink-failures.ts'
 import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import {
@@ -39,11 +39,11 @@ test('a LAN address', (t) =>
     for (const host of hosts) await host.startAgent(options)
     await waitUntilAllHealthy({ hosts: [...hosts] })
     // Only an announcement can then change what the client knows.
-    await shell(
+    await runShellCommand(
       outside,
       'sysctl -w net.ipv4.neigh.eth0.base_reachable_time_ms=900000 net.ipv6.neigh.eth0.base_reachable_time_ms=900000',
     )
-    await shell(
+    await runShellCommand(
       outside,
       'sysctl -w net.ipv4.neigh.eth0.delay_first_probe_time=900 net.ipv6.neigh.eth0.delay_first_probe_time=900',
     )
@@ -88,12 +88,12 @@ test('a LAN address', (t) =>
 
     await t.test("comes after the host's own address, also after an upgrade", async () => {
       await h1.ip('route add 10.9.0.0/24 dev eth0')
-      const first = () => shell(h1, 'hostname -I; ip route get 10.9.0.1')
+      const first = () => runShellCommand(h1, 'hostname -I; ip route get 10.9.0.1')
       const own = /^10\.1\.0\.71 .* src 10\.1\.0\.71 /s
       assert.match(await first(), own)
       // As version 0.2.0 leaves it.
       const held = '10.1.0.200/32 dev eth0'
-      await shell(
+      await runShellCommand(
         h1,
         `printf 'address del ${held}\\naddress replace ${held} scope link\\n' | ip -batch -`,
       )
@@ -105,7 +105,7 @@ test('a LAN address', (t) =>
       for (const to of addresses) assert.equal(await kept(to), 'a')
       const mac = /ether (\S+)/.exec(await h2.ip('link show eth0'))?.[1]
       const from = `type filter hook input priority 0; ether saddr ${mac}`
-      await shell(
+      await runShellCommand(
         outside,
         `nft 'table arp seen { chain in { ${from} arp saddr ip 10.1.0.200 counter; }; }
         table ip6 seen { chain in { ${from} icmpv6 type nd-neighbor-advert @th,176,16 0x200 counter; }; }'`,
@@ -115,8 +115,9 @@ test('a LAN address', (t) =>
       await until(
         'it is muted',
         async () =>
-          (await shell(h2, 'nft list ruleset')).match(/200 (arp operation request )?drop/g)
-            ?.length === 2,
+          (await runShellCommand(h2, 'nft list ruleset')).match(
+            /200 (arp operation request )?drop/g,
+          )?.length === 2,
       )
       // An announcement whose last probe has just been lost is the one gap, and must not depend on luck here.
       const agent = h2.agentPid ?? assert.fail()
@@ -129,7 +130,7 @@ test('a LAN address', (t) =>
       await holds(h2, 0)
       await waitUntilAllHealthy({ hosts: [...hosts] })
       for (const to of addresses) assert.equal(await kept(to), 'a')
-      assert.doesNotMatch(await shell(outside, 'nft list ruleset'), /packets [1-9]/)
+      assert.doesNotMatch(await runShellCommand(outside, 'nft list ruleset'), /packets [1-9]/)
     })
 
     await t.test('moves when its holder has no ready container, and not back', async () => {
@@ -211,7 +212,7 @@ test('a LAN address', (t) =>
     })
 
     await t.test('is a metric', async () => {
-      const text = await shell(h2, 'busybox wget -qO- http://127.0.0.1:7872/metrics')
+      const text = await runShellCommand(h2, 'busybox wget -qO- http://127.0.0.1:7872/metrics')
       assert.match(text, /^starling_service_lan_held{service="web.shop",address="10.1.0.200"} 1$/m)
       assert.match(text, /^starling_service_containers{service="web.shop",state="ready"} 2$/m)
     })
@@ -220,7 +221,7 @@ test('a LAN address', (t) =>
       await h2.ask('Leave', { force: true })
       await h2.agentEnded()
       assert.doesNotMatch(
-        await shell(h2, 'ip address; nft list tables; ip route; ip -6 route'),
+        await runShellCommand(h2, 'ip address; nft list tables; ip route; ip -6 route'),
         /200\/|inet starling-services|starling-lan|172\.31/,
       )
     })
