@@ -73,8 +73,8 @@ export type Command =
       readonly details: LeaseDetails
     }
   /**
-   * Restores lost leases for the addresses in `held`, which are in use even if the lease store says otherwise. The
-   * reply lists the restored leases, and is sent once they are stored.
+   * Recreates missing leases for the addresses in `held`, which are known to be in use. Once the leases are stored,
+   * the reply lists them.
    */
   | { readonly type: 'adopt'; readonly held: readonly AddressInUse[] }
 

@@ -32,7 +32,10 @@ export interface EntryWithTtl {
 }
 
 export type SyncMessage =
-  /** Carries the digest of all records. The answer is `match` or `buckets`. */
+  /**
+   * Carries the digest of all the sender's records. The receiver answers with `match` if its own digest is the same,
+   * and otherwise with `buckets`.
+   */
   | { readonly type: 'probe'; readonly root: string }
   | { readonly type: 'match'; readonly root: string }
   /**

@@ -78,7 +78,7 @@ export interface ViewOfLeaseInLostSubnet {
 
 /** A read-only view of address allocation. Its lists are built on demand. */
 export interface IpamView {
-  /** The subnets that addresses are granted from, at most one per family. */
+  /** The subnets from which containers get their addresses: at most one for IPv4 and one for IPv6. */
   readonly subnets: readonly SubnetView[]
   leases(): readonly Lease[]
   resting(): readonly ReleasedAddress[]

@@ -88,8 +88,8 @@ export async function resolveName(name: string, most: number): Promise<readonly 
 const nameMs = 5_000
 
 /**
- * Calls `each` for all `items`, at most `width` at a time. Returns undefined for items that could not start within
- * `withinMs`.
+ * Calls `each` for every item, with at most `width` calls running at once. No new calls start after `withinMs`, and
+ * the skipped items get the result undefined.
  */
 export async function mapConcurrently<Item, Result>(
   items: readonly Item[],

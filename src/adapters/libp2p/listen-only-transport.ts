@@ -50,7 +50,10 @@ export function createListenOnlyTransport(transport: Transport, self: NodeId): T
  */
 const unmatchableDigest = 'f'.repeat(16)
 
-/** Returns the message to send in a dry run, or undefined to drop it. Only queries may be sent. */
+/**
+ * Filters an outgoing message during a dry run, in which the agent may only query its peers. Returns the message to
+ * send, or undefined to send nothing.
+ */
 function allowedPart(message: SyncMessage): SyncMessage | undefined {
   if (message.type === 'summary') return message
   return message.type === 'probe' ? { type: 'probe', root: unmatchableDigest } : undefined

@@ -159,7 +159,10 @@ export class NftablesListener implements NftListener {
     this.#handlers.committed(changes)
   }
 
-  /** Reports all unreported transactions up to `generation` as missed. */
+  /**
+   * Catches up to the ruleset's `generation` number. Any transactions that were skipped are reported to the `missed`
+   * handler.
+   */
   #advance(generation: number): void {
     const last = this.#generation
     // Count the missed transactions. `| 0` handles wraparound. The count can be zero or negative, because the kernel

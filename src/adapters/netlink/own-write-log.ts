@@ -24,7 +24,7 @@ interface Entry extends Writes {
 export class LogOfOwnRouteWrites {
   #entries: Entry[] = []
   #count = 0
-  /** The sequence number of the last write that was dropped from this log before the monitor saw it. */
+  /** The sequence number of the last write that was dropped from this log before its kernel notification arrived. */
   #forgotten: number | undefined
 
   record({ firstSeq, results }: Writes): void {
@@ -34,7 +34,9 @@ export class LogOfOwnRouteWrites {
     while (this.#count > resultsMax && this.#entries.length > 1) this.#forget()
   }
 
-  /** Called when the monitor has seen our write with this number, and thus all earlier ones. */
+  /**
+   * Called when the kernel's notification of our write number `seq` arrives. Drops the log entries up to that write.
+   */
   seen(seq: number): void {
     while (this.#entries[0] && !isBefore(seq, this.#entries[0].lastSeq)) this.#drop()
     if (this.#forgotten !== undefined && !isBefore(seq, this.#forgotten))
@@ -50,7 +52,10 @@ export class LogOfOwnRouteWrites {
     return this.#count
   }
 
-  /** True if all writes since `seq` are remembered, so that `supersedes` is reliable. */
+  /**
+   * True if this log still holds every write after sequence number `seq`. Only then is the result of `supersedes`
+   * reliable.
+   */
   knowsSince(seq: number): boolean {
     return this.#forgotten === undefined || !isBefore(seq, this.#forgotten)
   }

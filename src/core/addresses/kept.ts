@@ -169,9 +169,9 @@ export class AddressesInLostSubnets {
   }
 
   /**
-   * Checks a lease in a subnet that this node has lost. Returns the node that now owns the lease's address, or
-   * undefined if this node may keep it. The subnet's new holder decides. `contents` holds the addresses that this node
-   * publishes as still in use.
+   * Returns the node that has taken over a lease's address, or undefined if this node may keep the address. The lease
+   * is in a subnet that this node has lost, so the decision is up to the subnet's new holder. `contents` is the set of
+   * addresses that this node publishes as still in use.
    */
   #lostTo({ address }: Lease, contents: ReadonlySet<string>): NodeId | undefined {
     const { cluster } = this.#deps
@@ -289,8 +289,8 @@ export class AddressesInLostSubnets {
     others.delete(self)
     let room = Math.floor(recordLimits.awardedBytes / this.#claimed.length)
     const awards: AddressOwnershipDecision[] = []
-    // Divide the limited space in this node's record among the nodes' address lists. Nodes that already owned
-    // addresses come first. Each new node gets only a share of the remaining space.
+    // This node's record lists the addresses assigned to each node, but has limited space. Nodes that were assigned
+    // addresses before take the space they need first. New nodes share what is left.
     const known = new Set(before.values())
     const inOrder = [...others].sort(
       (a, b) => Number(known.has(b)) - Number(known.has(a)) || (a < b ? -1 : 1),

@@ -171,8 +171,8 @@ export class LeaseLeakDetector {
   }
 
   /**
-   * Returns the suspected leaks that may be freed: normally all of them, but none if there are so many that a fault
-   * other than a leak is likely.
+   * Returns `candidates`, the leases suspected of having leaked. If there are implausibly many, some other fault is
+   * likely, so this returns an empty list and none are freed.
    */
   #unlessTooMany(why: 'missed' | 'silent', candidates: readonly Lease[]): readonly Lease[] {
     const most = Math.max(alwaysFreedMax, Math.floor(this.#ipam.size / 4))

@@ -125,7 +125,7 @@ export class LeaseIndex {
     this.remember(lease)
   }
 
-  /** Completes a grant. Returns false if the lease's release has already begun. */
+  /** Marks a pending lease as granted. Returns false instead if the lease is already being released. */
   endGrant(lease: Lease): boolean {
     this.#granting.delete(lease.address.text)
     if (this.#leaving.has(lease.address.text)) return false

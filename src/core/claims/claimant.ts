@@ -30,7 +30,7 @@ interface OwnClaim {
   readonly claim: SubnetClaim
   /** The time at which a tentative claim will be confirmed, unless a rival claim appears. */
   readonly settlesAt: Millis
-  /** The latest time to which confirmation may be postponed. */
+  /** The upper limit for `settlesAt`: the claim's confirmation cannot be postponed beyond this time. */
   readonly settlesAtMost: Millis
   /** Set once every live node has seen the claim, and no other node claims the same subnet. */
   readonly isAgreed?: true

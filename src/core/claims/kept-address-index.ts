@@ -56,8 +56,9 @@ export class AddressOwnersInLostSubnets {
   }
 
   /**
-   * Updates the index with the `kept` and `awarded` addresses that the node `origin` has published, or removes them if
-   * `body` is undefined. Returns the addresses whose owner may have changed.
+   * Indexes the addresses that node `origin` still uses in subnets that it has lost (`kept`), and those whose owner it
+   * has chosen (`awarded`). If `body` is undefined, removes the node's entries. Returns the addresses whose owner may
+   * have changed.
    */
   update(origin: NodeId, body: EntryBody | undefined): Address[] {
     const before = this.#assignments.get(origin) ?? nothing

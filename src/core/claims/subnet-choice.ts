@@ -144,7 +144,8 @@ export class SubnetChooser {
 
   #exclusionsOfOthers(pool: Pool, shareMax: number): Prefix[] {
     return this.#excludingOthers.flatMap(({ exclusions, kept }) => {
-      // Also avoid each subnet that the other node has lost, as long as its containers still use addresses there.
+      // `kept` lists subnets that the other node has lost, but where its containers still have addresses. Avoid those
+      // subnets as well as the node's exclusions.
       const inUse = kept.map(({ prefix }) => prefix)
       return [exclusions, inUse].flatMap((each) => exclusionsThatApplyToPool(each, pool, shareMax))
     })

@@ -175,8 +175,8 @@ export class AntiEntropy {
     this.#context.emit({ type: 'digest', root })
     if (peers.size === 0) return
     const at = now + agreementMs * (0.75 + rng() / 2)
-    // Restart the timer for comparing records with peers, unless only container lists have changed. Those lists may
-    // change constantly, which would postpone the comparison forever.
+    // Restart the timer for comparing records with peers. If only container lists have changed, do not push the timer
+    // back: those lists may change constantly, and the comparison would never run.
     if (hasNews) this.#agreementTimer.dueAt(at)
     else this.#agreementTimer.dueBy(at)
   }

@@ -13,8 +13,8 @@ interface ClockReading {
   /** Milliseconds by which the peer's clock is ahead. Negative if it is behind. */
   readonly aheadMs: number
   /**
-   * Whether the reading is trusted. A clock that appears behind needs a second reading, because the message may have
-   * been delayed.
+   * True if this reading is trusted. A delayed message makes the peer's clock appear to be behind, so a reading that
+   * is far behind is trusted only after a second one.
    */
   readonly counts: boolean
   /**
@@ -26,7 +26,7 @@ interface ClockReading {
 
 export class PeerClockOffsets {
   readonly #readings = new Map<NodeId, ClockReading>()
-  /** The cached median, or undefined after a change. */
+  /** The cached median of the clock offsets. Reset to undefined when a reading changes. */
   #cachedMedian: number | undefined
 
   /**

@@ -91,8 +91,8 @@ export class KernelAccessForFeatures {
   }
 
   /**
-   * Keeps the routes that the agent's previous run installed for the feature's reserved prefixes. They stay until the
-   * feature calls `reserve` with its current prefixes.
+   * After a restart, keeps the existing routes to the prefixes that the feature had reserved. The routes stay until
+   * the feature calls `reserve` with its current prefixes.
    */
   holdReservedRoutes(): void {
     this.#kernel.router.wanted.awaitsReserved = true

@@ -214,7 +214,7 @@ export interface EffectiveRouteResult {
 export interface ForwardingCheckResult {
   /** Settings that had to be switched on, such as `net.ipv4.ip_forward`. */
   readonly restored: readonly string[]
-  /** Explains what cannot be switched on. Absent on success. */
+  /** The error message if a forwarding setting could not be enabled. Absent on success. */
   readonly error?: string
 }
 

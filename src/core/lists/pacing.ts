@@ -53,8 +53,9 @@ export class RateLimiterForPublishingLists {
   /** The token bucket's state at the last publication. One token is added every `spacingMs`. */
   #last = { at: Number.NEGATIVE_INFINITY, tokens: bursts.stop, spacingMs: spacingMsMin }
   /**
-   * The longest delay before publishing that a container has stopped. If its address is reused, network isolation
-   * blocks that address only for a fixed time. Other hosts must learn of the stop before the block ends.
+   * The longest delay before this node tells other hosts that a container has stopped. If a new container reuses the
+   * address, network policy blocks the address for a fixed time. Other hosts must learn that the old container is gone
+   * before the block ends.
    */
   #stopWaitMsMax: Millis = spacingMsMin
 

@@ -18,8 +18,8 @@ export const listLimits = {
   /** The maximum size of one list's recent changes in a node's record. */
   changeBytes: 16_384,
   /**
-   * The maximum number of lists in one request for pages. This many fit into one message, even with the hashes of all
-   * their pages.
+   * How many container lists a node may ask a peer for in one request. The limit ensures that the request fits in one
+   * message, even if it includes the hash of every page (chunk) of every list.
    */
   wants: 24,
 } as const

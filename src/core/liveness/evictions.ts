@@ -113,8 +113,8 @@ export class EvictionTracker {
   }
 
   /**
-   * Delays an eviction, so that the evicted node has time to object. Returns true if the eviction is new and must be
-   * forwarded.
+   * Delays an eviction, so that the evicted node has time to show that it is alive. Returns true if the eviction is
+   * new and must be forwarded to peers.
    */
   wait(carried: EntryWithTtl, from: NodeId | undefined): boolean {
     const { records, peers } = this.#deps

@@ -322,8 +322,8 @@ export class RingFailureDetector {
       if (target.probing || target.dueAt > now) continue
       target.probing = true
       if (target.canDial) due.push(node)
-      // We cannot dial this node, so act as if a probe had returned `hung`. That result marks only the agent as down,
-      // and makes no claim about the host, whose state is unknown.
+      // We cannot dial this node, so we cannot tell whether its host is up. Record the probe result `hung`, which
+      // marks only the node's agent as down.
       else this.answered(node, { type: 'hung' }, now)
     }
     return due

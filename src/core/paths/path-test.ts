@@ -121,8 +121,8 @@ export class PathTest {
     else if (!isReady) {
       const isLate = this.#waitedMs >= progressTimeoutMs
       this.#waitedMs += this.#pauseMs
-      // The path is losing traffic, so shorten the pause before the next attempt. The remote host should soon have its
-      // firewall rules for the tunnel in place.
+      // If the path is losing traffic, retry sooner. We are waiting for the remote host to install its firewall rules
+      // for the tunnel, which should not take long.
       if (path.isSilent && this.#waitedMs < guardMs)
         this.#pauseMs = Math.min(this.#pauseMs, askAgainMs)
       if (!isLate) return

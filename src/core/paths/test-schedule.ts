@@ -26,8 +26,8 @@ export type TrafficDirectionality = 'one-way' | 'both-ways'
  */
 const trafficMs = { 'one-way': 7_000, 'both-ways': 19_000 }
 /**
- * If a path's last test went unanswered less than this long ago, one-way traffic on the path triggers another test
- * immediately.
+ * For this long after a path's test goes unanswered, the path is retested as soon as traffic is seen flowing in only
+ * one direction.
  */
 const missedMs = 12_000
 const sampleMs = 4_000

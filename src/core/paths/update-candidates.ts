@@ -148,8 +148,8 @@ function isAtOtherSite(
 }
 
 /**
- * True if traffic to this host may stay on a fallback path instead of the preferred one. This is allowed only if the
- * host can be probed. Without a successful probe, the traffic would never move back.
+ * True if traffic to the remote host may stay on a fallback path. The host must support probes, because only a
+ * successful probe moves the traffic back to the preferred path.
  */
 const mayStay = ({ record, family }: Path, { bridge }: CoreConfig): boolean =>
   record.claims.some(({ prefix }) => prefix.family === family) &&

@@ -371,8 +371,8 @@ export const agentPortOf = ({ addresses }: NodeRecord): number =>
   Number(addresses[0]?.split('/').at(-1) ?? 0)
 
 /**
- * Returns every address at which the node's agent may answer. The alternate addresses at the end may also exist on
- * other hosts.
+ * Returns every address at which the node's agent may answer, with its main addresses first and its alternates last.
+ * An alternate address may not be unique to that host.
  */
 export function agentMultiaddrsOf({ addresses, paths }: NodeRecord): readonly string[] {
   if (!paths?.probePort) return addresses

@@ -133,9 +133,11 @@ export class NatSites {
   }
 
   /**
-   * Returns the addresses and NAT state of both nodes. Hosts behind the same NAT share a site number, which can
-   * change. If `node` still has one of `from`'s old site numbers, the result gives it `from`'s current number, so that
-   * both count as the same site.
+   * Returns the addresses and NAT state of both nodes.
+   *
+   * Hosts behind the same NAT share a site number. When that number changes, `node` may still advertise a number that
+   * `from` has already replaced. The result then uses the new number for both nodes, so that they still count as one
+   * site.
    */
   #places(...nodes: readonly [node: NodeId, from: NodeId]): [Place, Place] {
     const [there = unknown, here = unknown] = nodes.map((node) => this.#records.record(node))

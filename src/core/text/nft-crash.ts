@@ -1,4 +1,4 @@
-/** The error message for an `nft` binary that crashes on nftables sets created by a newer version. */
+/** The error message shown when `nft` crashes while reading sets that a newer version of `nft` created. */
 
 export const nftCrashMessage = {
   cause:

@@ -163,8 +163,8 @@ export class Reflector<T extends ApiObject, Facts> {
     const from = this.#version
     const query = `watch=1&allowWatchBookmarks=1&timeoutSeconds=${seconds}&resourceVersion=${from}`
     const auditAt = this.#auditAt
-    // An interrupted watch may mean that etcd was restored from a backup. Schedule the checks for that (verify and
-    // audit) up front. They are cancelled below if the watch ends normally.
+    // If this watch is interrupted, etcd may have been restored from a backup. Schedule the two checks that detect a
+    // restore (verify and audit) before the watch starts. They are cancelled below if it ends normally.
     this.#next = 'verify'
     this.#auditAt ??= clock.now() + auditMsMin * (1 + rng())
     const { events, fail } = await this.#server.watch<T>(`${this.#kind.path}?${query}`)

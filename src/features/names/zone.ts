@@ -24,8 +24,8 @@ export interface DnsClientContext {
   /** Resolves a name among the containers on the client's other networks, which starling does not manage. */
   onOwnNetworks(name: string): readonly Address[]
   /**
-   * True if the container at `address` is also attached to starling's network. `address` itself is on a network that
-   * starling does not manage.
+   * Given a container's address on a non-starling network, returns true if the container is also attached to
+   * starling's network.
    */
   isLeased(address: Address): boolean
   /** True if Docker's embedded DNS server would resolve this name to a container outside the client's project. */

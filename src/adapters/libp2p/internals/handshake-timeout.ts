@@ -11,8 +11,8 @@ interface NodeInternals {
 }
 
 /**
- * Returns a function that sets the timeout. Throws immediately if libp2p lacks the private fields, rather than later
- * when an overloaded host needs them.
+ * Returns a function that changes libp2p's handshake timeout by writing to private fields. Throws right away if those
+ * fields are missing, so that the error does not first appear when the host is overloaded.
  */
 export function createHandshakeTimeoutSetter(node: object): (timeoutMs: Millis) => void {
   const { upgrader, connectionManager } = (node as NodeInternals).components

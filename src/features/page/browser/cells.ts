@@ -101,8 +101,8 @@ function stateOf(
 }
 
 /**
- * Whether any subnet claim in a cell has lost to a conflicting claim. Counting the claims would not show a conflict,
- * because one cell may cover several subnets.
+ * True if a subnet claim in this map cell has lost to a conflicting claim. Having several claims is not a conflict in
+ * itself, because one cell may cover several subnets.
  */
 const isContested = (claims: readonly ClaimWithCellRange[]): boolean =>
   claims.some(({ standing }) => standing !== 'winner')

@@ -115,8 +115,8 @@ interface GatewayEvaluation {
   readonly gateways: readonly GatewayAndNodeAddress[]
   readonly admitted: NftSetWithHash
   /**
-   * A policy must treat a host's gateway address (on its container bridge) like the host's main address. True if the
-   * policy's IP blocks treat the two differently for any host. Gateway addresses are then matched by a separate rule.
+   * True if, for some host, the policy's IP blocks match only one of its main address and its gateway address (on its
+   * container bridge). A policy must treat both addresses alike, so gateway addresses then get a separate rule.
    */
   readonly isAnyWrong: boolean
 }

@@ -13,8 +13,8 @@ export class AddressGroups {
   readonly #holds = new WeakMap<AddressGroup, number>()
 
   /**
-   * Returns the group identified by `text`, creating it if needed. With `hasPorts`, its elements are address and port
-   * pairs.
+   * Returns the address group whose key is `text`, creating it if needed. If `hasPorts` is true, the group holds
+   * (address, port) pairs.
    */
   use(text: string, { hasPorts = false } = {}): AddressGroup {
     const group = this.#used.get(text) ?? this.#byText.get(text) ?? this.#create(text, { hasPorts })

@@ -36,7 +36,10 @@ export interface PolicyRuleInputs {
 
 export interface ContainerWithPolicy extends ContainerIsolation {
   readonly addresses: readonly Address[]
-  /** The container's bridge port. Without a port or an `expectedMac`, all its traffic is dropped. */
+  /**
+   * The container's bridge port. If neither `port` nor `expectedMac` is set, all of the container's traffic is
+   * dropped.
+   */
   readonly port: BridgePort | undefined
   /**
    * The MAC address that identifies the container until its bridge port is found. Set only if the container's outbound

@@ -29,15 +29,18 @@ export interface ProjectMember {
   /** False if the project is known only by its DNS name, which several projects may share. */
   readonly isExact: boolean
   /**
-   * The container's project and names. They use the container runtime's exact spelling if it is known, and otherwise
-   * the DNS spelling. The `=` that marks an exact spelling in the published list is stripped.
+   * The container's project and names, spelled exactly as in the container runtime. Falls back to the DNS spelling if
+   * the exact one is unknown. In the published list an exact spelling starts with `=`, which is removed here.
    */
   readonly words: readonly string[]
   /** The container's project and names in their DNS spelling. */
   readonly plain: readonly string[]
 }
 
-/** Formats the lines for one container, given its leases. */
+/**
+ * Formats one container's lines in the published list of project members. Each line holds addresses, followed by the
+ * container's project and names.
+ */
 export const formatProjectMemberLines = memoized((leases: readonly Lease[]): string[] => {
   const named = leases.filter(({ naming, workload }) => naming ?? workload?.name)
   return [...Map.groupBy(named, (lease) => encodeProjectAndContainerNames(lease).join(' '))].map(

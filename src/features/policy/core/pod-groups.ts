@@ -32,7 +32,9 @@ export class PodAddressGroups {
     return group
   }
 
-  /** Returns a group's key and its size, without creating the group. */
+  /**
+   * Returns the key and the member count of the address group that `meaning` describes, without creating the group.
+   */
   sizeOf(meaning: Meaning): readonly [text: string, members: number] {
     const text = textOf(meaning)
     const known = this.groups.find(text)

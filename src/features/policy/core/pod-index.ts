@@ -23,7 +23,7 @@ export type AddressMovedHandler = (
 export class PodIndex {
   readonly #moved: AddressMovedHandler
   readonly #pods = new Map<string, Pod>()
-  /** For each address, the newest Pod whose status has it. */
+  /** Maps each address to the newest Pod that lists the address in its status. */
   readonly #reported = new Map<string, Pod>()
   /**
    * When several Pods report the same address, this holds all but the newest of them, sorted from newer to older.

@@ -41,8 +41,8 @@ export function matchLeasesToNewBridgePorts(
   const isBound = ({ port }: Lease): boolean => port !== undefined && present.has(port.name)
   const macOf = (lease: Lease) =>
     lease.mac || answers.find(({ address }) => address === lease.address.text)?.mac
-  // Match leases whose MAC address came from the runtime first, because that is more trustworthy than an ARP or NDP
-  // reply.
+  // Sort the leases whose MAC address came from the container runtime to the front, so that they are matched to bridge
+  // ports first. The runtime is more trustworthy than an ARP or NDP reply.
   const unbound = leases
     .filter((lease) => !isBound(lease))
     .sort((a, b) => b.mac.length - a.mac.length)

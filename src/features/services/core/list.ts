@@ -27,7 +27,10 @@ export const servicesListDefinition: ReplicatedListDefinition = {
   fromText,
 }
 
-/** Extracts the service's id from the key of a service line or a container line. */
+/**
+ * Extracts the service id from the key of any line in the published service list. The id is everything before the
+ * first comma.
+ */
 export const parseServiceIdFromKey = (key: string): string => key.split(',', 1)[0] ?? ''
 
 interface Service {

@@ -46,8 +46,9 @@ export class NodesThatSupportServices {
   }
 
   /**
-   * Returns a problem that names the running nodes that do not support services. Nodes that still have time to publish
-   * their service list are skipped, and `recheck` is set for when that time ends.
+   * Returns a problem that lists the running nodes without support for services. A node counts as lacking support if
+   * it publishes no service list within a grace period. `recheck` is scheduled for the end of any grace period that is
+   * still running.
    */
   problem(recheck: Timer): Problem | undefined {
     const { cluster, liveness } = this.#base

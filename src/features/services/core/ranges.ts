@@ -107,9 +107,8 @@ export class ServiceAddressRanges {
       let last = pool.prefix.last
       for (let count = 0; count < blocksMax && last >= pool.prefix.first; count += 1) {
         const block = prefix(family, last, length)
-        // Avoid the ranges that nodes have asked others not to claim (`excluded`), unless this block already has
-        // service addresses. Every node excludes those blocks, but only to keep host subnets out, so new services may
-        // still use them.
+        // Avoid the ranges that nodes have asked others not to claim (`excluded`). A block that already holds service
+        // addresses is an exception: nodes exclude it only to keep host subnets out, so new services may use it.
         const others = reserved.some((each) => contains(each, block)) ? [] : excluded
         const obstacle =
           cluster.holder(block)?.claim.prefix ??

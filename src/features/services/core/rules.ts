@@ -202,9 +202,9 @@ const hostCallMap = (v: Family, calls: readonly RuleToUseLocalBackends[]) => ({
 })
 
 /**
- * Builds the rules that send a service's connections to a backend on this host. In the usual case, the host itself
- * connects and there is one local backend. That case gets an entry in an nftables map instead of a rule, because a map
- * lookup takes constant time.
+ * Builds the rules that send a service's connections to a backend on this host. Usually the client is the host itself,
+ * and there is only one local backend. That case uses an nftables map entry instead of a rule, because a map lookup
+ * takes constant time.
  */
 const blocksOfCalls = memoizeInShards(
   ({ address }: RuleToUseLocalBackends) => address.text,
@@ -273,7 +273,7 @@ function framesOf({ families, backends, subnets, mac }: ServiceRuleInputs): NftT
           `ether daddr set ${mac} meta pkttype set host`,
         ],
       },
-      // Runs after network policy has checked the source address.
+      // The priority makes this chain run after network policy has checked the packet's source address.
       { name: 'prerouting', base: 'type filter hook prerouting priority -190', rules },
     ],
   }

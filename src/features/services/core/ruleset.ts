@@ -43,7 +43,8 @@ export class ServiceRuleset {
   #hasFailed = false
 
   /**
-   * `onApplied` is called after an nftables write that changed the installed service rules (`this.written`) or failed.
+   * `onApplied` is called when an nftables write fails, or when it changes the installed service rules
+   * (`this.written`).
    */
   constructor(context: Context, base: Base, backends: ServiceBackends, onApplied: () => void) {
     this.#context = context

@@ -41,7 +41,10 @@ export class RequestsForLanAddresses {
     this.#directory = directory
   }
 
-  /** The next time at which a LAN address held by a stopped agent expires. */
+  /**
+   * A service's LAN address expires some time after its holder's agent goes down. This is the earliest upcoming
+   * expiry.
+   */
   get expiryAt(): Millis {
     const missed = this.#services.size > 0 ? [...this.#base.liveness.missed.values()] : []
     const ends = missed.map(({ since }) => since + lanAddressLifetimeMs)
