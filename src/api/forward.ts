@@ -148,7 +148,7 @@ function parsePeerFailure(node: NodeRecord, text: string): CallRefusedError {
       known ? status : grpc.status.UNKNOWN,
     )
   } catch {
-    // The peer has an incompatible version or is broken.
+    // The answer could not be decoded, so the peer either runs an incompatible version or is broken.
     return new CallRefusedError('node-unreachable', `node ${node.name} sent an unreadable answer`)
   }
 }

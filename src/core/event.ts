@@ -102,7 +102,7 @@ export type Event =
   | { readonly type: 'peer-disconnected'; readonly peer: NodeId }
   /** A connected peer missed a heartbeat. The peer stays overdue until any message arrives from it. */
   | { readonly type: 'peer-overdue'; readonly peer: NodeId }
-  /** One turn of this process's event loop took long, because it has more work than CPU time. */
+  /** This process is short of CPU time: a turn of its event loop took too long. */
   | { readonly type: 'starved' }
   | { readonly type: 'peer-probed'; readonly peer: NodeId; readonly answer: PeerProbeResult }
   | {
@@ -128,7 +128,7 @@ export type Event =
   | { readonly type: 'neighbours-found'; readonly neighbours: readonly DiscoveredHost[] }
   /** The complete list of hosts known to the orchestrator, such as Kubernetes. */
   | { readonly type: 'hosts-listed'; readonly hosts: readonly InventoryHost[] }
-  /** Another process at this address has this node's own identity. */
+  /** The process at `address` is another agent with the same node id as this one. */
   | { readonly type: 'self-met'; readonly address: Address }
   /**
    * Every configured seed (an address to join through) leads to this node itself, so it need not wait for another node

@@ -56,7 +56,7 @@ export interface AgentView {
 }
 
 export interface AddressTranslation {
-  /** What the address is, worded so that it can be printed after "<address> is". */
+  /** Describes the address. The text completes the sentence "<address> is ...". */
   readonly text: string
   /** The addresses to which packets are redirected. Empty if they are rejected. */
   readonly targets: readonly Address[]
@@ -172,7 +172,7 @@ export interface RouteView {
 export type RouteState =
   /** In the kernel and in use. */
   | 'installed'
-  /** In the kernel, but another route takes some or all packets. */
+  /** The route is in the kernel, but another route overrides it for some or all packets. */
   | 'shadowed'
   /** In the kernel, but its link is down. */
   | 'dead'

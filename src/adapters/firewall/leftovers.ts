@@ -54,8 +54,8 @@ export async function removeOwnFirewallRules(
 }
 
 /**
- * Whether a legacy iptables `filter` table is loaded, and so might contain our rules. The rules themselves are not
- * read, which would be expensive. This rough test is enough, because few hosts have legacy tables.
+ * True if a legacy iptables `filter` table is loaded, and so might contain our rules. Reading the rules to make sure
+ * would be expensive. The rough test is enough, because few hosts have legacy tables.
  */
 async function isInLegacy(): Promise<boolean> {
   const tables = await Promise.all([

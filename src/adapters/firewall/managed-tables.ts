@@ -114,7 +114,7 @@ export class ManagedTables {
     this.#checkMissed()
   }
 
-  /** Cancels the repairs that are waiting for the rate limit. */
+  /** Cancels the table repairs that the rate limit has delayed. */
   stop(): void {
     for (const end of this.#rests) end()
   }

@@ -84,7 +84,8 @@ export function parseNftTable(
   const others = new Map<string, FirewallChain>(
     [...rules].map(([name, of]) => [name, { name, rules: of }]),
   )
-  // A table with the `owner` flag can only be changed by the program that created it.
+  // We cannot add accept rules to a table with the `owner` flag, because only the program that created it may change
+  // it.
   const isOwned = objects.some(({ table }) => [table?.flags].flat().includes('owner'))
   const bases = objects.flatMap(({ chain }): NftBaseChain[] => {
     const base = chain && baseOf(chain, shown)

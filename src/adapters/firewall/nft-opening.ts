@@ -34,7 +34,7 @@ const untouched = ['ip', 'ip6'].flatMap((family) =>
 
 interface Wanted {
   readonly rules: readonly string[]
-  /** The tables that iptables manages. Their built-in chains are not changed through nft. */
+  /** The tables that iptables manages. The agent does not use nft to change their built-in chains. */
   readonly known: IptablesTableNames
   readonly packets: readonly Packet[]
 }

@@ -24,7 +24,10 @@ export interface FirewallFlow {
   readonly oif?: string
   readonly isReply: boolean
   readonly isUntracked?: boolean
-  /** Where the packets go. If absent, this host only forwards them from one machine to another. */
+  /**
+   * The packets' destination. If absent, they are transit traffic, which this host forwards between two other
+   * machines.
+   */
   readonly way?: 'to this host' | 'any'
   /** TCP if absent. */
   readonly protocol?: 'tcp' | 'udp'

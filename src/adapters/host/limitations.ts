@@ -80,7 +80,7 @@ async function seesNamespaces(): Promise<boolean> {
     const all = await Promise.all(names.map((name) => stat(join(named, name))))
     return all.every((each) => each.dev !== dev)
   } catch {
-    // The directory is not mounted, or a namespace was removed while it was being read.
+    // Either the directory of named network namespaces is not mounted, or a namespace was removed during the scan.
     return false
   }
 }

@@ -6,7 +6,10 @@
 export interface ConcurrencyLimits {
   readonly most: number
   readonly mostEach: number
-  /** Which slot to evict when an address must give one up: its oldest (`first`) or its newest (`last`). */
+  /**
+   * Which slot to take away from an IP address that must give one up: its oldest slot (`first`) or its newest
+   * (`last`).
+   */
   readonly loser: 'first' | 'last'
 }
 

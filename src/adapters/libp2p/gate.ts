@@ -32,7 +32,7 @@ export interface ConnectionGateLimits {
    */
   readonly ofPeer: number
   readonly handshakeBytes: number
-  /** The maximum rate at which each connection is read after its handshake. */
+  /** Limits how fast this node reads bytes from each connection, once the handshake is done. */
   readonly bytes: TokenBucketRate
 }
 

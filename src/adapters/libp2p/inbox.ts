@@ -15,13 +15,13 @@ import type { Clock } from '../../ports/clock.ts'
 export type IncrementalMessageReader = Iterator<number, void>
 
 /**
- * The normal budget: how many entries (signed records or tombstones) are processed per turn of the event loop. Each
- * takes a third of a millisecond, half of it for the signature check.
+ * How many entries (signed records or tombstones) are normally processed per turn of the event loop. One entry takes
+ * about 0.33 ms, half of which is the signature check.
  */
 export const entriesPerEventLoopTurn = 4
 /**
- * Scales the work budget when the event loop is slow. A turn may process one entry (a signed record or tombstone) for
- * every `pauseMsPerEntry` ms since the previous turn.
+ * Lets a slow event loop process more entries (signed records or tombstones) per turn: one for every `pauseMsPerEntry`
+ * ms since the previous turn. For example, a gap of 100 ms allows 50 entries.
  */
 const pauseMsPerEntry = 2
 /**

@@ -93,8 +93,8 @@ export function createNode(options: NodeOptions) {
       addressDialTimeout: handshakeTimeoutMs.usual,
       dialTimeout: 30_000,
       inboundUpgradeTimeout: handshakeTimeoutMs.usual,
-      // Allow protocol negotiation the maximum timeout. The handshake is already complete by then, and timing out
-      // would waste that work.
+      // Use the longest timeout for protocol negotiation. Negotiation follows the handshake, so timing out here would
+      // waste a completed handshake.
       inboundStreamProtocolNegotiationTimeout: handshakeTimeoutMs.max,
       outboundStreamProtocolNegotiationTimeout: handshakeTimeoutMs.max,
     },

@@ -102,7 +102,8 @@ export function encodeAddressChange(
   writer.attributeAddress(addressAttribute.local, address.family, address.value)
   writer.attributeAddress(addressAttribute.address, address.family, address.value)
   if (adding) writer.attributeBytes(addressAttribute.protocol, Uint8Array.of(address.protocol))
-  // Disable duplicate address detection. It waits for carrier, which a bridge without ports does not have.
+  // Disable duplicate address detection. It would keep the address unusable until the link has carrier, and a bridge
+  // without ports has no carrier.
   if (adding && address.family === 6) {
     const routeless = address.role ? addressFlag.noPrefixRoute : 0
     writer.attributeU32(addressAttribute.flags, addressFlag.noDuplicateDetection | routeless)

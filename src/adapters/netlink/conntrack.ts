@@ -83,7 +83,8 @@ function writeQuestion(
   writer.header(family)
   for (const type of isTranslated ? [attribute.status, attribute.statusMask] : [])
     writer.attributeBytes(type, Uint8Array.of(0, 0, 0, status.destinationNat))
-  // Filter by source address only for IPv4. For IPv6, some kernels invert the match.
+  // Filter by source address only for IPv4. Some kernels invert an IPv6 filter, and return the entries that do not
+  // match.
   if (from?.family !== 4) return
   writer.attributeNested(attribute.original | nested, () =>
     writer.attributeNested(tuple.addresses | nested, () =>

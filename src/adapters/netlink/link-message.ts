@@ -129,8 +129,8 @@ export function encodeLinkRemoval(writer: MessageWriter, ifindex: number): void 
 export interface LinkChange {
   readonly up?: true
   /**
-   * Setting the MAC address pins it, even if the value is unchanged, so that a bridge stops adopting its ports'
-   * addresses.
+   * The MAC address to set. By default, a bridge takes its MAC address from one of its ports. Setting an address stops
+   * that, even if it is the address that the bridge already has.
    */
   readonly mac?: Uint8Array
   /** The index of the bridge to attach the link to. */

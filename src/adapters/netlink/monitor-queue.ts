@@ -21,7 +21,7 @@ export interface KernelNotification {
 export interface NotificationBatch {
   /** Some notifications before these were lost. */
   readonly lost: boolean
-  /** The netlink sequence number of the agent's latest route write, as far as the monitor process has reported. */
+  /** The netlink sequence number of the agent's last route write that the monitor process has reported. */
   readonly seq: number
   /** The number of changes to routes that do not concern the agent. */
   readonly foreign: number

@@ -19,9 +19,8 @@ export interface MonitorHandlers {
   /** Called when notifications are pending. It is not called again until `take` has been called. */
   readonly news: (take: () => NotificationBatch) => void
   /**
-   * Called once the monitor process is running. `seq` is the sequence number of one of the agent's route writes: the
-   * monitor reports every change made after that write. If earlier notifications may have been lost, `missed` gives
-   * the reason.
+   * Called once the monitor process is running. The monitor reports every change after the agent's route write with
+   * sequence number `seq`. If earlier notifications may have been lost, `missed` gives the reason.
    */
   readonly ready: (seq: number, missed: string | undefined) => void
   readonly report: (report: ProblemReport) => void

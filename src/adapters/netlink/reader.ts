@@ -118,7 +118,7 @@ export class KernelReader {
     return dumpNeighbours(this.#socket, table)
   }
 
-  /** Returns IPv6 routes from router advertisements in any table. */
+  /** Returns the IPv6 routes that the kernel learned from router advertisements. Covers all routing tables. */
   learned(): Promise<RouterAdvertisedRoute[]> {
     return dumpObjects(
       this.#socket,

@@ -6,8 +6,8 @@ import { canEncodeRouteChange, encodeRouteChange } from './route-message.ts'
 import { kernelErrorOf, NetlinkError, type RequestSocket } from './socket.ts'
 
 /**
- * The receive buffer space to reserve per change. A failed change produces a 0.8 KiB error message, and twice that is
- * reserved because the buffer must never overrun.
+ * The receive buffer space to reserve per route change. The kernel answers a failed change with a 0.8 KiB error
+ * message. Reserve double that size, because the buffer must never overrun.
  */
 const bufferBytesPerChange = 1_664
 const chunkSizeMax = 256

@@ -42,7 +42,10 @@ interface Found {
   readonly source: Address | undefined
 }
 
-/** Documentation addresses (RFC 5737, 3849), which are looked up to find the default route. */
+/**
+ * Stand-ins for an arbitrary Internet address: a route lookup for them finds the default route. They come from the
+ * ranges reserved for documentation (RFC 5737, 3849).
+ */
 const anywhere: readonly Address[] = [
   address(4, 0xc0000201n),
   address(6, 0x20010db8000000000000000000000001n),

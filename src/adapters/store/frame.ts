@@ -36,7 +36,10 @@ export type StateFileDecodeResult =
   | {
       readonly ok: false
       readonly code: 'damaged' | 'newer-version' | 'foreign-key'
-      /** The detail for `code`: the kind of damage, the format version or the file's owner. */
+      /**
+       * Depends on `code`: the kind of damage for `damaged`, the format version for `newer-version`, and the file's
+       * owner for `foreign-key`.
+       */
       readonly fact: string
     }
 

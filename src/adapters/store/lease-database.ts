@@ -323,5 +323,7 @@ export type LeaseWorkerMessage =
   | { readonly type: 'unreadable'; readonly reason: string }
   /** The result of a commit. If `error` is absent, the changes are safely on disk. */
   | { readonly type: 'committed'; readonly error?: string | undefined }
-  /** The result of the last commit is unknown until the file can be read again. */
+  /**
+   * The last commit may or may not have been stored. The worker cannot tell until the database file is readable again.
+   */
   | { readonly type: 'stuck'; readonly reason: string }

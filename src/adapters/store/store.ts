@@ -79,9 +79,10 @@ export function readStoredPools(directory: string): readonly Pool[] {
     const bytes = readFileSync(pathOf({ directory, name: 'own' }))
     const unframed = decodeStateFile(bytes, { kind: 'own', owner: 'any' })
     const record = unframed.ok ? recordOfEntry(decodeOwnState(unframed.contents).entry) : undefined
-    // The node never had containers if none of its subnets is marked `used`. That flag is reliable only if the agent
-    // managed the bridge, because containers otherwise get their addresses elsewhere. A non-zero `probePort` shows
-    // that the agent did manage the bridge.
+    // Work out whether the node has never had containers. Two things must hold:
+    // - None of its subnets is marked `used`.
+    // - The agent managed the bridge, which a non-zero `probePort` shows. Otherwise containers got their addresses
+    //   elsewhere, and `used` says nothing about them.
     const isUnused = record?.paths?.probePort && !record.claims.some(({ used }) => used)
     return !record || (isUnused && !knowsOthers(directory)) ? [] : record.pools
   } catch {

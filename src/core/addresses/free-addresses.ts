@@ -33,7 +33,7 @@ export class FreeAddresses {
    * that host is unlikely to grant the same addresses as this one.
    */
   readonly #start: bigint
-  /** How many addresses, counting from `#start`, the search for unused addresses has visited. */
+  /** The position of the search for unused addresses: how many it has examined so far, beginning at `#start`. */
   #visitedCount = 0n
   /** Addresses that were chosen for a lease, but handed back before the lease was stored. */
   #returned: Address[] = []
@@ -132,8 +132,9 @@ export class FreeAddresses {
   }
 
   /**
-   * Queues a released address for reuse, unless it is reserved or in use on another node. A full queue drops its
-   * oldest address. Returns the address that was left out or dropped, so that the caller can delete it from the store.
+   * Queues a released address for reuse. May return an address that the caller should delete from the store:
+   * - The released address itself, if it cannot be queued because it is reserved or in use on another node.
+   * - The oldest queued address, if it was dropped because the queue is full.
    */
   release(rest: ReleasedAddress): Address | undefined {
     this.#end(rest.lease.address)

@@ -127,8 +127,8 @@ export class Ipam {
   }
 
   /**
-   * Allocates addresses for a request. Replies immediately if nothing needs to be written, and otherwise after the
-   * write.
+   * Allocates addresses for a request. If leases must be written to disk, the reply waits for that write. Otherwise it
+   * is sent immediately.
    */
   allocate(id: number, request: LeaseRequest): void {
     if (this.#readError)

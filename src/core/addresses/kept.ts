@@ -298,8 +298,9 @@ export class AddressesInLostSubnets {
     for (const [index, node] of [self, ...inOrder].entries()) {
       const most = known.has(node) ? room : room / (inOrder.length + 1 - index)
       const addresses = sorted.filter(({ owner }) => owner === node).map(({ address }) => address)
-      // For IPv6, list every address that this node uses in the subnet. The subnet's previous owner may still have
-      // containers in it. To let them reach our containers, it must add a proxy NDP entry for each of our addresses.
+      // For IPv6, list every address that this node uses in the subnet. The subnet's previous owner needs the full
+      // list, to add a proxy NDP entry for each address. Without those entries, its remaining containers in the subnet
+      // cannot reach ours.
       const isAll = node === self && prefix.family === 6
       const list = isAll
         ? this.#deps.ipam.taken(prefix, room / 2)

@@ -16,8 +16,8 @@ const alwaysFreedMax = 8
 
 type Check =
   /**
-   * The first check of whether the containers of new leases exist. A container can count as gone only after it has
-   * been seen alive once.
+   * Looks for the containers of new leases for the first time. This is needed because a container must have been seen
+   * alive once before it can count as gone.
    */
   | { readonly type: 'meet' }
   | { readonly type: 'evaluate' }

@@ -39,8 +39,8 @@ export interface Lease {
   readonly address: Address
   readonly subnet: Prefix
   /**
-   * An optional name that makes the address sticky: a later request with the same name gets the same address, if it is
-   * free. May be empty.
+   * An optional name that makes the address sticky: a later request with the same name gets the same address, if that
+   * address is free. Empty if no name was given.
    */
   readonly name: string
   /** When the lease was granted, in ms since 1970. */
@@ -193,8 +193,9 @@ export interface ContainerLivenessQuery {
 export interface ContainerLivenessResult {
   readonly address: Address
   /**
-   * `alive`: the namespace is at its path. `elsewhere`: a namespace with the same inode exists at another path. That
-   * may be a different namespace, because the kernel reuses inodes.
+   * Whether the container's network namespace still exists. `alive` means that it was found at its recorded path.
+   * `elsewhere` means that its inode was found at another path. That is not conclusive, because the kernel reuses
+   * inodes for new namespaces.
    */
   readonly life: 'alive' | 'elsewhere' | 'gone' | 'unknown'
   /**

@@ -10,7 +10,7 @@ export interface Workload {
   readonly name?: string
   /** Additional names. If the container belongs to a project, they are valid only within that project. */
   readonly aliases?: readonly string[]
-  /** The container's hostname, if the runtime added it as an alias and there are no other aliases. */
+  /** The container's hostname. Set only if the runtime added the hostname as the container's only alias. */
   readonly hostname?: string
   /** The Compose project or Nomad job. */
   readonly project?: string

@@ -29,7 +29,10 @@ import {
 import type { TrustStore } from './trust.ts'
 
 const sweepMs = 60_000
-/** Limit on remembered addresses of refused peers, because an attacker may use any number of addresses. */
+/**
+ * The maximum number of refused peers' addresses to remember. Without a limit, an attacker could grow the list by
+ * connecting from many addresses.
+ */
 const refusedMax = 16
 const refusedMs = 600_000
 const expiresSoonMs = 7 * 24 * 3_600_000

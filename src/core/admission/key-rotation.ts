@@ -199,8 +199,8 @@ export class KeyRotation {
   /** Retires the old keys once no node needs them. */
   review(): void {
     if (!this.#keyring || this.#unfinished.length === 0 || this.#unswitched.size > 0) return
-    // We have no records of the nodes left in `#awaited`, so we cannot see whether they have switched keys. Rely on
-    // the rest of the cluster instead: once any node has finished the rotation, nobody needs the old key.
+    // `#awaited` now holds only nodes whose records we lack, so we cannot see whether they have switched keys. Stop
+    // waiting for them once any node has finished the rotation, which shows that nobody needs the old key.
     const isVouchedFor = this.#finished.size > 0 && this.#context.isInSync
     if (this.#awaited.size > 0 && !isVouchedFor) return
     this.#sharedKeyId = this.#keyring.key.id

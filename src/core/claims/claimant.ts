@@ -68,8 +68,8 @@ export class SubnetClaimant {
   readonly #timer: Timer
   readonly #claims = new Map<Family, OwnClaim>()
   /**
-   * When this node began to wait for its turn to choose a subnet. It waits if other nodes are about to take the last
-   * free subnets.
+   * When this node began to wait for its turn to choose a subnet, by address family. A node has to wait if other nodes
+   * are about to take the last free subnets.
    */
   readonly #waitingSince = new Map<Family, Millis>()
   /**

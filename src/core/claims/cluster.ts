@@ -230,8 +230,8 @@ export class ClusterState implements PrefixOwnerLookup {
   }
 
   /**
-   * Returns `touched` plus all announced prefixes and single addresses inside those prefixes. Their routes depend on
-   * who holds the enclosing subnet.
+   * Returns the `touched` prefixes, plus every announced prefix or single address inside them. The inner ones are
+   * included because their routes depend on which node holds the enclosing subnet.
    */
   #withInner(touched: readonly Prefix[]): Prefix[] {
     const all = new Map(touched.map((prefix) => [prefix.text, prefix]))

@@ -219,8 +219,9 @@ export class PrefixHolderTracker {
   }
 
   /**
-   * True if most established nodes vote that one particular rival of `holder` held the prefix. Waiting for more votes
-   * is then pointless. A node is established if this node has known it for a long time.
+   * True if `holder` has already lost the vote on who held the prefix, so there is no point in waiting for more votes.
+   * It has lost once a single rival has a majority. Only nodes that we have known for at least `tenureMs` count as
+   * voters.
    */
   #isOverruled(prefix: Prefix, holder: NodeId, now: Millis): boolean {
     for (const [other, published] of this.#deps.witnesses.holders(prefix)) {

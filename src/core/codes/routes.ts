@@ -206,8 +206,8 @@ function dockerFix(route = ''): string | undefined {
 }
 
 /**
- * Returns advice for a route that overrides ours. Suggests removal only for a route inside a pool, because other routes
- * may carry unrelated traffic.
+ * Tells the operator what to do about another route that overrides ours. Suggests deleting that route only if it lies
+ * inside one of the cluster's address pools. Otherwise it may carry unrelated traffic.
  */
 function shadowFix(note: Shadowing): string {
   const { prefix, pool, table = 'main', by, isInPool } = note

@@ -132,7 +132,7 @@ export class AntiEntropy {
       if (this.#clocks.seemsBehind(peer)) this.#sendClock(peer)
       this.#context.send(peer, digestProbeMessage(records))
     }
-    // The jitter keeps nodes that started together from comparing at the same moment.
+    // Add jitter, so that nodes that started together do not all run anti-entropy at the same moment.
     this.#antiEntropyTimer.dueIn(config.timing.antiEntropyMs * (0.75 + rng() / 2))
   }
 

@@ -119,8 +119,8 @@ export class DuplicateIdentityGuard {
       return publisher.refute(foreign, 'eviction')
     }
     if (areDisjoint(foreign.nextHops, nextHops)) {
-      // If this host is the original and the other host is the clone, publish a newer record. On receiving it, the
-      // clone stops using this node's identity.
+      // Another host is using this node's id. If that host is the clone and we are the original, publish a newer
+      // record. The clone stops using the id when it receives our record.
       if (this.#isCloneOf(foreign) === false) return publisher.refute(foreign, 'twin')
       return this.#probeFor(foreign)
     }
@@ -210,8 +210,8 @@ export class DuplicateIdentityGuard {
   }
 
   /**
-   * Publishes the addresses of this host's clones in its record, so that other nodes know that the identity is
-   * duplicated.
+   * Publishes the addresses of clones (other hosts that use this node's id) in this node's record, so that the cluster
+   * knows that the id is duplicated.
    */
   #publishClones(): void {
     const { own } = this.#deps

@@ -134,7 +134,10 @@ export class ClusterJoiner {
     if (this.#isLast) this.#context.report('alone')
   }
 
-  /** True if all other nodes have left or were evicted, so that nobody is there to answer. */
+  /**
+   * True if this node is the cluster's last member, because all others have left or were evicted. No peer can then
+   * answer its attempt to join.
+   */
   get #isLast(): boolean {
     const { self } = this.#context.config
     const { members } = this.#deps.records

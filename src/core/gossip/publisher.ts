@@ -149,8 +149,8 @@ export class RecordPublisher {
    */
   refute(foreign: EntryBody, what: 'eviction' | 'older-self' | 'twin'): void {
     const { now, isInSync } = this.#context
-    // Schedule anti-entropy in addition to gossip. If another host uses our node id, gossip will not deliver our newer
-    // record to it.
+    // Also spread our newer record by anti-entropy, because gossip does not deliver it to another host that uses our
+    // node id.
     this.#deps.spreadSoon()
     if (!this.own.refute(foreign, what === 'twin', now)) return
     this.#context.note({ code: 'refuted', incarnation: this.own.incarnation, what })

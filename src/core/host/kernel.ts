@@ -115,8 +115,9 @@ export class HostKernel {
   }
 
   /**
-   * Allows stale routes to be removed. Called once this node is in sync with the cluster, and so knows which routes are
-   * stale. Those left by an earlier run are removed as soon as the kernel's routes have been read.
+   * Allows stale routes to be removed. Called once this node is in sync with the cluster, because only then can it
+   * tell which routes are stale. Stale routes from an earlier run are removed as soon as the kernel's routing table
+   * has been read.
    */
   allowRemovals(): void {
     this.router.mode = 'active'

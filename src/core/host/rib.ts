@@ -88,7 +88,7 @@ export class Rib {
 
   /**
    * Marks the route as refused if the limit on the number of routes is reached. Refused routes are reconsidered after
-   * the next kernel dump.
+   * the kernel's routing table is next read in full.
    */
   #within(selected: SelectedRoute | undefined): SelectedRoute | undefined {
     const kind = limitedKind(selected)
@@ -138,7 +138,10 @@ const limitedKind = (selected: SelectedRoute | undefined): 'extra' | 'kept' | un
 export const isOverRouteLimit = ({ outcome }: SelectedRoute): boolean =>
   'refusal' in outcome && outcome.refusal === 'no-room'
 
-/** True if policy allows the route, even if its node has no usable next hop. */
+/**
+ * True if routing policy allows the route. A route still counts as allowed if it was refused only for lack of a usable
+ * next hop.
+ */
 export const isRoutePermitted = (selected: SelectedRoute | undefined): boolean =>
   selected !== undefined &&
   !('refusal' in selected.outcome && selected.outcome.refusal !== 'no-next-hop')

@@ -263,7 +263,7 @@ export class LocalNetworks {
     return false
   }
 
-  /** The interfaces whose networks hold the whole prefix. */
+  /** Returns the interfaces that are attached to a network that contains all of `inner`. */
   linksOf(inner: Prefix): Link[] {
     return this.#host.addresses().flatMap(({ ifindex, address, length }) => {
       const mayHold = address.family === inner.family && length <= inner.length

@@ -99,7 +99,7 @@ export interface DesiredForwardPolicy {
   readonly pools: readonly Prefix[]
   /** The families in which this run of the agent has switched forwarding on. */
   readonly switchedOn: readonly (4 | 6)[]
-  /** Undefined if the host forwards nothing for the cluster. */
+  /** The cluster traffic that this host forwards, or undefined if there is none. */
   readonly traffic: ForwardedClusterTraffic | undefined
 }
 

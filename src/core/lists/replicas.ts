@@ -246,8 +246,8 @@ export class ListReplicas {
     const { node, name } = missing
     const lists = this.#listsOf(node)
     const fetched = sizeOfChangedPages(lists.replicas.get(name)?.list ?? emptyList, list)
-    // Count the pages against the rate limit of the list's owner only now that they are verified. Otherwise any peer
-    // could use up the owner's limit by sending forged pages.
+    // Charge the fetched pages to the rate limit of the node that owns the list. This must come after verification, or
+    // any peer could use up that limit by sending forged pages.
     lists.restsUntil = this.#context.now + lists.fetched.owe(fetched, this.#context.now)
     this.#drafts.delete(missing)
     missing.isRefused = !this.#take(node, name, list)

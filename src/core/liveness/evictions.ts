@@ -68,7 +68,7 @@ export class EvictionTracker {
   readonly #reclaimTimer: Timer
   readonly #evictionTimer: Timer
   readonly #pending = new Map<NodeId, PendingEviction>()
-  /** Nodes that will be evicted unless they refute the eviction. */
+  /** Nodes that will be evicted unless they show in time that they are alive. */
   readonly pending: ReadonlyMap<NodeId, unknown> = this.#pending
 
   constructor(context: Context, deps: EvictionTrackerDeps) {

@@ -12,7 +12,10 @@ export interface DestinationWithPathProblem {
   readonly prefix: string
 }
 
-/** One of the two hosts is behind NAT, and the other sees it at `seenAt`. */
+/**
+ * Describes NAT between this host (`here`) and a remote host (`there`). `nat` says which of them is behind NAT, and
+ * `seenAt` is that host's address after translation.
+ */
 export interface DetectedNat {
   readonly nat: 'here' | 'there'
   readonly seenAt: string

@@ -129,8 +129,10 @@ export class PathTestSchedule {
   }
 
   /**
-   * Returns the paths that probably have the same problem as the path `to`. Of the paths that `isAlike` accepts, it
-   * takes all that lead to connected peers, and a few that lead to unconnected hosts with nearby addresses.
+   * Returns other paths to test, because they probably have the same problem as the path `to`. Only paths that pass
+   * `isAlike` and have no test due are considered. The result has two parts:
+   * - The paths to connected peers, unless they were just tested.
+   * - A few other paths, to hosts with nearby addresses.
    */
   takeSimilar(to: Path, isAlike: (path: Path) => boolean): Path[] {
     const { now } = this.#context

@@ -25,7 +25,10 @@ export interface PathCandidateContext {
   readonly config: CoreConfig
   readonly host: HostInterfaces
   readonly peers: ConnectedPeers
-  /** Undefined until the kernel has reported which interface is the uplink. */
+  /**
+   * This host's addresses and settings on the underlying network. Undefined until the kernel has reported which
+   * interface is the uplink.
+   */
   readonly here: UnderlayInfo | undefined
   readonly hop: AnnouncedNextHop
   readonly reach: NextHopReachability
@@ -69,8 +72,8 @@ function reviewEncrypted(path: Path, facts: PathCandidateContext): void {
   path.candidates = candidates
   path.lack = found === 'no-address' ? found : undefined
   path.refusal = typeof found === 'string' && found !== 'no-address' ? found : undefined
-  // Use the top-ranked candidate path, unless both agents have switched to a relay after testing it. Both ends must
-  // use the same path, and older agents always use the top-ranked one.
+  // Both ends must use the same path, and older agents always use the top-ranked candidate. So use that candidate too,
+  // unless both agents have tested a relay (`detour`) and switched to it.
   const relays =
     detour && mayStay(path, config) ? candidates.filter((one) => one.kind === 'relay') : []
   path.choose(relays.find(({ relay }) => relay === detour) ?? relays[0] ?? candidates[0])

@@ -50,8 +50,8 @@ export interface FailureReport {
    */
   readonly incarnation: number
   /**
-   * The reporter's incarnation at the time of the report. The report expires when the reporter starts a new
-   * incarnation.
+   * The reporting node's own incarnation number at the time of the report. The report expires when that node publishes
+   * a higher number.
    */
   readonly observer: number
   readonly state: NodeFailureState

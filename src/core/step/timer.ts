@@ -37,7 +37,7 @@ export class Timer {
     if ((this.#deadlines.get(this) ?? Number.POSITIVE_INFINITY) > at) this.dueAt(at)
   }
 
-  /** Sets the timer, whatever it was before. Infinity cancels it. */
+  /** Sets the timer's deadline, replacing any previous one. Infinity cancels the timer. */
   dueAt(at: Millis): void {
     if (at === Number.POSITIVE_INFINITY) this.#deadlines.delete(this)
     else this.#deadlines.set(this, at)

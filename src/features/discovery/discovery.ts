@@ -52,7 +52,7 @@ export class MdnsDiscovery implements Discovery {
   readonly #packets = { since: Number.NEGATIVE_INFINITY, count: 0 }
   #deliver: ((event: DiscoveryEvent) => void) | undefined
   #uplink: Uplink = { link: '', nextHops: [] }
-  /** The socket's link and address. Undefined without a socket. */
+  /** The interface and address that the multicast socket uses. Undefined while no socket is open. */
   #place: MulticastLink | undefined
   #socket: MulticastSocket | undefined
   #questions = 0

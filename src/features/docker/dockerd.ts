@@ -43,10 +43,11 @@ export async function findRootlessDockerSocket(): Promise<string | undefined> {
 }
 
 /**
- * Checks whether daemon.json makes the agent the DNS server of all containers, and returns the offending JSON keys.
+ * Checks whether Docker's daemon.json makes the agent the DNS server of all containers, and returns the offending JSON
+ * keys.
  *
- * Looks for this host's bridge addresses (`gateways`) and for the cluster's search domain. The domain catches a file
- * that still names an old bridge address.
+ * Looks in `dns` for the cluster's nameserver addresses and this host's bridge addresses (`gateways`). The file may
+ * name an outdated bridge address, so the cluster's domain in `dns-search` also counts as a match.
  */
 export async function findDaemonWideDnsSettings(
   gateways: readonly string[],

@@ -166,8 +166,9 @@ class Driver {
     if (!address) throw new IpamDriverError('no address is given')
     const { ipam } = this.#operator.view()
     const lease = ipam.at(address)
-    // There is nothing to release in two cases. An address without a lease was released by an earlier request. The
-    // gateway address belongs to the bridge, which keeps it.
+    // There is nothing to release if the address:
+    // - has no lease, because an earlier request released it, or
+    // - is the gateway address, which the bridge keeps.
     if (!lease || ipam.subnets.some(({ gateway }) => gateway.text === address.text)) return {}
     const { attachment } = lease
     if (attachment.door !== 'docker' || attachment.network !== network) {

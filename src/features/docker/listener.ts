@@ -1,4 +1,7 @@
-/** Opens the socket for Docker's IPAM plugin (JSON over HTTP), and reports and retries failures. */
+/**
+ * Listens on the socket of the Docker IPAM plugin (JSON over HTTP). If the socket cannot be opened, reports the
+ * failure and retries.
+ */
 
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import { withGracefulClose } from '../../api/socket.ts'

@@ -16,7 +16,7 @@ import type { KubernetesNode } from './nodes.ts'
 
 type NodeFacts = Pick<KubernetesNode, 'addresses' | 'subnets' | 'podsMax'>
 
-/** The ConfigMaps in kube-system that may declare the Pod network, each with the name of the field. */
+/** The places in kube-system that may declare the Pod network, as [ConfigMap name, field name] pairs. */
 const declarations = [
   ['kubeadm-config', 'podSubnet'],
   ['kube-proxy', 'clusterCIDR'],

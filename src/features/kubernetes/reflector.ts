@@ -52,7 +52,7 @@ type Step =
   | 'watch'
   /** Check that the server has reached our resource version. */
   | 'verify'
-  /** List from the server's cache, at our resource version or later. */
+  /** List all objects from the API server's cache. The list must be at least as new as our resource version. */
   | 'list'
   /**
    * List all objects to check our local copy. If an object is gone although we saw no deletion event, it was lost when

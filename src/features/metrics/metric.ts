@@ -48,7 +48,10 @@ export const gauge = metricOf('gauge')
 export const counter = metricOf('counter')
 export const histogram = metricOf('histogram')
 
-/** Lists all values of a string union. It takes a record, so that the compiler reports missing values. */
+/**
+ * Lists all values of a string union. The values are passed as the keys of an object, so that the compiler reports any
+ * that are missing.
+ */
 export const allValuesOfUnion = <T extends string>(
   values: Readonly<Record<T, true>>,
 ): readonly T[] => Object.keys(values) as T[]

@@ -1,4 +1,4 @@
-/** Shows the names of the cluster's containers in the API. */
+/** Implements the API for listing the DNS names of the cluster's containers. */
 
 import { toArrayWithoutBlocking } from '../../api/collect-in-batches.ts'
 import type { FeatureApi } from '../../api/feature.ts'

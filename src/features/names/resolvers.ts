@@ -1,5 +1,6 @@
 /**
- * Tracks the host's resolvers. They are the forwarder's upstreams, and the kernel's fallback while the agent is down.
+ * Tracks the host's DNS resolvers. The agent forwards queries to them. While the agent is down, the kernel sends
+ * containers' queries straight to them.
  */
 
 import { readFile } from 'node:fs/promises'

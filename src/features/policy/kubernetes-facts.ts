@@ -52,7 +52,8 @@ export function createPodConverter(node: string): (pod: core.Pod) => Pod {
       createdSeconds: Math.floor(Date.parse(creationTimestamp) / 1_000) | 0,
     }
     if (pod.node !== node) return pod
-    // For a static Pod, the runtime uses the uid in this annotation, not the mirror Pod's uid.
+    // Use the uid by which the container runtime knows the Pod. For a static Pod, the API server has only a mirror Pod
+    // with a different uid, and this annotation holds the runtime's uid.
     return { ...pod, uid: annotations?.['kubernetes.io/config.mirror'] ?? uid }
   }
 }

@@ -1,4 +1,4 @@
-/** Gives the containers of a service one address, in the cluster and on the LAN. */
+/** The services feature. It lets a service's containers share one address, reachable in the cluster and on the LAN. */
 
 import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'

@@ -108,8 +108,8 @@ export class ForwardPolicyInstaller {
       const isDue = hasDocker && owed.includes(family) && !this.#isReadOnly(family)
       const isLimited =
         readRecordedForwardingChange(family) === 'limited' || (isDue && shouldLimit(filter))
-      // Detect a firewall reload, which both resets the policy to ACCEPT and removes our chain. If our chain still
-      // exists, it was the operator who changed the policy.
+      // Detect a firewall reload: the FORWARD policy is back to ACCEPT and our chain is gone. ACCEPT alone is not
+      // enough, because the operator may have set it.
       const wasReset = isLimited && !isDue && isOpen(filter) && !hasPassThroughChain(filter)
       // After a reload, do not set DROP again until Docker has restored its rules. Without them, DROP would cut
       // Docker's containers off from each other.
@@ -140,8 +140,8 @@ export class ForwardPolicyInstaller {
   }
 
   /**
-   * True if the agent cannot write sysctls, as in a container. `keep` records our forwarding change in a sysctl, so a
-   * missing value means that the write failed. Call this only after `keep` has attempted that write.
+   * True if the agent cannot write sysctls, as in a container. Call this only after `keep()` has tried to write the
+   * sysctl that records our change to IP forwarding. If that record is missing, the write must have failed.
    */
   #isReadOnly(family: Family): boolean {
     return !this.#options.write && readRecordedForwardingChange(family) === 'none'

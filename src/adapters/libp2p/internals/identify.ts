@@ -27,6 +27,6 @@ export const createStubIdentifyService =
     events.addEventListener('peer:disconnect', ({ detail: peer }) => {
       for (const topology of registrar.getTopologies(protocol)) topology.onDisconnect?.(peer)
     })
-    // gossipsub requires a service with this capability.
+    // Declare this stub to be libp2p's identify service, because gossipsub requires one.
     return { [serviceCapabilities]: ['@libp2p/identify'] }
   }

@@ -7,7 +7,10 @@ import type { Path } from '../path.ts'
 import type { PathTable } from '../paths.ts'
 import { isEvidenceOfTwoWayTraffic } from './wireguard-peers.ts'
 
-/** How long a new peer has to answer. WireGuard retries a handshake every 5 s. */
+/**
+ * How long to wait for a new peer's first answer. This allows for two retries, since WireGuard repeats a handshake
+ * every 5 s.
+ */
 const firstAnswerMs = 12_000
 /**
  * How long a working peer may stay silent. An idle peer may send nothing but a handshake every 205 s: the session lasts

@@ -96,8 +96,8 @@ function updates(
   history: History,
 ): WireguardPeerChange[] {
   const { publicKey, allowed, endpoints, keepaliveSeconds, failures } = history.desired
-  // If the peer has a new endpoint, try it first the next time that the peer is recreated. Setting `renewals` does
-  // this, because the counter is also the index of the endpoint to try.
+  // If the peer has a new endpoint, try that endpoint first when the peer is next recreated. The `renewals` counter
+  // doubles as the index of the endpoint to try, so point it at the new one.
   const fresh = endpoints.findIndex((one) => !before.endpoints.some((old) => isEqual(old, one)))
   if (fresh >= 0) history.renewals = fresh
   if (failures > before.failures) {

@@ -13,7 +13,10 @@ export interface Packet {
 }
 
 export interface RouteLookup {
-  /** `own`: this host has the address. `none`: no route, or one that rejects packets. */
+  /**
+   * The kind of route found. `own` means that the destination is an address of this host. `none` means that there is
+   * no route, or that the route rejects packets.
+   */
   readonly type: 'link' | 'gateway' | 'tunnel' | 'own' | 'none'
   /** The matching route as `ip route` prints it, or empty. */
   readonly route: string

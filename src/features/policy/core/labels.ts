@@ -27,7 +27,7 @@ export interface AllowedClient {
 }
 
 export interface LabelError {
-  /** The error, worded to follow "its label" in a message. */
+  /** Describes the error. The text completes a sentence that begins "its label ...". */
   readonly mistake: string
 }
 

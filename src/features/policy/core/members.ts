@@ -231,7 +231,10 @@ export class ProjectAddressGroups {
     return added
   }
 
-  /** Keeps only the addresses that are routed to `node`, so that a node cannot list another node's addresses. */
+  /**
+   * Filters the addresses that `node` has published, keeping only those that are routed to it. This stops a node from
+   * passing off another node's addresses as its own.
+   */
   #routedTo(node: NodeId, texts: readonly string[]): string[] {
     const held = this.#held.get(node) ?? this.#subnetsOf(node)
     this.#held.set(node, held)

@@ -135,8 +135,8 @@ export class PodAddressGroups {
   }
 
   /**
-   * Whether a group's selector covers a namespace. An unknown namespace matches no selector, not even one that requires
-   * a label to be absent.
+   * True if a group's namespace selector matches `namespace`. If the namespace's labels are not known, every label
+   * selector fails, even one that only requires a label to be absent.
    */
   #covers(meaning: Meaning | undefined, namespace: string): boolean {
     if (meaning?.kind !== 'pods') return true

@@ -145,8 +145,8 @@ export class PodAddressPublisher {
   }
 
   /**
-   * Publishes this node's Pod list. Addresses that the API server does not yet report correctly come first, so that
-   * they survive if the list is truncated.
+   * Publishes this node's Pod list. The list may be truncated, so the most important addresses come first: those that
+   * other nodes cannot yet learn correctly from the API server.
    */
   #publish(urgency: ListChangeUrgency): void {
     const needed: string[] = []

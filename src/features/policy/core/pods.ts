@@ -106,8 +106,8 @@ export class PodPolicySource implements PolicySource {
     let isConcerned = !this.isKnown
     for (const change of event.changes) isConcerned = this.#apply(change) || isConcerned
     this.isKnown = true
-    // A policy that was left out for being too large may fit once Pods on other nodes are deleted. Measuring the
-    // policies is slow, so count the changes and measure again only after `recountChanges` of them.
+    // Count changes while any policy is too large to enforce, because it may fit again once Pods on other nodes are
+    // deleted. Measuring policy sizes is slow, so it is repeated only every `recountChanges` changes.
     if (this.#oversized.size > 0) this.#changes += event.changes.length
     const isResized =
       this.groups.size > policyLimits.members.most || this.#changes >= recountChanges

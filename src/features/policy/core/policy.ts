@@ -299,8 +299,8 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
     const { name: uplink } = this.#base.own.uplink
     const coversOtherNetworks = hasSideAddresses(containers)
     const reachable = coversOtherNetworks && this.#base.kernel.reachableRevision
-    // Take the subnets from this node's published record. A subnet always appears there before any of its addresses is
-    // leased.
+    // Take the subnets from this node's published record. The record is recent enough, because a subnet is always
+    // published before any of its addresses is leased.
     const subnets =
       recordOfEntry(this.#base.own.state.entry)?.claims.map(({ prefix }) => prefix) ?? []
     const claimed = subnets.map(({ text }) => text).join()

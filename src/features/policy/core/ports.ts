@@ -47,8 +47,8 @@ export function matchLeasesToNewBridgePorts(
     .filter((lease) => !isBound(lease))
     .sort((a, b) => b.mac.length - a.mac.length)
   if (unbound.length === 0) return []
-  // A host may have a thousand bridge ports, so index only the relevant ones: those with the MAC address of a lease
-  // that has no port yet.
+  // Index only the ports that could belong to an `unbound` lease (one with no known port), going by MAC address. A
+  // host may have a thousand bridge ports.
   const wanted = new Set(unbound.map(macOf))
   const candidates = new Map(
     ports.filter(({ mac }) => wanted.has(mac)).map((port) => [port.name, port]),

@@ -63,7 +63,10 @@ export class AddressReuseGuard {
     base.ipam.trackFormerHolders((address, rest) => this.#formerOf(address, rest))
   }
 
-  /** Records when the agent first got in sync with the cluster. Called whenever that may have happened. */
+  /**
+   * Records the time at which the agent first got in sync with the cluster. Safe to call repeatedly, and before the
+   * agent is in sync.
+   */
   noticeSync(): void {
     if (this.#context.isInSync) this.#inSyncAt ??= this.#context.now
   }

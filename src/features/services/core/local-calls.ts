@@ -19,8 +19,8 @@ export interface RuleToUseLocalBackends {
   /** The service's address. */
   readonly address: Address
   /**
-   * The destination ports that are exempt from this rule. All backends accept the caller on these ports, so it need
-   * not be sent to a local one.
+   * The destination ports that are exempt from this rule. On these ports every backend accepts the caller, so its
+   * connections can go to any host.
    */
   readonly except: readonly PortRange[]
   readonly targets: readonly Address[]

@@ -60,8 +60,8 @@ export class ServiceNameResolver {
 }
 
 /**
- * True for a service that has no project but has a dot in its name. One called `db.shop` could be mistaken for the
- * service `db` of the project `shop`.
+ * True for a service that has no project but has a dot in its name. For example, a service called `db.shop` could be
+ * mistaken for the service `db` of the project `shop`.
  */
 const isImitation = (service: string): boolean => service.includes('.') && !service.includes('/')
 

@@ -26,7 +26,10 @@ export interface LocalServiceContainer extends ServiceContainer {
 }
 
 export interface TcpReadinessCheck {
-  /** Identifies the check. A new lease of the same address gets a new key. */
+  /**
+   * Identifies the check. The key changes when the address is leased again, so that the new container gets a separate
+   * check.
+   */
   readonly key: string
   readonly address: Address
   readonly port: number

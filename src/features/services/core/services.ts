@@ -280,8 +280,8 @@ class Services implements FeaturePart {
       ({ family, first }) => !isInRanges(ranges, { family, value: first }),
     )
     const backends = backendAddressesOf(this.#containers)
-    // After a restart, keep the existing route to the service ranges until all nodes' service lists have arrived. A
-    // service that we have not heard of yet may need it.
+    // Reserving an empty list would remove the route to the service ranges, so do that only once all nodes' service
+    // lists have arrived. After a restart, a service that we have not heard of yet may still need the route.
     if (lists.isInSync || ranges.length > 0) kernel.reserve(ranges)
     if (backends.length > 0) kernel.surveyBridgeTraffic()
     this.#ruleset.update({

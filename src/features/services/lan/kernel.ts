@@ -87,7 +87,10 @@ export class KernelAdapterForLanAddresses {
     return { macs, gateways: [...gateways] }
   }
 
-  /** Reads what the probe rules have recorded for the address. Resolves with undefined if the rules are missing. */
+  /**
+   * Reads which MAC addresses have been seen using a LAN address. Our nftables rules collect them in sets. Resolves
+   * with undefined if those rules are missing.
+   */
   async observe(
     address: Address,
     { since, isMuted }: { since: Millis; isMuted: boolean },

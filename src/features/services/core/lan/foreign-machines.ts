@@ -52,9 +52,9 @@ export class ForeignMachineTracker {
   }
 
   /**
-   * Takes the MAC addresses that answered for the LAN address (`claims`), and returns one from outside the cluster, if
-   * any. While another node holds the address, unknown MAC addresses are attributed to that node, since it may have
-   * several interfaces.
+   * Returns the MAC address of a machine outside the cluster that uses the LAN address, if there is one. `claims`
+   * lists the MACs that answered for the address. While another node holds the address, unknown MACs are assumed to be
+   * that node's, since it may have several interfaces.
    */
   among(claims: readonly string[], { mac, rivals }: Nodes, now: Millis): string | undefined {
     const holders = rivals.filter(
