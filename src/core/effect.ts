@@ -197,7 +197,7 @@ export type Effect =
   | { readonly type: 'feature'; readonly effect: FeatureEffect }
   | { readonly type: 'note'; readonly note: Note }
   /**
-   * Exits the process after all earlier effects. The exit code is 0 after a leave; otherwise a log message gives the
-   * reason.
+   * Exits the process once all earlier effects have run. The exit code is 0 if the node has left the cluster. In any
+   * other case, a log message gives the reason.
    */
   | { readonly type: 'stop'; readonly exitCode: number }

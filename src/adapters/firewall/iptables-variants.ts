@@ -89,7 +89,7 @@ export async function readIptablesVariants(
 
 export async function readLegacyIptablesTableNames(family: Family): Promise<readonly string[]> {
   const file = `/proc/net/ip${family === 4 ? '' : '6'}_tables_names`
-  // The file is missing in kernels without legacy tables.
+  // Treat an unreadable file as empty, because kernels without legacy iptables do not have this file.
   const names = await readFile(file, 'utf8').catch(() => '')
   return names.split('\n').filter((name) => name !== '')
 }

@@ -55,7 +55,8 @@ export class ManagedTables {
   }
 
   /**
-   * Brings a table to `contents`. `isResync` forces a full rewrite. Rejects with a ProgramError or a TableMissingError.
+   * Updates an nftables table to match `contents`. `isResync` forces a full rewrite. On failure, rejects with a
+   * ProgramError or a TableMissingError.
    */
   async keep(
     names: readonly string[],

@@ -1,6 +1,6 @@
 /**
- * Waits for processes that were started in this container from outside, such as by `docker exec`. They are killed when
- * the container's main process exits, which can make the Docker client hang.
+ * Waits for processes that were started in this container from outside, such as by `docker exec`. If the container's
+ * main process exited first, they would be killed, and the Docker client could hang.
  */
 
 import { readdir, readFile, readlink } from 'node:fs/promises'

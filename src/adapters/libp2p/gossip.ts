@@ -64,7 +64,8 @@ const limited = (topic: string) =>
     // Size limit for one RPC, which may contain hundreds of messages for a peer that is behind. If an RPC is larger,
     // gossipsub drops the peer and `PeerLinks` closes the connection. `decodeEntry` limits individual messages.
     maxInboundDataLength: 4 * 2 ** 20,
-    // A peer that reads too slowly loses its gossip stream, and `PeerLinks` closes the connection.
+    // If a peer reads so slowly that this buffer fills up, it loses its gossip stream and `PeerLinks` closes the
+    // connection.
     maxOutboundBufferSize: 8 * 2 ** 20,
     maxInboundStreams: 4,
     maxOutboundStreams: 4,
@@ -116,8 +117,8 @@ const limited = (topic: string) =>
         },
       },
     },
-    // The peer-exchange threshold is deliberately unreachable. Addresses come from signed records, never from peer
-    // exchange.
+    // Disable peer exchange by requiring a score that no peer can reach. Peer addresses must come only from signed
+    // records.
     scoreThresholds: { acceptPXThreshold: 1_000, opportunisticGraftThreshold: 0 },
   })
 

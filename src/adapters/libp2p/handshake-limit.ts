@@ -28,8 +28,8 @@ export class AdaptiveHandshakeTimeout {
   }
 
   /**
-   * Called when this process is starved of CPU. Extends the handshake timeout by the duration of the starvation so
-   * far.
+   * Called when this process is starved of CPU. Extends the handshake timeout by however long the process has been
+   * starved.
    */
   starved(): void {
     const now = this.#clock.now()

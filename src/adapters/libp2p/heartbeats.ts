@@ -50,12 +50,12 @@ const factors = {
    * Without the pause, each alarm among overloaded hosts would trigger the next.
    */
   alarmPause: 15,
-  /** If the timer fires later than this, our own event loop counts as having stalled. */
+  /** If the heartbeat timer is late by more than this, we assume that our own event loop stalled. */
   stall: 0.5,
 }
 const unwatchedPingMs = 18_000
 const disconnectMs = 25_000
-/** If the timer fires later than this, the process is reported as starved of CPU. */
+/** If the heartbeat timer fires more than this many ms late, the process is reported as starved of CPU. */
 const starvedMs = 500
 /** How long gossipsub may take to attach to a connection, even on an overloaded host. */
 const gossipMsMax = 30_000

@@ -23,7 +23,9 @@ export interface PeerLinksDeps extends HeartbeatDeps, SyncReaderDeps {
   readonly inbox: InboundMessageQueue
 }
 
-/** The grace period before a new connection's silence is measured. The peer first has to open its streams. */
+/**
+ * A new connection is not checked for missed heartbeats for this long, so that the peer has time to open its streams.
+ */
 const settlingMs = 5_000
 
 export class PeerLinks {

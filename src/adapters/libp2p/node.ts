@@ -65,7 +65,7 @@ export function createNode(options: NodeOptions) {
     ),
     streamMuxers: [
       yamuxWithFewerWindowUpdates({
-        // Not needed, because heartbeats keep the connection busy.
+        // Keep-alives are not needed, because heartbeats keep the connection busy.
         enableKeepAlive: false,
         // A connection normally has two gossip and two sync streams.
         maxInboundStreams: 32,

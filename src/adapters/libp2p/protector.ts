@@ -19,8 +19,8 @@ const nonceBytes = 24
 const header = Buffer.from('\x13/multistream/1.0.0\n')
 
 /**
- * If the peer closes a connection within this time, it is assumed to have refused our cluster key. A later close may
- * just be the peer's timeout.
+ * If the peer closes a connection within this time, we assume that it refused our cluster key. If it closes the
+ * connection later, it may simply have timed out.
  */
 const refusalMsMax = 3_000
 

@@ -25,7 +25,7 @@ export interface HeartbeatFrame {
   readonly root: string
 }
 
-/** The first byte of a heartbeat frame. No other message starts with these values. */
+/** The values of a heartbeat frame's first byte. No other kind of message starts with 0 or 1. */
 const beatKind = { pong: 0, ping: 1 } as const
 export const heartbeatFrameBytes = 9
 
@@ -54,7 +54,7 @@ export class FrameSendQueue {
   /** True if a `delta` frame was dropped, and the queue has not been empty since. See `pushDelta`. */
   #hasGap = false
 
-  /** `broken` is called at most once, and only after `opened`. */
+  /** The `broken` callback runs at most once, and never before `opened` has been called. */
   constructor(broken: (reason: string) => void) {
     this.#broken = broken
   }

@@ -54,7 +54,10 @@ function textOf(name: string, thrown: unknown): string {
   return `${name} cannot be set to 1 (${code})`
 }
 
-/** The sysctls that would let a container on the bridge give the host a default route, an address or a redirect. */
+/**
+ * The sysctls to turn off on the bridge. If they were on, a container could give the host a default route, an address
+ * or an ICMP redirect.
+ */
 const autoconfigSysctls = [
   'ipv6 accept_ra',
   'ipv6 autoconf',
@@ -108,7 +111,10 @@ export async function keepAcceptingRouterAdvertisements(
   }
 }
 
-/** True if the agent enabled IPv6 forwarding, in which case new uplinks also need `accept_ra` set to 2. */
+/**
+ * True if the agent enabled IPv6 forwarding. If so, it must also set `accept_ra` to 2 on new uplinks. With forwarding
+ * on, they would otherwise ignore router advertisements.
+ */
 export const wasIpv6ForwardingEnabledByAgent = async (settings: SysctlAccess): Promise<boolean> =>
   (await settings.read(mark).catch(() => '')) === '2'
 

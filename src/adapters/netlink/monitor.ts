@@ -147,8 +147,8 @@ export class KernelMonitor {
   }
 
   /**
-   * Sends the configuration, and calls `ready` once the monitor has applied it. If notifications may have been lost,
-   * `missed` gives the reason.
+   * Sends the configuration to the monitor process, and calls the `ready` handler once it is applied. If notifications
+   * may have been lost, `missed` gives the reason.
    */
   async #begin(missed: string | undefined): Promise<void> {
     const { seq } = this.#handlers.setup()

@@ -37,7 +37,8 @@ const watchedMax = 4_096
 export class RouteScopeFilter {
   readonly #scope: SerializedKernelScope
   /**
-   * The tables that policy rules refer to. Until the rules have been read, it is undefined and all tables are in scope.
+   * The routing tables that policy routing rules (`ip rule`) refer to. Undefined until the rules have been read, which
+   * means that all tables are in scope.
    */
   #tables: ReadonlySet<number> | undefined
   /**

@@ -60,9 +60,11 @@ export class ContainerAddresses {
   }
 
   /**
-   * True if this node may allocate addresses from the prefix. That requires a confirmed claim to the prefix, both in
-   * this node's published record and on disk. Also, no other node may hold the prefix. Being wrongly evicted as dead
-   * does not by itself stop this node from allocating.
+   * True if this node may allocate addresses from the prefix. There are two conditions:
+   * - This node has a confirmed claim to the prefix, both in its published record and on disk.
+   * - No other node holds the prefix.
+   *
+   * A node that was wrongly evicted as dead can keep allocating while both are true.
    */
   #mayServe(prefix: Prefix): boolean {
     const { self } = this.#context.config

@@ -36,9 +36,9 @@ import type { Ipam } from './ipam.ts'
 import type { Lease } from './lease.ts'
 
 /**
- * The delay before publishing a non-urgent change to the `awarded` field of this node's record. The field says which
- * node owns each address when several hosts use one subnet. A change is non-urgent if other hosts need it only for
- * neighbour discovery.
+ * When several hosts have containers in this node's subnet, this node publishes which host owns each address
+ * (`awarded` in its record). Changes that matter only for neighbour discovery are not urgent, and are published after
+ * this delay.
  */
 const deferredPublishMs = 5_000
 
@@ -50,7 +50,7 @@ export interface LeaseInLostSubnet {
 
 interface Kept {
   readonly leases: readonly LeaseInLostSubnet[]
-  /** The addresses of these leases, as published in this node's record. */
+  /** The addresses in `leases`, packed for publishing in this node's record. */
   readonly lists: readonly PackedAddressList[]
 }
 
@@ -387,7 +387,7 @@ function subnetsOf({ leases, lists }: Kept): Prefix[] {
   return [...new Map(all.map((subnet) => [subnet.text, subnet])).values()]
 }
 
-/** Excludes network, gateway and broadcast addresses. */
+/** True unless the address is the subnet's network, gateway or broadcast address. */
 const isContainerAddress = ({ value }: Address, { first, last, family }: Prefix): boolean =>
   value > first + 1n && (family === 6 || value < last)
 

@@ -28,7 +28,7 @@ export interface NamespaceIdentity {
    * processes are gone.
    */
   readonly bootId: string
-  /** Path of the namespace in the host's mount namespace. Empty if unknown. */
+  /** The path of the container's network namespace, as seen from the host. Empty if unknown. */
   readonly path: string
   /** Device and inode of the namespace, such as `4:4026532281`. Empty if unknown. */
   readonly inode: string

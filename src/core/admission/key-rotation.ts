@@ -148,7 +148,7 @@ export class KeyRotation {
     return !isKnown && !this.#admits(author, () => false)
   }
 
-  /** Decides whether a peer may connect with the key that has this id. */
+  /** True if `peer` may connect using the cluster key identified by `keyId`. */
   admitsPeer(peer: NodeId, keyId: string): boolean {
     if (!this.hasRotated || this.#deps.records.record(peer)) return true
     return this.#admits(peer, ({ id }) => id === keyId)

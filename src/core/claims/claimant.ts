@@ -46,8 +46,8 @@ export interface SubnetClaimantDeps extends SubnetChooserDeps {
  */
 const rechooseMs = 25
 /**
- * If the timer that confirms a claim fires more than this late, the host is starved of CPU. A rival claim may then be
- * waiting unread, so confirmation is postponed.
+ * A timer confirms each subnet claim. If that timer is late by more than this, the host is starved of CPU and may not
+ * have read a rival claim yet. Confirmation is then postponed.
  */
 const latenessMsMax = 50
 /**

@@ -40,7 +40,10 @@ export interface PrefixClaimsAndAnnouncers {
   readonly winner: ResolvedClaim | undefined
   /** The nodes that announce a route to the prefix in addition to their claimed subnets. */
   readonly announcers: Iterable<NodeId>
-  /** If the prefix is a single address from a subnet that changed hands, returns the node that may keep using it. */
+  /**
+   * Returns the node that may keep using this prefix. Applies only if the prefix is a single container address whose
+   * subnet has passed to another node.
+   */
   keeper(policy: { readonly self: NodeId; isGone(node: NodeId): boolean }): NodeId | undefined
   readonly world: PrefixOwnerLookup
   record(origin: NodeId): NodeRecord | undefined

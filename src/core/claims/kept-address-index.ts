@@ -99,7 +99,10 @@ export class AddressOwnersInLostSubnets {
     }
   }
 
-  /** Returns the node to which the subnet's holder has awarded the address, or undefined. */
+  /**
+   * Returns the node that may use the address, as decided by `holder`, the owner of the address's subnet. Undefined if
+   * `holder` has published no decision.
+   */
   awardee({ text }: Pick<Address, 'text'>, holder: NodeId): NodeId | undefined {
     return this.#awarded.get(text)?.get(holder)
   }

@@ -298,7 +298,7 @@ function firstDifference(a: Ranked, b: Ranked): Difference | undefined {
   return byClaim(a.owned, b.owned)
 }
 
-/** Start of 2020. An earlier time comes from a clock that was never set. */
+/** The start of 2020. Any earlier timestamp is assumed to come from a clock that was never set. */
 export const earliestValidTimestampMs = 1_577_836_800_000
 
 /**

@@ -23,9 +23,9 @@ export interface SubnetChooserDeps {
 }
 
 /**
- * A node can ask the others not to claim parts of the pool. Its request is ignored if it covers more than a given
- * fraction of the pool. The search for a free subnet tries these fractions in order until it succeeds, so the largest
- * requests are ignored first.
+ * A node can ask the others not to claim parts of the pool. These values limit the fraction of the pool that one
+ * request may cover; larger requests are ignored. The search for a free subnet starts with the first limit, and moves
+ * to the next whenever it finds nothing.
  */
 const respectedShares = [1, 15 / 16, 1 / 2, 0] as const
 

@@ -198,11 +198,11 @@ export class PrefixHolderTracker {
   }
 
   /**
-   * True if other nodes also claim the holder's prefix, and all of them are about to be evicted.
+   * True if `holder` has rivals for the prefix, and all of them are about to be evicted.
    *
-   * The holder must then keep its priority until this node has applied the evictions. Peers that apply them first stop
-   * voting for the holder. Without those votes, this node could give the prefix to a rival that it has not evicted
-   * yet.
+   * In that case `holder` must keep its priority until this node has evicted the rivals. Peers may evict them sooner,
+   * and then stop voting for `holder`. Without the priority, this node could then give the prefix to one of the
+   * rivals.
    */
   #areRivalsBeingEvicted({ text }: Prefix, holder: NodeId): boolean {
     const rivals = this.#deps.ownership.claimants(text).filter((origin) => origin !== holder)

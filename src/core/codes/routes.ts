@@ -194,8 +194,8 @@ export const routeEventDefinitions = {
 }
 
 /**
- * Returns advice if the route uses a Docker bridge. The bridge's name contains the network id, which Docker's commands
- * accept.
+ * If the route uses a Docker bridge, returns advice for the operator. The Docker network id for the suggested command
+ * is taken from the bridge's name (`br-<id>`).
  */
 function dockerFix(route = ''): string | undefined {
   const [, link, id] = / dev (docker0|br-([0-9a-f]{12}))$/.exec(route) ?? []

@@ -22,9 +22,9 @@ import type { RecordPublisher } from './publisher.ts'
 const soonMs = 1_000
 const laterMs = 10_000
 /**
- * How many probes must fail, by kind of failure, before a suspected clone counts as absent. A clone is another host
- * with this node's identity. The probes take a few seconds, so a clone is not missed just because its agent is
- * restarting.
+ * This host probes any suspected clone (another host with this node's identity). It concludes that the clone is absent
+ * after this many failed probes, depending on how they fail. Repeating the probe gives a clone whose agent is
+ * restarting a few seconds to answer.
  */
 const probesMin = { silent: 2, refused: 5, hung: 5, unknown: 1, displaced: 1 } as const
 /**
@@ -226,8 +226,9 @@ export class DuplicateIdentityGuard {
   }
 
   /**
-   * Takes over this node's identity from a host that has disappeared. Adopts that host's `moves` (the node's count of
-   * address changes) if it is higher than ours. With a lower count, this host would look like an outdated clone.
+   * Called when another host that used this node's identity has disappeared, and this host takes over. Raises our
+   * `moves` (the node's count of address changes) to that host's count. With a lower count, this host would look like
+   * an outdated clone.
    */
   #takeOverFrom({ moves = 0, nextHops }: NodeRecord): void {
     const { own } = this.#deps

@@ -92,7 +92,7 @@ export class PeerOverlay {
   #selected: ReadonlySet<NodeId> = new Set()
   /** The peer that most recently relayed a joining node's records to us, and when. */
   #sponsor: { readonly peer: NodeId; readonly at: Millis } | undefined
-  /** Since when new neighbours have been waiting to be dialled. */
+  /** When this node began to postpone dialling its new overlay neighbours. */
   #waitingSince: Millis | undefined
 
   constructor(context: Context, deps: PeerOverlayDeps) {

@@ -1,4 +1,4 @@
-/** Keeps IP forwarding enabled. The host's sysctls are left alone until it has traffic to forward. */
+/** Keeps IP forwarding enabled. Changes no sysctls until the host has traffic to forward. */
 
 import type { Family } from '../ip/address.ts'
 import type {

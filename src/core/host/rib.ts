@@ -407,8 +407,8 @@ export class WantedFib {
     if (!path || !outcome || !('hop' in outcome) || path.current?.kind === 'direct')
       return undefined
     const nextHop = outcome.hop.address.text
-    // Report that there is no usable address if the tunnel's remote endpoint lies inside the prefix. Encapsulated
-    // packets would be routed back into the tunnel.
+    // The tunnel's remote endpoint is unusable if it lies inside the prefix that we route through the tunnel:
+    // encapsulated packets would loop back into the tunnel. Report this case as `no-address`.
     if (path.current && containsAddress(prefix, path.current.far))
       return { nextHop, lack: 'no-address' }
     const found = diagnoseOffLinkNextHop(path, paths.here)

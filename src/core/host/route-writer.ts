@@ -87,8 +87,8 @@ export class RouteChangePlanner {
     const wanted = this.#wanted.of(route)
     if (!route.owned || !wanted) return
     if (type === 'route-removed') {
-      // The removal is drift (a change by another program) if our route was installed or is still being written. The
-      // second case arises when the route is removed before the kernel's acknowledgement of our write reaches us.
+      // Report that another program removed our route, but only if the route was installed or is being written. A
+      // write in progress counts because the removal can reach us before the kernel's acknowledgement of that write.
       if (!before && !this.#kernel.isInFlight(route)) return
       drifted.push({ prefix: route.prefix, by: 'removed' })
     } else if (before && !isSameRouteTarget(route.target, wanted.target)) {

@@ -74,7 +74,7 @@ export class PrefixTrie<V> {
     }
   }
 
-  /** Yields the values of all keys that contain `key`, without itself. */
+  /** Yields the values of all stored prefixes that contain `key`, excluding `key` itself. */
   *#above(key: Prefix): Generator<V> {
     let node = this.#roots.get(key.family)
     while (node && node.prefix.length < key.length && contains(node.prefix, key)) {

@@ -146,7 +146,7 @@ export type KernelChange =
   | { readonly type: 'route-removed'; readonly route: KernelRoute }
   /** Routes outside the pools have changed, such as connected or default routes. Only their number is reported. */
   | { readonly type: 'foreign-routes-changed'; readonly count: number }
-  /** Policy rules changed. They decide which tables are used. */
+  /** The policy routing rules (`ip rule`) changed, so the kernel may now use different routing tables. */
   | { readonly type: 'rules-changed' }
   /** Nexthop objects changed. Removing one silently removes the routes that use it. */
   | { readonly type: 'nexthop-objects-changed' }

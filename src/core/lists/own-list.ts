@@ -35,7 +35,7 @@ import {
 const repeatedMs = 2_000
 const repeatedBytesMax = 1_024
 
-/** A recent change. `line` is the key's current line, or undefined if it was removed. */
+/** A recent change to one line of the list. `line` is the new text, or undefined if the line was removed. */
 interface Recent {
   readonly line: string | undefined
   readonly at: Millis

@@ -89,8 +89,8 @@ export class RateLimiterForPublishingLists {
   dueAt(urgency: ListChangeUrgency): Millis {
     const { at, tokens, spacingMs } = this.#last
     const lacking = bursts.stop - bursts[urgency] + 1 - tokens
-    // Wait for at most two tokens, however many the rate limiter lacks. Updates about stopped containers have priority
-    // and can keep the token bucket empty. Without the cap, they would delay all other updates indefinitely.
+    // Cap the wait at the time that it takes to refill two tokens. Updates about stopped containers have priority and
+    // can keep the token bucket empty. Without the cap, they would delay all other updates indefinitely.
     const waitMs = Math.max(0, Math.min(lacking, 2)) * spacingMs
     return at + (urgency === 'stop' ? Math.min(waitMs, this.#stopWaitMsMax) : waitMs)
   }

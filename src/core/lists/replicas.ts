@@ -33,7 +33,7 @@ import {
  * lists. This stops large lists from crowding out small ones.
  */
 const smallSize = 36_864
-/** Rate limit on the characters fetched for a single node's lists. */
+/** Limits how fast this node fetches any one node's container lists, in characters. */
 const fetchedRate = { burst: 8 * 2 ** 20, perMinute: 8 * 2 ** 20 }
 /**
  * Rate limit on processing the changes to one node's lists, in characters. Lists are split into pages. Each change is
@@ -41,8 +41,8 @@ const fetchedRate = { burst: 8 * 2 ** 20, perMinute: 8 * 2 ** 20 }
  */
 const appliedRate = { burst: 16 * 2 ** 20, perMinute: 60 * 2 ** 20 }
 /**
- * For rate limiting, each change to a list is charged at least this fraction of the list's size. Even a change that has
- * no effect may require reading the whole list.
+ * The minimum rate limit cost of one change to a list, as a fraction of the list's size. There is a minimum because
+ * even a change with no effect may require reading the whole list.
  */
 const touchedShare = 1 / 16
 const draftsMax = 32

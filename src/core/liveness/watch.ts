@@ -30,7 +30,7 @@ export type PeerProbeResult =
   | { readonly type: 'silent' }
   /** Another node answers at the address. */
   | { readonly type: 'displaced' }
-  /** The attempt proves nothing: it could not be made, or this process was suspended meanwhile. */
+  /** The probe is inconclusive: it could not be sent, or this process was suspended while it ran. */
   | { readonly type: 'unknown' }
 
 export interface RingFailureDetectorDeps {

@@ -122,8 +122,8 @@ export class PathTestSender {
   }
 
   /**
-   * Returns the IPv4 address at which the peer is connected. IPv6 is ignored, because hosts often connect from
-   * temporary addresses.
+   * Returns the remote address of our connection to the peer, if it is IPv4. IPv6 is ignored, because hosts often
+   * connect from temporary IPv6 addresses.
    */
   seenAt(peer: NodeId): Address | undefined {
     const ip = this.#deps.peers.ipOf(peer)

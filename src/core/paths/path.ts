@@ -44,7 +44,7 @@ export class Path {
    * to the remote host.
    */
   isUndecided = true
-  /** The way of reaching the host that currently carries the traffic. */
+  /** The candidate path that currently carries traffic to the host. */
   current: PathCandidate | undefined
   /**
    * The candidate path under test, as an alternative to `current`. It carries only probes, between addresses that no

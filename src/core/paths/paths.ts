@@ -87,7 +87,7 @@ export class PathTable {
   /** Paths that need the tunnel device. */
   readonly #tunnelled = new Set<Path>()
   readonly #byRemoteEndpoint = new PrefixTrie<Set<Path>>()
-  /** The temporary host routes that carry the probes of running tests, each with the path under test. */
+  /** Maps each temporary host route to the path being tested. These routes carry the probes while a test runs. */
   readonly #testRoutes = new Map<string, Path>()
 
   readonly #detours: Map<string, StoredRelayChoice>

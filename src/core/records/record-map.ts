@@ -161,7 +161,10 @@ export class RecordMap {
     return (this.#names.get(name) ?? 0) < 2 ? name : (nextHops[0]?.text ?? node)
   }
 
-  /** Finds a node that has taken over one of the addresses of `former`. Nodes behind a different NAT do not count. */
+  /**
+   * Finds a node that has taken over one of the addresses of `former`. Skips nodes behind a different NAT, because
+   * separate sites can use the same private address.
+   */
   successorOf(former: NodeRecord): AddressTakeover | undefined {
     const { origin, nextHops } = former
     for (const record of this.records()) {

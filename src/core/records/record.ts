@@ -90,8 +90,8 @@ export interface AdvertisedTunnelSettings {
 /** Lets other nodes find and test a path to the host. */
 export interface AdvertisedPathInfo {
   /**
-   * The UDP port on which the host answers path probes, at its container gateway addresses. 0 if it has no such
-   * address.
+   * The UDP port on which the host answers path probes. The host listens on the addresses that its containers use as
+   * gateways. 0 if it has no gateway address.
    */
   readonly probePort: number
   /** The MTU of the host's uplink, or 0 if unknown. */
@@ -406,8 +406,8 @@ export const recordLimits = {
   witnessed: 64,
   observed: 128,
   /**
-   * Limits on a record's `kept` field, which lists addresses still in use in subnets that the node has lost: the
-   * number of lists, and their total size.
+   * A record's `kept` field holds lists of addresses that are still in use in subnets that the node has lost. `kept`
+   * limits the number of these lists, and `keptBytes` their total size.
    */
   kept: 4,
   keptBytes: 4_096,
@@ -454,7 +454,7 @@ export function createTombstoneFor(
     kind: 'tombstone',
     origin,
     cluster,
-    // The version need not be incremented, because a tombstone wins over a record of the same version.
+    // Reuse the record's version. No increment is needed, because a tombstone wins over a record of the same version.
     version,
     fences: claims
       .filter(({ state }) => state === 'confirmed')

@@ -61,8 +61,8 @@ export class StagedSettings {
   }
 
   /**
-   * Registers a setting that must wait for all nodes to be ready. Call it before the agent starts. Does nothing if the
-   * setting is not in `config.staged`, or is already in full effect.
+   * Registers a setting that takes full effect only when all nodes are ready for it. Call this method before the agent
+   * starts. It does nothing if the setting is not in `config.staged`, or is already in full effect.
    */
   add(stage: StagedSettingRules): void {
     const { staged = [] } = this.#context.config

@@ -76,8 +76,8 @@ export class QueuedCniDelCalls {
 const nothing: ReadonlySet<string> = new Set()
 
 /**
- * Checks the queue directory synchronously. That is fast, because the directory sits next to the agent's sockets,
- * normally on tmpfs.
+ * True if the queue directory is missing or empty. Synchronous I/O is fast enough here, because the directory sits
+ * next to the agent's sockets, normally on tmpfs.
  */
 const isEmpty = (directory: string): boolean =>
   !statSync(directory, { throwIfNoEntry: false }) || readdirSync(directory).length === 0

@@ -50,9 +50,8 @@ export function pollPodmanStates({
   let isWanted = false
 
   /**
-   * True while the labels of existing containers still have to be read from podman. Isolating projects from each other
-   * requires the labels. A container that started while isolation was off has neither labels nor a project in its
-   * lease.
+   * True until the labels of existing containers have been read from podman. Project isolation needs these labels, and
+   * the leases may lack them: no labels or project are stored for a container that starts while isolation is off.
    */
   let lacksLabels = operator.view().isolate === 'projects'
   const completeLabels = async (): Promise<void> => {

@@ -6,7 +6,7 @@ import type { Rng } from '../../core/step/rng.ts'
 import { createProblemReporter } from '../../ports/problem-reporter.ts'
 import { KubernetesStatusError } from './api-server.ts'
 
-/** The backoff keeps a thousand agents from overloading a server that has just recovered. */
+/** Backoff for failed requests, so that a thousand agents do not overload an API server that has just recovered. */
 const backoff: Backoff = { minMs: 1_000, maxMs: 30_000 }
 /** A problem is reported after this many consecutive failures. Fewer are normal when an API server restarts. */
 const failuresMin = 4

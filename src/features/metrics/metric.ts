@@ -14,7 +14,7 @@ export interface Metric extends Omit<FeatureMetric, 'type' | 'read'> {
   read(scrape: ScrapeData): MetricValue
 }
 
-/** A number, a number for each set of labels, or a histogram. */
+/** A metric's value: a single number, one number per label set, or a histogram. */
 export type MetricValue = number | readonly MetricSample[] | DurationHistogram
 
 export type { MetricSample }

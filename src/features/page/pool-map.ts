@@ -10,7 +10,10 @@ export interface PoolMapLayout {
   /** The first address on the map, as a decimal string. */
   readonly first: string
   readonly subnetLength: number
-  /** The number of subnets, as a decimal string because an IPv6 pool can exceed the range of a number. */
+  /**
+   * The number of subnets. It is a decimal string, because the count for an IPv6 pool can be too large for a
+   * JavaScript number.
+   */
   readonly subnets: string
   /** The map has 2^cellBits cells. */
   readonly cellBits: number

@@ -9,7 +9,8 @@ export type ViewerStream = Pick<ServerResponse, 'write' | 'destroy' | 'writableL
 
 interface Viewer {
   /**
-   * The limit on unsent bytes. It includes room for the initial snapshot, which may take a while on a slow connection.
+   * The limit on bytes queued for this viewer. It includes room for the initial snapshot, which can stay queued for a
+   * while on a slow connection.
    */
   readonly bytesMax: number
   /** The number of messages that were not read yet. */

@@ -111,8 +111,8 @@ export class ForwardPolicyInstaller {
       // Detect a firewall reload: the FORWARD policy is back to ACCEPT and our chain is gone. ACCEPT alone is not
       // enough, because the operator may have set it.
       const wasReset = isLimited && !isDue && isOpen(filter) && !hasPassThroughChain(filter)
-      // After a reload, do not set DROP again until Docker has restored its rules. Without them, DROP would cut
-      // Docker's containers off from each other.
+      // After a firewall reload, wait for Docker to restore its rules before setting the FORWARD policy back to DROP.
+      // Without Docker's rules, DROP would cut its containers off from each other.
       if (wasReset && family === 4 && !hasDockerChains(filter)) continue
       const passes = traffic && (isLimited || (hasDocker && opensAnnounced(transit)))
       const own = passes

@@ -81,8 +81,8 @@ function natChain({ device, bridge, gateways, probePort }: TunnelSnatConfig): Nf
   })
   return {
     name: 'postrouting',
-    // Run after other programs' NAT rules. Only the first matching NAT rule applies, so running earlier would bypass
-    // kube-proxy's rule, which is needed to clear kube-proxy's packet mark.
+    // Run after other programs' NAT rules, because only the first matching NAT rule applies. If ours ran first,
+    // kube-proxy's rule would be skipped and could not clear its packet mark.
     base: 'type nat hook postrouting priority 110',
     rules: [...toHosts, ...foreign],
   }

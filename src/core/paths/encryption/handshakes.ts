@@ -41,8 +41,8 @@ export class WireguardHandshakeMonitor {
   }
 
   /**
-   * The delay before WireGuard's counters should be read again. Undefined if all peers answer, so that no early read is
-   * needed.
+   * The delay before WireGuard's counters should be read again to check on new or silent peers. Undefined if all peers
+   * answer.
    */
   get readInMs(): Millis | undefined {
     if (!this.isSettled) return 1_000

@@ -23,8 +23,9 @@ export interface DialBackProberDeps {
 }
 
 /**
- * Delay between the first retries of a failed dial-back (a test of whether a peer accepts inbound connections). It is
- * short because a new node has only 5 s to learn that it is behind NAT. After that, other nodes start probing it.
+ * A dial-back tests whether a peer accepts inbound connections. If it fails, the first few retries use this short
+ * delay. They must be quick: a new node has only 5 s to learn that it is behind NAT before other nodes start probing
+ * it.
  */
 const quickRetryMs = 1_000
 const quickRetriesMax = 4

@@ -93,8 +93,8 @@ function versionOf({ cniVersion }: JsonObject): CniVersion | CniFailure {
 }
 
 /**
- * Settings of the host-local IPAM plugin. They are rejected explicitly, because users may copy them and expect them to
- * work.
+ * Settings that belong to the host-local IPAM plugin. starling rejects them rather than ignoring them, because users
+ * may copy them from a host-local config and expect them to work.
  */
 const foreign = [
   ...['resolvConf', 'subnet', 'ranges', 'rangeStart', 'rangeEnd', 'gateway', 'dataDir'],

@@ -167,7 +167,7 @@ function attachmentOf(
   return { door: 'cni', network, id, ifname }
 }
 
-/** Whether the kernel would accept an interface name. Its length limit is in bytes. */
+/** True if the kernel would accept `text` as an interface name. The kernel's limit is 15 bytes, not 15 characters. */
 const isInterface = (text: string): boolean =>
   /^[^\s/:\0]{1,15}$/u.test(text) &&
   new TextEncoder().encode(text).length <= 15 &&

@@ -121,7 +121,10 @@ function Cursor({ at, bits }: { readonly at: number | undefined; readonly bits: 
 
 const isClaimed = (state: CellState): boolean => state !== 'free' && state !== 'excluded'
 
-/** The map's legend. Free and excluded cells are not counted, because the map may show only part of the pool. */
+/**
+ * The map's legend. It shows no counts for free and excluded cells: the map may cover only part of the pool, so those
+ * counts could be too low.
+ */
 function Legend({ cells }: { readonly cells: readonly PoolCell[] }) {
   const counts = new Map<CellState, number>()
   for (const { state } of cells) counts.set(state, (counts.get(state) ?? 0) + 1)

@@ -38,7 +38,7 @@ export const isAllowedByIpBlocks = (
 export const isSingleAddress = ({ prefix, except }: IpBlock): boolean =>
   prefix.first === prefix.last && except.length === 0
 
-/** Returns the addresses of the blocks in ascending order, without overlaps. */
+/** Converts IP blocks to sorted, non-overlapping address ranges. */
 export function toAddressIntervals(blocks: readonly IpBlock[], family: Family): Interval<bigint>[] {
   const parts: Interval<bigint>[] = []
   for (const { prefix, except } of blocks) {

@@ -19,8 +19,8 @@ import { legacyFieldForProjectMembers } from './fields.ts'
 import { markerForLinesFromOlderAgents } from './member-list.ts'
 
 /**
- * The legacy format encodes addresses as offsets from a base address per subnet. This limits the number of base
- * addresses: one per family, plus four for subnets that the node used to own.
+ * The maximum number of base addresses in a legacy member list. That format has one base address per subnet, and
+ * encodes addresses as offsets from it. Six allows one subnet per family, plus four that the node used to own.
  */
 const basesMax = 6
 /**

@@ -43,7 +43,7 @@ interface Spelling {
 /** A reference from one container's rules to an address group. */
 export interface AddressGroupReference {
   readonly group: AddressGroup
-  /** The keys for looking up the group's containers in the search index over the nodes' published container lists. */
+  /** The search keys (project or container names) that find the group's containers in the lists that nodes publish. */
   readonly keys: readonly string[]
 }
 

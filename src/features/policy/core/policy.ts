@@ -53,8 +53,8 @@ declare module '../../../core/effect.ts' {
     policy: /** Rechecks whether waiting containers may start. A container waits until its policy rules are written. */
       | { readonly type: 'recheck-starts' }
       /**
-       * Signals that the kernel now has policy rules for these container addresses. They belong to networks other than
-       * starling's.
+       * Signals that the kernel's policy rules now cover these addresses, which containers have on non-starling
+       * networks.
        */
       | { readonly type: 'other-addresses-covered'; readonly addresses: readonly Address[] }
   }
@@ -81,7 +81,7 @@ export interface PolicySource extends Pick<FeaturePart, 'touched'> {
   handle?(event: FeatureEvent): boolean
   /** Handles a changed node record. Returns true if the containers must be classified again. */
   changed(change: RecordChange): boolean
-  /** Takes the full list of local containers, and returns the isolation of each. */
+  /** Takes the full list of local containers, and returns the network policy that applies to each. */
   classify(containers: readonly ContainerLeases[]): ContainerIsolation[]
   /**
    * Derives a container's policy identity, a key shared by containers that all policies treat alike. Uses only the

@@ -248,8 +248,8 @@ function isolationOf(
 const identityOf = (lease: Lease): string => encodeProjectAndContainerNames(lease).join(' ')
 
 /**
- * Whether the runtime has supplied the container's metadata (`workload`), or none is expected. A name is not enough,
- * because Docker may send it before the labels.
+ * True if the runtime has supplied the container's metadata (`workload`), or if no metadata is expected. Knowing the
+ * container's name does not count, because Docker may send the name before the labels.
  */
 function isDescribed(lease: ContainerLeases[0]): boolean {
   const { door } = lease.attachment

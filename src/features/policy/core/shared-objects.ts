@@ -30,7 +30,7 @@ export class SharedNftObjects implements NftTableObjects {
     this.#suffix = suffix
   }
 
-  /** Adds a set unless an equal set exists, and returns its name. */
+  /** Adds an nftables set, or reuses an identical one. Returns the set's name. */
   set(kind: string, { type, elements, text, hash }: NftSetWithHash): string {
     const known = this.#byText.get(text)
     if (known) return known

@@ -11,8 +11,8 @@ import type { Timer } from '../../../core/step/timer.ts'
 import { servicesListDefinition } from './list.ts'
 
 /**
- * How long a node has to publish its list of services before it is reported as not supporting them. Nodes publish that
- * list only after they have seen a service.
+ * A node that supports services publishes its own service list once it sees any service. If a node still has no list
+ * after this long, it is reported as not supporting services.
  */
 const gracePeriodMs = 15_000
 

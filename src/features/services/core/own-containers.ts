@@ -40,7 +40,8 @@ export interface HostNetworkSettings {
   /**
    * True if network policy is enabled. This has two effects:
    * - Unknown labels are reported by the policy feature instead of here.
-   * - A container does not count as ready while network policy blocks it for reusing a recently released address.
+   * - Network policy temporarily blocks a container that reuses a recently released address. The container does not
+   *   count as ready until the block ends.
    */
   readonly isolates: boolean
 }

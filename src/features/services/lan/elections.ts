@@ -71,8 +71,8 @@ export function runLanAddressElections(
     const moves = election.step(candidacy, one.hasFailed ? undefined : observation, clock.now())
     if (moves.includes('release')) log.info(`released the LAN address ${address.text}`)
     if (moves.includes('hold') && !tenure) log.info(`took the LAN address ${address.text}`)
-    // Report the election result before adding the address to the interface. Otherwise the core would mistake it for an
-    // address that the operator configured.
+    // Report the election result before adding the address to the interface. Otherwise the core would see the new
+    // address and assume that the operator had configured it.
     report()
     one.hasFailed = true
     for (const move of moves) await kernel.perform(move, { address, ifindex: election.ifindex })

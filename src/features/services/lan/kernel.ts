@@ -148,9 +148,11 @@ export class KernelAdapterForLanAddresses {
   }
 
   /**
-   * True if the floating LAN address comes before the host's own in the interface's address list, so that IPv4 would
-   * pick it as the source. This happens if a DHCP client re-adds the host's address, or if a version 0.2.0 agent added
-   * the LAN address with scope `link`.
+   * True if the interface lists a service's LAN address before the host's own address. The kernel would then use the
+   * service's address as the source of outgoing IPv4 packets.
+   *
+   * This order arises if a DHCP client re-adds the host's address, or if a version 0.2.0 agent added the service's
+   * address with scope `link`.
    */
   async #comesFirst({ address, ifindex }: Neighbour): Promise<boolean> {
     if (address.family === 6) return false
