@@ -77,7 +77,8 @@ export function mergeProtoFiles(parts: readonly ProtoFile[]): Buffer {
       const tag = reader.uint32()
       const bytes = reader.bytes()
       const isNamed = namedFields.includes(tag >>> 3)
-      // The name is the first field of a message or service descriptor.
+      // Key each message or service descriptor by its name. The name is the descriptor's first field, so it follows a
+      // one-byte tag.
       const key = `${tag} ${isNamed ? protobuf.Reader.create(bytes).skip(1).string() : bytes}`
       const before = isNamed ? fields.get(key)?.bytes : undefined
       fields.set(key, { tag, bytes: before ? Buffer.concat([before, bytes]) : bytes })

@@ -27,8 +27,8 @@ export type LinkNamesByIndex = ReadonlyMap<number, string>
 export async function snapshotForStatus(view: AgentView): Promise<AgentView> {
   const names = Object.keys(view).filter((name) => !['claims', 'routes', 'nodes'].includes(name))
   const rest = Object.fromEntries(names.map((name) => [name, Reflect.get(view, name)]))
-  // Skip reading the cluster's subnet claims unless this node has leases in subnets that it has lost (`kept`). The
-  // status needs the claims only to show who owns those subnets now.
+  // `view.kept` lists this node's leases in subnets that it has lost. The status uses the cluster's subnet claims only
+  // to show who owns those subnets now, so skip reading the claims if the list is empty.
   const claims = view.kept.length > 0 ? view.claims : []
   const lists = view.lazily?.() ?? view
   const [routes, nodes] = await Promise.all([

@@ -1,6 +1,6 @@
 /**
- * Waits for the agent to converge. Meanwhile it prompts the agent to compare its digest of the cluster state with its
- * peers' digests.
+ * Waits for the agent to converge. While waiting, prompts the agent to compare digests of the cluster state with its
+ * peers.
  */
 
 import type { AgentControl } from '../ports/agent-control.ts'

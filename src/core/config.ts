@@ -82,7 +82,7 @@ export interface CoreConfig {
 }
 
 export interface AdmissionConfig {
-  /** `signed`: nodes need a certificate from the operator. */
+  /** Who may join the cluster. In `signed` mode, nodes need a certificate from the operator. */
   readonly mode: AdmissionMode
   readonly read: CredentialVerifier
   /** This node's certificate, from a file or a join token. */

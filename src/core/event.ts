@@ -32,7 +32,7 @@ import type { SyncMessage } from './sync-message.ts'
 export type Command =
   | { readonly type: 'announce'; readonly prefix: Prefix }
   | { readonly type: 'withdraw'; readonly prefix: Prefix }
-  /** `force`: leave even if containers lose their addresses. */
+  /** Leaves the cluster. With `force`, the node leaves even if its containers lose their addresses. */
   | { readonly type: 'leave'; readonly force?: boolean }
   /** Frees this node's subnet. The node then stays without a subnet until it receives the `claim` command. */
   | { readonly type: 'give-up'; readonly prefix: Prefix }

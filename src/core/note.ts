@@ -15,7 +15,7 @@ export type Problem = NotesOf<Table, { readonly check: string }>
 
 export type ProblemCode = Problem['code']
 
-/** Why a command, an API call or a start failed. */
+/** A code that says why a command, an API call or the agent's startup failed. */
 export type FailureCode = keyof typeof failureDefinitions | Exclude<CodesOf<Table>, Note['code']>
 
 type Table = (typeof eventDefinitionsByTopic & FeatureEventDefinitions)[

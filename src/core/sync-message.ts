@@ -136,6 +136,9 @@ export const syncLimits = {
   buckets: 64,
   stamps: 600,
   wants: 600,
-  /** Health reports per message. This many fit even at their maximum size. */
+  /**
+   * The maximum number of health reports in one message. They fit in `messageBytes` even if each is as large as
+   * possible.
+   */
   healthReports: 7,
 } as const

@@ -107,8 +107,10 @@ function parentsIn(filter: Filter, ours: AgentIptablesChain): string[] {
 const precedesInForward = (rule: string): boolean => /-j (KUBE-|DOCKER-USER$)/.test(rule)
 
 /**
- * True unless the rule jumps to a starling agent's chain. In DOCKER-USER, our jump goes after all foreign rules. If
- * other agents' jumps counted as foreign, two agents would keep competing for the last position.
+ * True for any rule except a jump to a starling agent's chain.
+ *
+ * In DOCKER-USER, each agent places its jump after all foreign rules. If two agents treated each other's jumps as
+ * foreign, they would keep competing for the last position.
  */
 const isForeignRule = (rule: string): boolean => !/-j STARLING(-\d+)?$/.test(rule)
 

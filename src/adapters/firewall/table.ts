@@ -62,7 +62,10 @@ export class ManagedTable {
     this.#isInDoubt = true
   }
 
-  /** Called when another program has changed the table. Sets that are not in `sets` are known to be intact. */
+  /**
+   * Called when another program has changed the table. `sets` names the nftables sets that may be affected. All other
+   * sets are known to be intact.
+   */
   markAltered(sets: readonly string[]): void {
     this.#altered = new Set([...(this.#altered ?? []), ...sets])
   }
@@ -88,8 +91,8 @@ export class ManagedTable {
     const intact = (this.#isInDoubt ? undefined : before)?.map((objects) =>
       flattenTableParts(objects).sets.filter(({ name }) => !altered?.has(name)),
     )
-    // Clear these fields before the write, not after it. If another program changes the tables during the write, that
-    // change must trigger another repair.
+    // Reset the "needs repair" state before the write. Another program may change the tables during the write, and a
+    // reset afterwards would forget that change.
     this.#isInDoubt = false
     this.#altered = undefined
     await this.#writeWhole(wanted, intact ?? [], contents.marker).catch((thrown) => {

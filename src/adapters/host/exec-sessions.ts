@@ -12,7 +12,8 @@ const pollMs = 20
 
 export async function waitForExecSessionsToEnd(): Promise<void> {
   const until = performance.now() + waitMsMax
-  // Identify the container by its mount namespace, because it may share the host's pid namespace.
+  // Recognize the processes of the agent's container by their mount namespace. The pid namespace would not work,
+  // because the container may share it with the host.
   const inside = await mountsOf(`${process.pid}`)
   if (inside === undefined || !(await cameFromOutside(`${process.pid}`, inside))) return
   const pids = (await readdir('/proc')).filter((name) => /^[0-9]+$/.test(name))

@@ -8,7 +8,7 @@ import { toError } from '../../ports/errors.ts'
 
 const callMsMax = 5_000
 const frameBytesMax = 65_536
-/** Limit on calls in progress from all peers. Beyond it callers get an error at once. */
+/** The maximum number of concurrent calls from all peers combined. Further calls fail immediately. */
 const answeringMax = 64
 /** Limit on calls in progress from a single peer, so that a few peers cannot use up all of `answeringMax`. */
 const answeringEachMax = 4

@@ -81,8 +81,8 @@ export class Dialler {
   }
 
   /**
-   * Connects to the first address that answers, and calls `answers` when TCP connects. Waits in a queue if too many
-   * dials are running.
+   * Connects to the first address that responds. The `answers` callback runs as soon as the TCP connection is
+   * established. If too many dials are running, this dial waits in a queue.
    */
   async dial(
     addresses: readonly Multiaddr[],
@@ -130,8 +130,8 @@ export class Dialler {
     this.#probed.set(peer, needless)
     try {
       const answer = await this.identify(peer, addresses, silentMs, needless.signal)
-      // An aborted probe is inconclusive. If it has already connected, report that anyway, so that the caller closes
-      // the new connection.
+      // Report an aborted probe as `unknown`, unless it had already connected. The caller must learn of a new
+      // connection in order to close it.
       return needless.signal.aborted && answer.type !== 'connected' ? { type: 'unknown' } : answer
     } finally {
       this.#probed.delete(peer)

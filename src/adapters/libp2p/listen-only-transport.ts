@@ -8,8 +8,8 @@ import type { SyncMessage } from '../../core/sync-message.ts'
 import type { Transport, TransportEvent } from '../../ports/transport.ts'
 
 /**
- * Wraps `transport` for a dry run of the node `self`. Other nodes must never see this node's record, so the transport
- * stops as soon as the core tries to publish it.
+ * Wraps `transport` so that the node `self` can observe the cluster during a dry run. Other nodes must never see this
+ * node's record, so any attempt to publish the record stops the transport.
  */
 export function createListenOnlyTransport(transport: Transport, self: NodeId): Transport {
   let isMute = false

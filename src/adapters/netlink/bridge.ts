@@ -23,7 +23,7 @@ export class BridgeConfigurator {
   readonly #ports: BridgePortTracker
   /** True if this agent enabled proxy ARP or NDP, and so may disable it again. */
   #isProxying = false
-  /** The index of the bridge whose MAC address has been pinned. */
+  /** The interface index of the bridge on which we have set a fixed MAC address, or 0 if there is none. */
   #fixed = 0
 
   /** `node` is this node's id, from which the bridge's MAC address is derived. */

@@ -14,7 +14,7 @@ import { type MonitorExit, MonitorProcess, type MonitorProcessHandlers } from '.
 import { KernelNotificationQueue, type NotificationBatch } from './monitor-queue.ts'
 
 export interface MonitorHandlers {
-  /** Returns the current configuration and the sequence number of our last write. */
+  /** Returns the monitor's configuration (`order`) and the sequence number of the agent's last route write (`seq`). */
   readonly setup: () => { readonly order: Omit<MonitorConfig, 'readsRoutes'>; readonly seq: number }
   /** Called when notifications are pending. It is not called again until `take` has been called. */
   readonly news: (take: () => NotificationBatch) => void
@@ -40,7 +40,7 @@ export function nativeMonitorPath(): string {
  */
 const bytesPerNotification = 1_664
 
-/** A monitor that runs for this long resets the crash count. */
+/** The crash count is reset once the monitor process has run for this long. */
 const lastingMs = 10_000
 /**
  * How many times in a row the monitor process may crash from a receive buffer overrun. The next crash is reported as a

@@ -78,7 +78,7 @@ export const routeType = {
 } as const
 export const ignoredRouteTypes: ReadonlySet<number> = new Set([0, 2, 3, 4, 5])
 export const clonedRouteFlag = 0x200
-/** Makes a lookup return the matching table entry. */
+/** RTM_F_FIB_MATCH: makes a route lookup return the routing table entry that matched. */
 export const fibMatchFlag = 0x2000
 /** Makes a lookup report which routing table it used. Without this flag, the kernel always reports the main table. */
 export const flagToIncludeTableIdInReply = 0x1000

@@ -24,7 +24,10 @@ const receiveBytesWanted = 4 * 1024 * 1024
  */
 const requestsPerExchange = 16
 
-/** The response timeout. The kernel responds immediately, so it expires only if a response was lost. */
+/**
+ * How long to wait for a netlink response. The kernel responds immediately, so a timeout means that the response was
+ * lost.
+ */
 const defaultTimeoutMs = 2_500
 
 /**

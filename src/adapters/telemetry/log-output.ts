@@ -12,7 +12,7 @@ export interface LogOutput {
 export function logOutputTo(fd: number): LogOutput {
   const open = withoutWaiting(fd)
   let lost = 0
-  /** The rest of a line that was written only in part. */
+  /** The bytes of a log line that remain after a partial write. */
   let rest = Buffer.alloc(0)
   const push = (): void => {
     while (rest.length > 0) {

@@ -75,8 +75,9 @@ export class AddressesInLostSubnets {
   readonly #context: Context
   readonly #deps: AddressesInLostSubnetsDeps
   /**
-   * The addresses in lost subnets that this node published in its previous run. Normally the list is recomputed from
-   * the leases. If the lease file is unreadable, this copy is published instead.
+   * The addresses that local containers were using in subnets that this node has lost, as published before the agent
+   * restarted. Normally this list is recomputed from the leases. If the lease file is unreadable, this old copy is
+   * published instead.
    */
   readonly #keptBeforeRestart: readonly PackedAddressList[]
   #kept: Kept = { leases: [], lists: [] }
@@ -245,8 +246,11 @@ export class AddressesInLostSubnets {
   }
 
   /**
-   * Chooses an owner for each address in `prefix` that other nodes still use. This node wins if one of its containers
-   * has the address. Next in line is the previous owner, and then the node with the lowest id.
+   * Other nodes' containers may still use addresses in our subnet `prefix`. Chooses an owner for each of those
+   * addresses, in this order of preference:
+   * 1. this node, if one of its containers also has the address;
+   * 2. the previous owner;
+   * 3. the node with the lowest id.
    */
   #ownedIn(prefix: Prefix, before: ReadonlyMap<string, NodeId>): AssignedAddress[] {
     const { cluster, ipam, kernel } = this.#deps

@@ -25,7 +25,10 @@ export const splitLabelValue = (value: string): string[] =>
 
 export const isPortOrPortRange = (entry: string): boolean => /^\d+(-\d+)?(\/[a-z]+)?$/i.test(entry)
 
-/** Splits `host:port`. If a port follows an IPv6 address, the address must be in brackets or end in a prefix length. */
+/**
+ * Splits `host:port`. An IPv6 address with a port must be written as `[fd00::1]:80`, or with a prefix length as
+ * `fd00::/64:80`.
+ */
 export function splitHostAndPort(entry: string): readonly [host: string, port: string | undefined] {
   const [, host = entry, port] =
     /^\[(.+)\](?::(.*))?$/.exec(entry) ??

@@ -21,7 +21,7 @@ type Check =
    */
   | { readonly type: 'meet' }
   | { readonly type: 'evaluate' }
-  /** Checks once more whether the containers exist, after they failed to answer ARP or NDP. */
+  /** The containers in `candidates` did not answer ARP or NDP. This step double-checks that they are gone. */
   | { readonly type: 'confirm'; readonly candidates: readonly Lease[] }
 
 export class LeaseLeakDetector {

@@ -76,8 +76,8 @@ export class LeaseWriteQueue {
   }
 
   /**
-   * Handles the result of a disk write. Returns the writes that succeeded only after all their requests had timed out.
-   * The caller must release the leases that those writes granted, because no requester knows about them.
+   * Handles the result of a disk write. Returns the writes that succeeded too late, after all their requests had timed
+   * out. No requester knows about the leases in those writes, so the caller must release them.
    */
   written(error: string | undefined): readonly QueuedLeaseWrite[] {
     const context = this.#context

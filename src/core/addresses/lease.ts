@@ -100,7 +100,7 @@ export interface LeaseRequest {
   readonly workload?: Workload
 }
 
-/** An address that a running container was found to have. */
+/** An address found in use by a running container. */
 export type AddressInUse = Pick<Lease, 'attachment' | 'address' | 'name' | 'witness' | 'mac'>
 
 /** A released address. Its last lease is remembered until the address is granted again. */

@@ -77,7 +77,7 @@ export class SubnetClaimant {
    * that vote, by address family.
    */
   readonly #outvotedAt = new Map<Family, Millis>()
-  /** Families in which the operator has withdrawn this node's claim. */
+  /** The address families in which the operator has withdrawn this node's subnet claim. */
   readonly #withdrawnFamilies = new Set<Family>()
   /** The address families in which the last search found no free subnet. */
   readonly #exhaustedFamilies = new Set<Family>()
@@ -135,8 +135,8 @@ export class SubnetClaimant {
   /**
    * Recomputes this node's exclusions: the parts of the pools that it asks other nodes not to claim.
    *
-   * `reserved` lists the prefixes that a feature has set aside. They are published as exclusions too, but do not stop
-   * this node from claiming a subnet inside them. If they did, other nodes could reserve so much that this node gets no
+   * `reserved` lists the prefixes that a feature has set aside. They are published as exclusions too, but this node
+   * may still claim a subnet inside them. Otherwise reservations made by other nodes could leave this node without a
    * subnet.
    */
   exclude(reserved: readonly Prefix[]): void {

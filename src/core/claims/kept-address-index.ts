@@ -34,7 +34,7 @@ export class AddressOwnersInLostSubnets {
    * subnets it has lost. `awarded` has the contested addresses to which it has assigned an owner.
    */
   readonly #assignments = new Map<NodeId, Assignments>()
-  /** The nodes whose addresses are indexed in `#kept`, at most `keepersMax`. */
+  /** The nodes whose addresses are included in the `#kept` index below. Limited to `keepersMax` nodes. */
   #counted: ReadonlySet<NodeId> = new Set()
   /** For each address, the nodes that still use it although they have lost its subnet. */
   readonly #kept = new Map<string, Set<NodeId>>()

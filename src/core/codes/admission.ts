@@ -89,7 +89,7 @@ export const admissionEventDefinitions = {
       ),
     check: '`starling admin show FILE`',
   }),
-  /** A connection was refused. `name`: the name in the peer's certificate, if any. */
+  /** A connection was refused. `name` comes from the peer's certificate, if it has one. */
   'peer-refused': defineProblem<{
     node: NodeId
     name: string

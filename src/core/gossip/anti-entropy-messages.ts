@@ -43,7 +43,8 @@ export function answerBucketDigests(set: RecordMap, theirs: readonly string[]): 
     (part, index, parts) => ({
       type: 'summary',
       buckets: part.map(([bucket]) => bucket),
-      // Truncate an oversized bucket. That is safe: at worst, the peer sends entries that this node already has.
+      // If one bucket has too many version stamps for a message, drop the excess. At worst, the peer then sends
+      // entries that this node already has.
       stamps: part.flatMap(([, stamps]) => stamps).slice(0, syncLimits.stamps),
       last: index === parts.length - 1,
     }),

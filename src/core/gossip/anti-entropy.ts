@@ -147,8 +147,8 @@ export class AntiEntropy {
     const { records, peers, rotation } = this.#deps
     const root = peers.get(peer)?.root
     if (root === undefined) return undefined
-    // A peer with a different cluster key is expected to have different records, so count it as agreeing. The key
-    // rotation is reported separately, and periodic anti-entropy repairs any other difference.
+    // During a key rotation, a peer with a different cluster key is expected to have different records, so count it as
+    // agreeing. The rotation is reported separately, and periodic anti-entropy repairs any other difference.
     if (rotation.hasOtherKey(peer)) return true
     return root === records.root || this.#differsByLists(peer, listChurnTolerance.agreesMs)
   }

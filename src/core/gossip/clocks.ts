@@ -48,8 +48,10 @@ export class PeerClockOffsets {
   }
 
   /**
-   * True if the peer's clock appears to be behind. Delayed messages can give the same impression. The reference is the
-   * clock that is furthest ahead rather than the median, because delays can make the median appear behind as well.
+   * True if the peer's clock appears to be behind, which may just mean that its messages were delayed.
+   *
+   * Compares the peer with whichever known clock is furthest ahead. The median would be a poor reference, because
+   * delays can make most clocks appear behind.
    */
   seemsBehind(peer: NodeId): boolean {
     const fastest = Math.max(0, ...[...this.#readings.values()].map(({ aheadMs }) => aheadMs))

@@ -81,7 +81,10 @@ export class PeerOverlay {
   readonly #context: Context
   readonly #deps: PeerOverlayDeps
   readonly #timer: Timer
-  /** Connected nodes that are not neighbours, and since when. */
+  /**
+   * Peers that are connected although they are not our overlay neighbours, each with the time at which its connection
+   * became unneeded.
+   */
   readonly #unneededSince = new Map<NodeId, Millis>()
   /**
    * The hash of this node's id paired with each other node's. Cached, because hashing thousands of ids would stall
@@ -263,9 +266,9 @@ export class PeerOverlay {
     // it.
     if (!sites.canDial(node)) return false
     if (!record || watched.has(node) || this.#deps.liveness.of(node) !== 'alive') return false
-    // Keep the connection if the peer may be monitoring this node. The peer monitors its nearest neighbours on the
-    // ring of node ids, skipping any that it reports as down. Check whether that makes this node one of its
-    // neighbours.
+    // Keep the connection if the peer may be monitoring this node for failure. Each node monitors its nearest
+    // neighbours on the ring of node ids, and looks past those that it reports as down. Compute the peer's neighbours
+    // the same way, and check whether this node is among them.
     const misses = new Set(record.observed.map((each) => each.node))
     if (misses.size === 0) return true
     const span = ringNeighbours(node, this.#deps.records.members, (each) => !misses.has(each))

@@ -90,7 +90,9 @@ export class RecordPublisher {
     this.soon()
   }
 
-  /** Called with the addresses at which peers reach this host. */
+  /**
+   * Updates this node's record with the addresses at which peers reach this host. Reports a problem if there are none.
+   */
   relocate(uplink: Uplink): void {
     const isMoved = this.own.relocate(uplink)
     const { name, lack = { type: 'none' } } = uplink

@@ -90,13 +90,14 @@ export class SponsorOfJoiningNodes {
   }
 
   changed({ node, before, after }: RecordChange): void {
-    // Records are relayed only while a peer is joining the cluster. If the timer is not set, no peer is joining.
+    // Return early if no peer is joining the cluster, because there is nothing to relay. The timer is always set while
+    // a peer is joining.
     if (!this.#timer.isSet) return
     const { config, from, now } = this.#context
     const { claims = [] } = recordOfEntry(after) ?? {}
     if (claims.length > 0) this.#offers.delete(node)
-    // Stop relaying records for a node if the first record that we see from it already has a confirmed subnet claim.
-    // That node is not a newcomer: it comes from another partition and has its own connections.
+    // If a previously unknown node already has a confirmed subnet claim, it is not really joining: it comes from
+    // another partition. It has its own connections, so stop relaying records for it.
     if (!before && claims.some(({ state }) => state === 'confirmed')) this.#end(node)
     this.#timer.dueBy(Math.max(now, this.#passedAt + relayIntervalMs))
     // Choose the peers to relay the record to:

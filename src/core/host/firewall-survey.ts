@@ -75,8 +75,8 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
       this.#surveyOf(forwardingInterfaces, inbound),
     )
     this.#wasDesired ||= survey !== undefined
-    // Until the firewall first needs checking, return `undecided`, which makes the reconciler do nothing. This is safe
-    // because checks only read the firewall, so an earlier run cannot have left anything to clean up.
+    // Return `undecided` until the first firewall check is needed, so that the reconciler does nothing. There is
+    // nothing to clean up from an earlier run of the agent, because checks only read the firewall.
     return this.#wasDesired ? survey : 'undecided'
   }
 

@@ -206,7 +206,7 @@ export class KernelEventHandler {
     if (this.#router.isDevice(name)) return true
     if (this.#router.nextHops.usesLink(ifindex)) return true
     for (const { target } of this.#router.kernel.fib.allAliens()) {
-      // A multipath route's interfaces are not known here, so assume that it uses this link.
+      // We do not know which interfaces a multipath route uses, so assume that `ifindex` is one of them.
       if (target.type === 'other' && target.ifindex === undefined) return true
       if (target.type !== 'unreachable' && target.ifindex === ifindex) return true
     }

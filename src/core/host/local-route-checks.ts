@@ -42,8 +42,8 @@ export class LocalRouteChecker {
   }
 
   /**
-   * Returns the route lookups to perform. Skips prefixes that are not directly connected, because only the operator
-   * knows the right route to them.
+   * Returns the kernel lookups needed to check the routes to this host's own prefixes. Skips prefixes that are not
+   * directly connected, because only the operator knows how those should be routed.
    */
   ask(): EffectiveRouteQuery[] {
     if (!this.isStale) return []

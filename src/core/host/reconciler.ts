@@ -48,8 +48,8 @@ export interface KernelResource<T = unknown> {
   /** Interval between checks, for state that can change without a notification. */
   readonly recheckMs?: Millis
   /**
-   * Returns the desired state. `undecided` keeps the previous desired state or, if there is none, leaves the kernel
-   * untouched.
+   * Returns the desired state. If the result is `undecided`, the reconciler keeps using the previous desired state. If
+   * there is no previous state, it leaves the kernel untouched.
    */
   desired(): T | 'undecided'
   /**

@@ -397,8 +397,8 @@ export class WantedFib {
   }
 
   /**
-   * Explains why a prefix is unreachable when its next hop is behind a router. Returns the next hop and the reason
-   * that no tunnel reaches it, or undefined in any other case.
+   * If the prefix's next hop is behind a router and no tunnel reaches it, returns that next hop and why there is no
+   * tunnel. Otherwise returns undefined.
    */
   offLink = (prefix: Prefix): OffLinkNextHop | undefined => {
     const { rib, paths } = this.#sources

@@ -57,11 +57,11 @@ export type CacheInvalidationCause =
   | 'unknown'
 
 /**
- * The cached state that each cause invalidates. `classifyKernelChange` maps kernel changes to causes, and the netlink
- * monitor subscribes to all of them.
+ * Lists the caches to invalidate for each kind of kernel change. The netlink monitor subscribes to all of these
+ * changes, and `classifyKernelChange` maps them to the keys of this table.
  *
- * When a link, an address or a nexthop object is removed, the routes must be dumped again, because the kernel drops the
- * dependent routes without a notification.
+ * When a link, an address or a nexthop object is removed, the routes must be dumped again, because the kernel drops
+ * the dependent routes without a notification.
  */
 export const cachesInvalidatedBy: Readonly<
   Record<CacheInvalidationCause, readonly KernelCacheName[]>
@@ -160,7 +160,7 @@ export interface KernelChangeContext {
   link(ifindex: number): Link | undefined
   /** True for the container bridge, and for links that carry next hops or other programs' routes. */
   matters(link: Link): boolean
-  /** True if some next hop is not on-link, so that a new link may make it reachable. */
+  /** True if some next hop is not directly reachable on any interface. A new interface might make it reachable. */
   seeksLinks(): boolean
   /** True if a write of one of our routes has failed, or if another program has a route that may be in the way. */
   anyObstacle(): boolean

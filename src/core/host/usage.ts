@@ -18,7 +18,7 @@ export type RouteBypassReason =
       readonly isInPool: boolean
       /** The pool that holds the prefix, if any. */
       readonly pool?: string
-      /** The routing table of our routes. Undefined for the main table. */
+      /** The id of the routing table that holds our routes. Undefined for the main table. */
       readonly table?: number
     }
 

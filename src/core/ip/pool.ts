@@ -1,4 +1,4 @@
-/** A pool and its division into equal subnets, numbered from 0. */
+/** Divides an address pool into subnets of equal size, numbered from 0. */
 
 import { type Address, address, addressBits } from './address.ts'
 import { contains, type Prefix, prefix } from './prefix.ts'

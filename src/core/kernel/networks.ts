@@ -175,7 +175,7 @@ export class LocalNetworks {
     })
   }
 
-  /** Equal to `subnets` if any container is attached to the bridge, and empty otherwise. */
+  /** The bridge's subnets (`subnets`) while a container is attached to it. Empty if no container is attached. */
   get served(): Prefix[] {
     return this.#bridge()?.carrier ? this.subnets : []
   }

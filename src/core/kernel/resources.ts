@@ -113,8 +113,7 @@ export interface ForwardedClusterTraffic {
   readonly subnets: readonly Prefix[]
   readonly announced: readonly Prefix[]
   /**
-   * The other nodes' prefixes. Traffic from them is allowed to reach the `announced` prefixes. Needed only if
-   * `announced` is not empty.
+   * The other nodes' prefixes, which may send traffic to the prefixes in `announced`. Unused if `announced` is empty.
    */
   readonly cluster: readonly Prefix[]
 }

@@ -104,8 +104,8 @@ export class RateLimiterForPublishingLists {
     const shareMs = longestPublishIntervalMs(nodes) * cost
     // Add jitter, so that nodes that were throttled at the same time do not all publish again at once.
     const extraMs = pressure > 0 ? pressure ** 2 * shareMs * (1 - this.#rng() / 5) : 0
-    // Do not let the token count go negative. Announcements of stopped containers may exceed the rate limit, and must
-    // not build up debt.
+    // Clamp the token count at zero. Stopped containers may be announced even when no tokens are left, and a negative
+    // count would delay later announcements.
     const left = Math.max(0, available - 1)
     this.#last = { at: now, tokens: left, spacingMs: Math.max(calmMs, extraMs) }
     this.#stopWaitMsMax = Math.max(calmMs, longestPublishIntervalMs(nodes))

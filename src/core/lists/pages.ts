@@ -15,7 +15,7 @@ export const listLimits = {
   pages: 64,
   pageBytes: 32_768,
   pageLines: 256,
-  /** The maximum size of one list's recent changes in a node's record. */
+  /** A node's record carries the recent changes to each of its container lists. This limits their size per list. */
   changeBytes: 16_384,
   /**
    * How many container lists a node may ask a peer for in one request. The limit ensures that the request fits in one

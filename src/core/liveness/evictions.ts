@@ -40,7 +40,7 @@ const postponeMs = 5_000
 /** Delay before evicting a node whose host was reinstalled, in case the failure reports about it are wrong. */
 const replacedMs = 5_000
 /**
- * The minimum time that a node gets to cancel its eviction by showing that it is alive, as a fraction of `tenureMs`.
+ * A node can cancel its eviction by showing that it is alive. It gets at least this fraction of `tenureMs` to do so.
  */
 const refutationShareMin = 1 / 6
 /** How often to retry evictions that are due but blocked, for example because this node is in a minority partition. */

@@ -183,8 +183,8 @@ export class LivenessTracker {
   }
 
   /**
-   * Called once this node has synchronized with the cluster. Counts every failed node's downtime from now, because the
-   * failure reports restored from disk may be long outdated.
+   * Called once this node has synchronized with the cluster. Resets the downtime of every failed node to zero, because
+   * the failure reports restored from disk may be long outdated.
    */
   enteredSync(): void {
     const since = this.#context.now
@@ -306,8 +306,8 @@ export class LivenessTracker {
   }
 
   /**
-   * Called after a connection has opened or closed. Re-evaluates the nodes that we report as down, because their state
-   * depends on whether we have any connections. With none, our own report is enough to mark a node as down.
+   * Called after a connection has opened or closed. Re-evaluates the nodes that we report as down, because the rule
+   * changes when we have no connections at all: our own report is then enough to mark a node as down.
    */
   #connectionsChanged(): void {
     this.#evaluateAll(this.#watch.observed.map(({ node }) => node))
@@ -316,8 +316,8 @@ export class LivenessTracker {
 
   /**
    * True if we probed a node behind NAT and an unrelated node answered. This happens when two LANs share a public
-   * address and use the same private addresses. If the answering node has the probed node's name, it counts as that
-   * node's replacement instead.
+   * address and use the same private addresses. False if both nodes have the same name, because we then assume that
+   * one has replaced the other.
    */
   #isUnrelatedNode(node: NodeId, { type }: PeerProbeResult): boolean {
     const { records } = this.#deps

@@ -427,8 +427,8 @@ export class RingFailureDetector {
   /**
    * True if it is too soon to withdraw our failure report about `node`. The wait lasts `delayMs` from the first call.
    *
-   * A node that was cut off may have wrongly reported others as down. Keeping our report helps to suppress those false
-   * reports, because the cluster ignores reports from a node that is itself reported as down.
+   * While `node` was cut off, it may have wrongly reported others as down. Waiting helps to suppress those false
+   * reports, because the cluster ignores them as long as `node` is itself reported as down.
    */
   #isTooSoon(node: NodeId, now: Millis, delayMs: Millis): boolean {
     const at = this.#retractAt.get(node) ?? now + delayMs

@@ -9,7 +9,10 @@ import { MtuSearch, probeBytesMin } from './mtu-search.ts'
 import type { Path } from './path.ts'
 import type { ProbeFailureReason, ProbeReadiness, ProbeReply } from './probe.ts'
 
-/** `differs` means that the other host uses a different candidate path, or does not know the tested candidate. */
+/**
+ * The outcome of testing one way to reach a host. `differs` means that the remote host uses a different way, or does
+ * not know the one being tested.
+ */
 export type PathTestResult = 'works' | ProbeFailureReason | 'differs' | 'unable' | 'unknown'
 
 export interface PathTestPlan {
@@ -101,7 +104,7 @@ export class PathTest {
     this.#progressAt = now
   }
 
-  /** Called at `dueAt`, and when the kernel has changed. */
+  /** Runs the next step of the test. Called at the time `dueAt`, and when the kernel's network state has changed. */
   advance(now: Millis): void {
     if (this.result || (now < this.dueAt && !this.#isHeld)) return
     this.result = this.#next(now)

@@ -137,9 +137,9 @@ export class PathTable {
   }
 
   /**
-   * Chooses the source and destination addresses for the path's next test. Probes normally run between the two hosts'
-   * gateway addresses. If both hosts have the same gateway address, probes use the subnets' network addresses instead.
-   * That fallback needs a tunnel or WireGuard device.
+   * Chooses the source and destination addresses for the path's next test. Probes normally use each host's gateway
+   * address (its address on its container bridge). If one gateway address is present on both hosts, probes use the
+   * subnets' network addresses instead. That fallback needs a tunnel or WireGuard device.
    */
   chooseProbeAddresses(path: Path): void {
     const { host, placeOf } = this.#around
@@ -421,8 +421,8 @@ const admittedBy = ({ current, trial, former }: Path): Address[] =>
   [current, trial, former].flatMap((one) => (one?.kind === 'vxlan' ? one.far : []))
 
 /**
- * Returns the path's remote tunnel endpoint, or undefined if no route goes through the tunnel. Prefixes that contain
- * the endpoint itself do not count, because they are never routed into the tunnel.
+ * Returns the path's remote tunnel endpoint, or undefined if none of the path's prefixes is routed through the tunnel.
+ * A prefix that contains the endpoint itself is never routed through the tunnel.
  */
 function remoteEndpointOf({ current, prefixes }: Path): Address | undefined {
   if (!current || current.kind === 'direct') return undefined

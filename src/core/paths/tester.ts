@@ -298,7 +298,10 @@ export class PathTester {
       )
   }
 
-  /** Tests these candidate paths in turn. When none is left, probes for a larger MTU on the current path. */
+  /**
+   * Tries to improve a path by testing the given alternatives in turn. When none is left, probes for a larger MTU on
+   * the current path.
+   */
   #improve(path: Path, [candidate, ...rest]: readonly PathCandidate[]): void {
     const { current, state, measuredMtu, mtu } = path
     if (candidate) this.start({ path, candidate, purpose: 'try', rest }, 'retry')

@@ -72,8 +72,8 @@ export class RecordCache {
   }
 
   /**
-   * Stores all entries except this node's own record, which has its own file. Old tombstones for this node are stored
-   * too, as proof that its former prefixes were freed.
+   * Writes all records and tombstones to disk, except this node's own record, which has a separate file. This node's
+   * old tombstones are included, because they prove that its former prefixes were freed.
    */
   #store(): void {
     const { config, now } = this.#context

@@ -38,8 +38,8 @@ export interface RecordChange {
   readonly node: NodeId
   readonly before: Entry | undefined
   /**
-   * The node's new entry, or undefined if it was removed. Equal to `before` if the only change is that prefixes were
-   * marked as freed.
+   * The node's record or tombstone after the change, or undefined if it was removed. Equal to `before` if the change
+   * only marked prefixes as freed.
    */
   readonly after: Entry | undefined
   readonly fences: readonly Prefix[]
@@ -109,8 +109,9 @@ export class RecordMap {
   }
 
   /**
-   * Decides whether to request an item that a peer offers during anti-entropy. `id` is a node id or a freed prefix.
-   * The record of an unknown node is requested only if there is room to store it.
+   * Decides whether to request an item that a peer offers during anti-entropy. `id` is either a node id (for that
+   * node's record) or a prefix (for the proof that it was freed). Returns false only for an unknown node when there is
+   * no room for more records.
    */
   takes(id: string): boolean {
     const isFence = id.includes('/')

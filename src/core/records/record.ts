@@ -199,8 +199,9 @@ export interface NodeRecord {
    */
   readonly kept: readonly PackedAddressList[]
   /**
-   * This node's decisions on who gets each address in its subnet that a container on another node still uses. There is
-   * at most one list per prefix and node, and usually none.
+   * Containers on other nodes may still use addresses in a subnet that this node now owns. This node decides which
+   * node gets each of those addresses, and lists the decisions here. There is at most one list per prefix and node,
+   * and usually none.
    */
   readonly awarded: readonly AddressOwnershipDecision[]
   readonly draining: boolean
@@ -438,8 +439,8 @@ export function compareVersions(a: RecordVersion, b: RecordVersion): number {
 }
 
 /**
- * Builds the tombstone that ends this version of a node's record. For each of the node's confirmed subnets, the
- * tombstone increments the fence, a count of how often the subnet was freed.
+ * Builds the tombstone that replaces the record `ended`. The tombstone frees each of the node's confirmed subnets by
+ * incrementing its `fence`, a count of how many times the subnet has been freed.
  */
 export function createTombstoneFor(
   ended: Entry<NodeRecord>,

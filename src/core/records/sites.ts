@@ -102,7 +102,7 @@ export class NatSites {
     return !this.#areApart(node, from) && (!here.nat || here.nat.site === there.nat?.site)
   }
 
-  /** True if at least one of this node and `node` can dial the other. */
+  /** True if this node can dial `node`, or `node` can dial this node. */
   canConnect(node: NodeId): boolean {
     return this.canDial(node) || this.canDial(this.#self, node)
   }

@@ -1,4 +1,4 @@
-/** Exponential backoff, for everything that is tried again. */
+/** Exponential backoff for retries. */
 
 import type { Rng } from './rng.ts'
 

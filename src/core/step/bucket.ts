@@ -20,7 +20,7 @@ export class TokenBucket {
     this.#left = rate.burst
   }
 
-  /** Returns false, and takes nothing, if there are too few tokens. */
+  /** Takes `amount` tokens and returns true. If there are too few, takes none and returns false. */
   use(amount: number, now: Millis): boolean {
     this.#refill(now)
     if (this.#left < amount) return false

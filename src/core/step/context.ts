@@ -34,7 +34,7 @@ export const agentPartsInRunOrder = [
 export type AgentPartName = (typeof agentPartsInRunOrder)[number]
 
 export type AgentPrecondition =
-  /** The other nodes' records have been received, or there are known to be none. */
+  /** This node has received the other nodes' records, or knows that there are no other nodes. */
   | 'cluster'
   /** The kernel's state has been read. */
   | 'kernel'

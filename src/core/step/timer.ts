@@ -2,7 +2,7 @@
 
 import type { Millis } from './rng.ts'
 
-/** The timers that are set, in the order in which they were set. */
+/** The deadline of each pending timer, in the order in which the timers were set. */
 export type TimerDeadlines = Map<Timer, Millis>
 
 export class Timer {

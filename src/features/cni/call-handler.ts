@@ -332,9 +332,11 @@ export class CniCallHandler {
   }
 
   /**
-   * Releases the leases of the container interface that a DEL names. Also releases any placeholder leases on the
-   * container's addresses. The agent creates those after losing its state, for addresses that it finds in use by an
-   * unknown container.
+   * Handles a CNI DEL by releasing the leases of the container's interface, and any placeholder leases on its
+   * addresses.
+   *
+   * A placeholder lease reserves an address that an unknown container is using. The agent creates placeholders after
+   * it has lost its state.
    */
   async #end({ attachment, previous }: DelRequest): Promise<boolean> {
     const { ipam } = this.#deps.operator.view()

@@ -32,8 +32,8 @@ export class QueuedCniDelCalls {
     // Return at once if the queue directory is empty. No queued DEL can still be running then, because a DEL's file is
     // removed only after the DEL has finished.
     if (isEmpty(this.#directory)) return nothing
-    // If the queue is already being processed, this waits for another pass over it. The current pass may have missed
-    // the newest files.
+    // If a pass over the queue is already running, it may have missed the newest files. `#executeAll` therefore waits
+    // for a fresh pass.
     return this.#executeAll()
   }
 

@@ -216,7 +216,7 @@ const send = <T>(
       .end(JSON.stringify(body))
   })
 
-/** Returns undefined as soon as the body exceeds `bytesMax`. */
+/** Reads the body as text. Stops and returns undefined as soon as it exceeds `bytesMax`. */
 export async function readBody(
   body: AsyncIterable<Buffer>,
   bytesMax: number,

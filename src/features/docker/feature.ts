@@ -1,4 +1,4 @@
-/** Gives Docker's containers addresses, as its IPAM driver. */
+/** Assigns addresses to Docker containers by acting as Docker's IPAM driver. */
 
 import { assignSettingsToGroup, defineScalarSetting } from '../../config/field.ts'
 import { absolutePathParser, makeParseError, type SettingParser } from '../../config/parsers.ts'

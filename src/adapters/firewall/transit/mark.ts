@@ -7,7 +7,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import type { Family } from '../../../core/ip/address.ts'
 
 const marks = [
-  /** Forwarding is off, or another program has switched it on. */
+  /** starling has made no change: IP forwarding is either off, or was switched on by another program. */
   'none',
   /** starling has switched forwarding on, and has not detected Docker since. */
   'switched-on',

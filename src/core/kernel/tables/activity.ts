@@ -16,7 +16,7 @@ export interface ConfigForTrafficActivityTable {
    */
   readonly groups: readonly { readonly within: readonly Prefix[]; readonly length: number }[]
   readonly bridge: string
-  /** The local UDP port of path probes and their echoes, which do not count as traffic. */
+  /** The local UDP port used for path probes. Probes and their replies are not recorded as traffic. */
   readonly probePort: number
 }
 

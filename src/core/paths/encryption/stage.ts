@@ -16,8 +16,8 @@ interface EncryptionStageDeps {
 }
 
 /**
- * Postpones `encrypt=required` until all hosts offer encryption and all encrypted paths work. Until then, plaintext
- * still works, so encryption can safely be switched off again on any host.
+ * Delays enforcing `encrypt=required` until all hosts offer encryption and all encrypted paths work. Plaintext keeps
+ * working during the delay, so any host can safely switch encryption off again.
  */
 export function requireEncryptionOnceAllAreReady(deps: EncryptionStageDeps): void {
   const { staged, own, liveness, finder, hasDevice } = deps

@@ -30,7 +30,7 @@ interface History {
   readonly desired: WireguardPeer
   /** WireGuard's received-byte counter for the peer at the time when the path to it last failed. */
   receivedBytes: number
-  /** How often the peer was recreated since packets last arrived. */
+  /** How many times we have recreated the WireGuard peer since we last received packets from it. */
   renewals: number
 }
 

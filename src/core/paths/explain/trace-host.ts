@@ -18,7 +18,7 @@ export interface PacketTraceContext {
   readonly to: Address
   /** Whether the packet's source (`from`) and destination (`to`) are on this host. Both may be. */
   readonly ends: { readonly from: boolean; readonly to: boolean }
-  /** This host's subnet that contains `to`, or empty. */
+  /** If the destination `to` is in one of this host's subnets, that subnet. Otherwise empty. */
   readonly subnet: string
   /** True if `to` belongs to another node and the agent has a route to it. */
   readonly isRouted: boolean

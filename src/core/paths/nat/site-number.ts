@@ -149,7 +149,8 @@ export class NatSiteIdAllocator {
 
   /**
    * Picks a random number to identify this host's site (its group of hosts behind one NAT). The hosts of a site all
-   * adopt the lowest number among them. Picking one above all known numbers lets the existing hosts keep theirs.
+   * adopt the lowest number among them. The new number is therefore higher than all known ones, so that existing hosts
+   * need not change theirs.
    */
   #chooseNewNumber(): number {
     const known = this.#deps.records.records().map(({ nat }) => nat?.site ?? 0)

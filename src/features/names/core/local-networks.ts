@@ -13,8 +13,8 @@ import { memoized } from '../../../core/step/memoized.ts'
 export type NetworkOfDnsClients = Pick<InboundTraffic, 'bridge' | 'from'>
 
 /**
- * Matches the bridges of container runtimes. A DNS query follows the container's default route, so it may arrive on any
- * of them.
+ * Matches the names of bridges that container runtimes create. A container's DNS queries follow its default route, so
+ * they may arrive on any of these bridges.
  */
 const runtimeBridge = /^(docker0|docker_gwbridge|br-[0-9a-f]{12}|podman\d+|nerdctl0|nomad)$/
 

@@ -1,4 +1,4 @@
-/** Publishes the names of this host's containers, and looks up those of the cluster. */
+/** Publishes the DNS names of this host's containers, and looks up container names across the cluster. */
 
 import { type ContainerLeases, containersOldestFirst } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
@@ -30,8 +30,8 @@ import { DnsRedirector } from './redirect.ts'
 /** The most containers that one lookup examines. */
 const containersMax = 128
 /**
- * Spreads successive lookups of a name over the pages (chunks of the published name lists) that contain it. Lookup
- * number `n` starts at the fraction `(n * goldenRatio) % 1` of the way through those pages. This gives an even spread
+ * Used to vary where each DNS lookup starts. The published name lists are split into pages, and a name may be on
+ * several of them. Lookup number `n` starts at page `(n * goldenRatio) % 1 * pageCount`, which spreads lookups evenly
  * for any number of pages.
  */
 const goldenRatio = (1 + Math.sqrt(5)) / 2
@@ -147,8 +147,10 @@ class Names implements FeaturePart, ContainerNamesView {
   }
 
   /**
-   * Returns a name's addresses, or undefined if no node publishes the name. If the container's host is down, returns an
-   * empty list. That stops the caller from trying a less qualified name, which could match an unrelated container.
+   * Returns a name's addresses, or undefined if no node publishes the name.
+   *
+   * If the name exists but its container's host is down, returns an empty list. Returning undefined would make the
+   * caller try a less qualified name, which could match an unrelated container.
    */
   #find(name: string, turn: number): Address[] | undefined {
     const places = this.#index.placesOf(name)

@@ -88,8 +88,8 @@ export function buildPolicyTable(given: PolicyRuleInputs): NftTableContents {
     },
   ])
   const common = { ...layout, containers: [], groups: [], remote: [] }
-  // When isolating projects, containers are hashed into buckets and each bucket's rules are cached. Caching would not
-  // help in Kubernetes mode, where each change regenerates the rules of all Pods.
+  // In `projects` mode, hash the containers into buckets and cache each bucket's rules. In Kubernetes mode, skip the
+  // cache, because every change regenerates the rules of all Pods anyway.
   const blocks =
     layout.mode === 'projects'
       ? blocksOfContainers(given.containers, common)

@@ -32,8 +32,9 @@ export class HostsRunningLegacyAgent {
   }
 
   /**
-   * The rules that allow traffic from containers without a project on legacy hosts. The agent on those hosts omits a
-   * container's project if the project's name is not valid in DNS.
+   * Rules for traffic from hosts that run an older agent. Older agents do not publish a container's project if its
+   * name is not valid in DNS. These rules therefore admit every container on those hosts that has no published
+   * project.
    */
   get rules(): readonly AllowRule[] {
     if (this.#rules) return this.#rules

@@ -1,6 +1,7 @@
 /**
- * Encodes a container's project and names as tokens, keeping the container runtime's spelling. Each node publishes
- * these tokens in its list of project members.
+ * Encodes a container's project and names as single words (tokens), such as `@shop` for the project `shop`. Names keep
+ * the container runtime's spelling. Each node publishes these tokens to tell other nodes which projects its containers
+ * belong to.
  */
 
 import { maxDnsNameLength, maxDnsNamesPerContainer } from '../../../core/addresses/naming.ts'

@@ -78,14 +78,14 @@ export class PodPolicySource implements PolicySource {
   /** How many objects have changed since `#oversized` was computed. */
   #changes = 0
   /**
-   * Caches the compiled rules during one `classify` call, so that Pods share them. The inner key is the Pod's named
-   * ports.
+   * Caches the compiled rules during one `classify` call, so that Pods can share them. Keyed by policy rule, and then
+   * by the Pod's named ports.
    */
   #rules = new Map<PolicyRule, Map<string, AllowRule>>()
 
   /**
-   * `listOf` creates the publisher through which nodes exchange Pod addresses directly. Without it, other nodes' Pods
-   * are known only from the API server.
+   * If `listOf` is given, it creates a publisher that lets nodes exchange Pod addresses directly. Otherwise this node
+   * learns about other nodes' Pods only from the API server.
    */
   constructor(listOf?: (index: PodIndex) => PodAddressPublisher) {
     this.#list = listOf?.(this.#groups.index)

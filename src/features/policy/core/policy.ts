@@ -84,8 +84,8 @@ export interface PolicySource extends Pick<FeaturePart, 'touched'> {
   /** Takes the full list of local containers, and returns the network policy that applies to each. */
   classify(containers: readonly ContainerLeases[]): ContainerIsolation[]
   /**
-   * Derives a container's policy identity, a key shared by containers that all policies treat alike. Uses only the
-   * lease, which may come from an earlier run.
+   * Returns a container's policy identity. Containers with the same identity are treated alike by all policies. The
+   * result depends only on the lease, which may come from an earlier run of the agent.
    */
   identityOf(lease: Lease): ContainerIsolation['identity']
   /** Brings the addresses in `groups` up to date. */

@@ -1,4 +1,6 @@
-/** Decides whether a container with new leases may start. */
+/**
+ * Decides whether network policy is ready for a container to start, after the container has been given its addresses.
+ */
 
 import type { Lease } from '../../../core/addresses/lease.ts'
 import { diffByIdentity } from '../../../core/step/difference.ts'

@@ -24,8 +24,8 @@ export interface ServiceListing {
    */
   readonly until: number
   /**
-   * A cutoff time set by `starling services --forget`. All nodes ignore this service's empty listings (those without
-   * containers) that expire at or before the cutoff.
+   * A cutoff time set by `starling services --forget`. A node keeps listing a service for a while after its containers
+   * are gone. All nodes ignore those leftover listings of this service if they expire at or before the cutoff.
    */
   readonly forgets: number
 }

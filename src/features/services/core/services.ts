@@ -203,8 +203,8 @@ class Services implements FeaturePart {
   conditionsChanged(): void {
     this.#ownDueAt = 0
     this.#reviewSoon('own')
-    // If this node has left the cluster, release the services' LAN addresses by rerunning the elections for them now.
-    // The agent may exit before the review scheduled above runs.
+    // If this node has left the cluster, run the elections now so that it releases its floating LAN addresses. This
+    // cannot wait for `#reviewSoon`, because the agent may exit first.
     if (this.#base.kernel.isPurged) this.#runElections()
   }
 

@@ -108,8 +108,8 @@ const vacatedMs = 5_000
  */
 const conflictMs = 2_000
 /**
- * After the holder of a LAN address regains contact with the cluster, it still counts as cut off for this long. It
- * needs the time to learn whether another node has taken the address.
+ * How long the holder of a floating LAN address keeps acting as if it were cut off after it reconnects to the cluster.
+ * The delay lets it learn whether another node has taken the address in the meantime.
  */
 const rejoinedMs = 10_000
 /**
@@ -122,7 +122,7 @@ const never = Number.NEGATIVE_INFINITY
 export class LanAddressElection {
   /** The interface on which the host has the address, or last had it. */
   ifindex: number
-  /** When `step` must next be called. Call it earlier if its `candidacy` argument changes. */
+  /** When to call `step` next. The caller must also call `step` whenever its `candidacy` argument would change. */
   dueAt: Millis = never
   readonly #foreignMachines: ForeignMachineTracker
   readonly #wallOffsetMs: number

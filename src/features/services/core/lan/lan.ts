@@ -110,7 +110,8 @@ export class LanAddressPlanner {
   }
 
   /**
-   * The LAN addresses that this host holds or has held. Existing connections to them may still lead to its containers.
+   * The floating LAN addresses (virtual IPs) that this host holds now or held earlier. Established connections to
+   * these addresses may still lead to this host's containers.
    */
   get formerlyHeld(): Address[] {
     return [...this.#added.values()].filter((address) => !this.#isHostAddress(address))
@@ -133,7 +134,7 @@ export class LanAddressPlanner {
   get answerChecks(): LanReachabilityCheck[] {
     return this.#plans.flatMap(({ forwards, candidacy }) => {
       const from = candidacy?.host
-      // Skip IPv6. The check looks for replies dropped by rp_filter, which exists only for IPv4.
+      // Skip IPv6. These checks detect containers' replies being dropped by rp_filter, which exists only for IPv4.
       if (from?.family !== 4) return []
       return forwards.flatMap(({ targets }) =>
         targets.map((address) => ({ address, port: discardPort, from })),

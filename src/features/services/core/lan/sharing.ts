@@ -62,8 +62,9 @@ export function timestampsForRankingRequest(
 }
 
 /**
- * Decides which of two hosts should hold a LAN address. `a` and `b` list the services that each host runs. Finds the
- * oldest service that runs on only one of the hosts, and picks that host. The result is negative if `a` wins.
+ * Decides which of two hosts should hold a floating LAN address. `a` and `b` list the services that each host runs.
+ * Services that run on both hosts are ignored, and the host with the oldest remaining service wins. The result is
+ * negative if `a` wins.
  */
 export function compareHostsByOldestService(
   { admitted }: LanPortAllocation,
