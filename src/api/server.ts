@@ -61,7 +61,8 @@ export async function serveApi(options: ApiOptions): Promise<AgentApiServer> {
   serveForwardedCalls(remote, services, options)
   const askLease = createLeaseFetcher(remote)
   const lasting = new LongRunningCalls()
-  // Count long-running calls on the read-only socket separately, so that they cannot use up the main socket's limit.
+  // The read-only socket gets its own limit on long-running calls, so that its clients cannot use up the main socket's
+  // limit.
   const readersLasting = new LongRunningCalls()
   const protos = options.features.map(({ proto }) => proto)
   const operatorOffer = (calls: LongRunningCalls, access: 'all' | 'read-only'): Offer => [

@@ -150,8 +150,8 @@ export type Effect =
   /** The complete list of peers to stay connected to. If a connection to any other peer closes, it is not reopened. */
   | { readonly type: 'connect'; readonly peers: readonly WantedPeer[] }
   /**
-   * Discovers other nodes on the interface `link`, which is empty if there is no uplink. Answered by
-   * `neighbours-found`.
+   * Discovers other nodes on the interface named `link`. The name is empty if the host has no uplink. Results arrive
+   * in the event `neighbours-found`.
    */
   | {
       readonly type: 'discover'
@@ -177,7 +177,9 @@ export type Effect =
   | { readonly type: 'dump-kernel' }
   /** Asks the kernel which interface leads to each next hop. Answered by `next-hops-looked-up`. */
   | { readonly type: 'look-up-next-hops'; readonly questions: readonly NextHopQuery[] }
-  /** Asks the kernel which route it actually uses for each destination. Answered by `usage-looked-up`. */
+  /**
+   * Asks the kernel which route it actually uses for each destination. Results arrive in the event `usage-looked-up`.
+   */
   | { readonly type: 'look-up-usage'; readonly questions: readonly EffectiveRouteQuery[] }
   /**
    * Finds the interface and addresses through which other hosts reach this host, ignoring addresses in `subnets`.

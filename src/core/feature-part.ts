@@ -24,7 +24,7 @@ export type FeaturePartFactory = (context: Context, base: Base) => FeaturePart
 /** Returns the problems caused by a feature being disabled. Runs only when the problems are queried. */
 export type ProblemCheckWhileFeatureIsOff = (base: Base) => Problem[]
 
-/** Picks members of a class, and forbids assignments to them. */
+/** A read-only view of selected members of a class. */
 type Narrow<Part, Members extends keyof Part> = Readonly<Pick<Part, Members>>
 
 /**

@@ -71,8 +71,8 @@ export type SyncMessage =
   /** Offers free subnets to a joining node. The sender has not offered them to any other node. */
   | { readonly type: 'welcome'; readonly subnets: readonly Prefix[] }
   /**
-   * Tells a joining node that all live nodes have reported this digest of the records. They have thus all seen its
-   * subnet claim, so it may confirm the claim.
+   * Tells a joining node that it may confirm its subnet claim. All live nodes have reported the same digest of their
+   * records (`root`), which shows that they have all seen the claim.
    */
   | { readonly type: 'agreed'; readonly root: string }
   /**

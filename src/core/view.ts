@@ -49,7 +49,7 @@ export interface AgentView {
   readonly ipam: IpamView
   /** The leases that containers still hold in subnets that this node no longer owns. */
   readonly kept: readonly ViewOfLeaseInLostSubnet[]
-  /** Returns why a feature is preventing containers from starting, or undefined. */
+  /** If a feature is preventing containers from starting, returns the reason. Otherwise returns undefined. */
   readonly unready?: () => string | undefined
   /** Returns where a feature redirects packets for this address, or undefined if none does. */
   readonly translationOf?: (address: Address) => AddressTranslation | undefined

@@ -84,8 +84,8 @@ export class HostFirewallRulesCache {
   }
 
   /**
-   * Reruns the commands that failed, or whose output can change without a notification. Returns true if any output
-   * differs.
+   * Polls for firewall changes by listing the rules again. Reruns each listing command that failed last time, or whose
+   * output can change without a kernel notification. Returns true if any output has changed.
    */
   async #poll(isWatched: boolean, now: number): Promise<boolean> {
     for (const [command, before] of this.#listings) {

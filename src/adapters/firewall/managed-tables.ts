@@ -14,7 +14,10 @@ import { ManagedTable, type TableWriteOutcome } from './table.ts'
 export interface ManagedTablesDeps {
   readonly clock: Clock
   readonly write: FirewallCommandRunner
-  /** Waits until the notifications for all committed nftables transactions have been delivered. See `NftListener`. */
+  /**
+   * Waits until we have been notified of every nftables transaction committed so far. Resolves with false if the
+   * kernel does not answer.
+   */
   catchUp(): Promise<boolean>
   /** Called when a table needs repair. */
   changed(): void

@@ -223,8 +223,8 @@ const placesOf = (tables: readonly { readonly family: string; readonly table: st
   new Set(tables.map(({ family, table }) => `${family} ${table}`))
 
 /**
- * Lists all chains as JSON. If nft fails, the list is empty. The error need not be reported here, because iptables
- * would fail in the same way and report it.
+ * Lists all chains as JSON, or returns an empty listing if nft fails. The failure is not reported here, because our
+ * iptables calls would hit the same error, and it is reported there.
  */
 async function chainsListed(): Promise<string> {
   const { exitCode, stdout } = await tryRunProgram(['nft', '--json', 'list', 'chains'])

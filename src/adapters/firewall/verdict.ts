@@ -191,7 +191,10 @@ export function conntrackStateOf({ isReply, isUntracked }: FirewallFlow): string
   return isReply ? 'established' : 'new'
 }
 
-/** Whether one end of a flow has a routing address type, such as `local` or `broadcast`. Undefined if unknown. */
+/**
+ * Whether the flow's source or destination (`end`) has the kernel address type `type`, such as `local` or `broadcast`.
+ * Undefined if unknown.
+ */
 export function hasAddressType(
   { way }: FirewallFlow,
   end: 'from' | 'to',

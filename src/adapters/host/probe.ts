@@ -8,7 +8,7 @@ import { errorCodeOf } from '../../ports/errors.ts'
 export interface TcpProbeTarget {
   readonly host: string
   readonly port: number
-  /** The address to connect from. Undefined for the kernel's choice. */
+  /** The source address to connect from. If undefined, the kernel chooses one. */
   readonly from?: string
 }
 

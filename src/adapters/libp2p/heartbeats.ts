@@ -33,7 +33,10 @@ const factors = {
   firstPing: 1.3,
   nextPing: 0.5,
   overdue: 2.3,
-  /** A ping may be sent this much early, so that nearby deadlines share one timer wake-up. */
+  /**
+   * A ping may be sent early by this fraction of the heartbeat interval, so that pings due at about the same time
+   * share one timer wake-up.
+   */
   slack: 0.1,
   /**
    * The ping interval for a peer whose reply is overdue. Frequent pings would not help: TCP retransmits the earlier

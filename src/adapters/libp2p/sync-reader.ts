@@ -42,8 +42,8 @@ export function* readSyncFrame(
   const { link, lane } = source
   const { peer } = link
   const { verified, traffic, deliver } = deps
-  // While this node is joining, process the whole frame without yielding. If it yielded, it would ask other peers for
-  // entries that are waiting in the rest of the frame.
+  // While this node is joining, process the whole frame without yielding to the event loop. During a pause, the node
+  // would ask other peers for entries that are already in the unread part of this frame.
   const pauses = !deps.joins()
   for (const [at, part] of (pauses
     ? splitDeltaMessage(frame, entriesPerEventLoopTurn)

@@ -73,7 +73,7 @@ export function dialableAddresses(
       if (!networks.allows(network.value)) return []
       return [tcpMultiaddr(network.value, Number(transport.value), id)]
     } catch {
-      // The multiaddr parser throws on malformed text from other nodes.
+      // Skip a malformed address. The text comes from another node, and the multiaddr parser throws if it is invalid.
       return []
     }
   })

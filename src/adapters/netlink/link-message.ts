@@ -93,8 +93,8 @@ export type NewLink =
    */
   | { readonly type: 'bridge'; readonly name: string; readonly mac: Uint8Array }
   /**
-   * Creates a VXLAN device on UDP port `port`. The device needs no neighbour entries: routes specify the tunnel
-   * endpoints, and packets carry their own inner addresses.
+   * Creates a VXLAN device on UDP port `port`. The device needs no neighbour entries, because each route specifies its
+   * tunnel endpoint, and VXLAN-GPE carries IP packets without an Ethernet header.
    */
   | { readonly type: 'vxlan'; readonly name: string; readonly port: number }
   | { readonly type: 'wireguard'; readonly name: string }

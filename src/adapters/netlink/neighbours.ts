@@ -202,7 +202,10 @@ interface Neighbour {
   readonly port: number | undefined
 }
 
-/** Reads the neighbour table and the forwarding tables of bridges. */
+/**
+ * Reads the neighbour table and the bridges' forwarding tables. Returns a function that looks up an address's
+ * neighbour state and bridge port in that snapshot.
+ */
 async function neighboursBy(
   reader: KernelReader,
 ): Promise<(solicitation: Solicitation) => Neighbour | undefined> {

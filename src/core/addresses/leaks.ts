@@ -11,7 +11,10 @@ import type { Timer } from '../step/timer.ts'
 import type { Ipam } from './ipam.ts'
 import { type ContainerLivenessResult, isPlaceholderLease, type Lease } from './lease.ts'
 
-/** Up to this many leaked leases are always freed automatically, even if they are a large share of all leases. */
+/**
+ * As a safeguard, leases are not freed automatically if more than a quarter of them seem to have leaked at once.
+ * Batches of up to this many leases are exempt from that safeguard.
+ */
 const alwaysFreedMax = 8
 
 type Check =
@@ -35,7 +38,7 @@ export class LeaseLeakDetector {
   #unseen: readonly Lease[] = []
   /** True while an ARP or NDP probe is in progress. */
   #isProbing = false
-  /** The suspected leaks that the running probe covers. */
+  /** The leases that may have leaked, and whose addresses are now being probed with ARP or NDP. */
   #probing: readonly Lease[] = []
   /** The leases whose addresses did not answer the probe. */
   #silent: readonly Lease[] = []

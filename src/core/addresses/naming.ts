@@ -16,7 +16,7 @@ export const clusterNameserver: Readonly<Record<Family, Address>> = {
 
 /** A container's DNS names, relative to `clusterDomain`. */
 export interface DnsNames {
-  /** Never empty. Reverse lookups return the first name. */
+  /** The container's DNS names. There is at least one, and reverse lookups return the first. */
   readonly names: readonly string[]
   /**
    * The domain of the container's Compose project or Nomad job, which is searched first for the container's DNS

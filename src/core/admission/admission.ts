@@ -218,7 +218,8 @@ export class AdmissionControl {
   checkOpenAdmission(): void {
     const { admission } = this.#context.config
     const listen = admission?.listen ?? []
-    // A wildcard listen address covers only its own family, because the socket on :: is IPv6-only.
+    // True if the agent listens on this family's wildcard address. Listening on `::` does not cover IPv4, because that
+    // socket is IPv6-only.
     const isEverywhere = (family: Family) =>
       listen.some((at) => at.family === family && at.value === 0n)
     const reachable = [

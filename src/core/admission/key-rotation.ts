@@ -186,8 +186,8 @@ export class KeyRotation {
   }
 
   /**
-   * Stops waiting for a node to switch to the new key, when that node's record is not known here. `text` is the node's
-   * id or name. Returns false if it matches none of the absent nodes.
+   * Stops waiting for an absent node to switch to the new key. A node is absent if we do not have its record. `text`
+   * is the node's id or name. Returns false if no absent node matches.
    */
   stopAwaitingAbsent(text: string): boolean {
     const found = this.#absent.filter(({ id, name }) => text === id || text === name)

@@ -73,8 +73,8 @@ export class SubnetClaimant {
    */
   readonly #waitingSince = new Map<Family, Millis>()
   /**
-   * When two nodes claim the same subnet, the others vote on which had it first. This is when this node fell behind in
-   * that vote, by address family.
+   * The time at which this node began to lose the vote on its subnet, by address family. When two nodes claim the same
+   * subnet, the other nodes vote on which had it first.
    */
   readonly #outvotedAt = new Map<Family, Millis>()
   /** The address families in which the operator has withdrawn this node's subnet claim. */

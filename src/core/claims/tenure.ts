@@ -97,8 +97,9 @@ export class PrefixHolderTracker {
       this.#holdings.set(each.prefix.text, { holder: each.holder, since, isRestored: true })
     }
     for (const [text, { holder }] of this.#holdings) {
-      // Assume that the holder has had the prefix for a long time, but only if no other node claims it. If several do,
-      // the only evidence of who held it before the restart is this node's stored vote, which was restored above.
+      // After a restart, treat the prefix's holder as long-standing, but only if no other node claims the prefix. For
+      // a contested prefix, rely on this node's stored vote (restored above), which is the only evidence of who held
+      // it before the restart.
       if (this.#ownReports.has(text) || !this.#isAlone(text, holder)) continue
       this.#holdings.set(text, { holder, since, isRestored: true })
     }
@@ -172,8 +173,8 @@ export class PrefixHolderTracker {
   }
 
   /**
-   * Checks whether a rival has claimed the prefix from its long-standing holder. Returns the conflict if the holder
-   * needs this node's vote to keep the prefix.
+   * Checks whether another node is trying to take the prefix from a node that has held it for a long time. Conflicts
+   * of this kind are settled by vote. Returns the conflict if the holder needs our vote to keep the prefix.
    */
   #contest(prefix: Prefix, now: Millis): ContestedClaim | undefined {
     const standings = this.#deps.ownership.standings(prefix)

@@ -137,7 +137,10 @@ export class RecordPublisher {
     this.#publishNonUrgent()
   }
 
-  /** Called when other nodes report this node as unreachable. Refutes their reports with a higher incarnation. */
+  /**
+   * Called when other nodes report this node as unreachable. Proves that it is alive by republishing its record with a
+   * higher incarnation number.
+   */
   refuteAbsence(by: readonly string[]): void {
     this.own.refuteAbsence()
     const { incarnation } = this.own
@@ -157,7 +160,8 @@ export class RecordPublisher {
     if (!this.own.refute(foreign, what === 'twin', now)) return
     this.#context.note({ code: 'refuted', incarnation: this.own.incarnation, what })
     if (!isInSync || this.#publishTimer.isSet) return
-    // Rate-limit refutations, so that repeated evictions cannot make this node flood the cluster with records.
+    // Rate-limit the records that prove this node is alive. Otherwise repeated evictions could make it flood the
+    // cluster.
     this.#refutedAt = Math.max(now, this.#refutedAt + refuteMs)
     this.#publishTimer.dueAt(this.#refutedAt)
   }

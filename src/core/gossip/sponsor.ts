@@ -70,8 +70,8 @@ export class SponsorOfJoiningNodes {
   }
 
   /**
-   * If the connected peer is new to the cluster, starts relaying records for it and offers it free subnets. If too
-   * many peers are joining already, the peer gets no offer and connects to its neighbours by itself.
+   * Helps a peer to join if it is new to the cluster: starts relaying records for it, and offers it free subnets. If
+   * too many peers are already joining, this peer gets no help and must connect to other nodes by itself.
    */
   connected(peer: NodeId): void {
     const context = this.#context

@@ -115,7 +115,7 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
       ...(tunnel && senders.some(({ address }) => address.family === family)
         ? [{ family, port: tunnel.port }]
         : []),
-      // Check both families, because a WireGuard peer may roam from one to the other.
+      // Check the WireGuard port for both IPv4 and IPv6, because a peer may roam from one to the other.
       ...(encryption && paths.encrypted.size > 0 ? [{ family, port: encryption.offer.port }] : []),
     ])
     const kinds = new Set(reachable.map((prefix) => paths.of(prefix)?.current?.kind))

@@ -104,9 +104,9 @@ export function tunnelGuardResource(
     const sources = subnets()
     const announced = extras()
     const untracked = survey.untracked(tunnel.port)
-    // The tunnel's source NAT uses these gateway addresses. Leave the list empty, which disables that NAT, if starling
-    // manages no bridge. Without a bridge, a container that spoofs its address looks the same as a sender outside the
-    // cluster.
+    // The tunnel's source NAT uses these gateway addresses. If starling manages no bridge, disable the NAT by leaving
+    // the list empty. Without a bridge, the rules cannot tell a sender outside the cluster from a container that
+    // spoofs its address.
     const gateways = bridge === '' ? [] : served().map(gatewayOf)
     const compute = (): TunnelGuardConfig => {
       const { senders } = paths

@@ -49,10 +49,7 @@ export class KernelEventHandler {
     this.#router.kernel.needDump()
   }
 
-  /**
-   * Schedules a refresh of one kind of cached kernel state. Does nothing if another component is responsible for that
-   * kind.
-   */
+  /** Schedules a refresh of one cache of kernel state. Ignores caches that other components refresh. */
   refresh(cache: KernelCacheName): void {
     const { kernel, nextHops, writer, checks } = this.#router
     if (cache === 'fib') kernel.needDump()

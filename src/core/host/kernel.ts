@@ -242,7 +242,7 @@ export class HostKernel {
     this.#context.report('kernel')
     if (isFirst) {
       this.#context.wake('features')
-      // Do the work that had to wait for the first dump.
+      // Do the work that had to wait until the kernel's state had been read for the first time.
       this.#follower.refresh('next-hops')
       if (this.router.mode === 'active') this.allowRemovals()
     }

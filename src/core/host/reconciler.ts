@@ -57,7 +57,10 @@ export interface KernelResource<T = unknown> {
    * still have the state that was last applied.
    */
   isInKernel?(desired: T, observed: ObservedResourceState<T>): boolean
-  /** True if the cached kernel state already matches `desired`, so that a write need not be verified by a dump. */
+  /**
+   * True if the cached kernel state already matches `desired`. In that case, there is no need to reread the kernel's
+   * state to verify a write.
+   */
   isShown?(desired: T): boolean
   /**
    * Called with the outcome of each request. If the resource defines `isInKernel`, a success is reported only after a

@@ -188,7 +188,10 @@ export interface RoutePolicy {
    * hop.
    */
   guards(prefix: Prefix): boolean
-  /** True if `prefix` is part of a larger local network inside the pool. */
+  /**
+   * True if another program on this host has a route inside an address pool, and `prefix` is a smaller part of that
+   * route's prefix.
+   */
   isLocal(prefix: Prefix): boolean
   /** True if `prefix` lies in a directly connected network, whether inside the pools or not. */
   isInNetwork(prefix: Prefix): boolean

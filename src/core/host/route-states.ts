@@ -149,9 +149,9 @@ export class RouteStateTracker {
   #problem(selected: SelectedRoute): Problem | undefined {
     const { prefix, origin, outcome } = selected
     const route = { prefix: prefix.text, origin }
-    // A `kept` route leads to a single container whose node has lost its subnet. There may be thousands of these
-    // routes, so do not report their problems. If the node's next hop is at fault, that is reported for the route to
-    // its current subnet.
+    // Do not report problems with `kept` routes, because there may be thousands of them. Each leads to one container
+    // that kept its address after its node lost the subnet. A faulty next hop is still reported, for the route to that
+    // node's current subnet.
     const isOneOfMany = selected.kind === 'kept'
     switch (this.of(selected)) {
       case 'refused': {

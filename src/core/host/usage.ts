@@ -33,7 +33,7 @@ interface RouteUsageDeps {
   /** Returns the known routes of other programs inside a prefix. */
   aliensWithin(prefix: Prefix): Iterable<InnerRoute>
   isApart(address: Address): boolean
-  /** Called when the lookup results for a route have changed. */
+  /** Called when a kernel route lookup for an address in `prefix` gives a new result. */
   changed(prefix: Prefix): void
   /**
    * Returns the address pool that contains the prefix, if any. The agent has a complete view of other programs' routes
@@ -58,7 +58,7 @@ export class EffectiveRouteCache {
     this.#surroundings = surroundings
   }
 
-  /** Schedules a new lookup for the route. The previous result remains valid until then. */
+  /** Queues a kernel lookup to recheck whether the route is in use. The cached result applies in the meantime. */
   markStale(key: RouteKey): void {
     this.#due.set(routeKeyString(key), key)
   }
@@ -96,7 +96,10 @@ export class EffectiveRouteCache {
     this.#surroundings.changed(question.key.prefix)
   }
 
-  /** True if the kernel has answered the lookups for all of the route's sample addresses. */
+  /**
+   * True once we know whether the kernel uses the route. We find out by looking up a few addresses in its prefix, and
+   * all of those lookups must have been answered.
+   */
   isKnown(key: RouteKey): boolean {
     const answers = this.#answers.get(routeKeyString(key))
     return answers !== undefined && ![...answers.values()].includes(undefined)

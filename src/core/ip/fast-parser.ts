@@ -8,7 +8,7 @@ import { type Address, address, parseAddress } from './address.ts'
 
 const zeroCharCode = 48
 
-/** Gives the same result as `parseAddress` for every input. */
+/** A faster version of `parseAddress`, with the same result for every input. */
 export function parseAddressFast(text: string): Address | undefined {
   if (!Validator.IPV4_PATTERN.test(text)) return parseAddress(text)
   let value = 0

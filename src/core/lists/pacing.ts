@@ -40,8 +40,8 @@ export const rateLimitCostOf = (envelope: Uint8Array): number =>
   Math.max(1, envelope.length / bytesPerRecord)
 
 /**
- * Returns the interval between one node's publications when the cluster is fully loaded. It keeps the total rate of all
- * nodes slightly below `load.most`.
+ * Returns how long each node waits between list updates when the cluster is at its busiest. The interval grows with
+ * the number of nodes, so that together they publish slightly fewer than `load.most` updates per second.
  */
 export const longestPublishIntervalMs = (nodes: number): Millis =>
   Math.max(spacingMsMin, (1_250 * nodes) / load.most)

@@ -62,7 +62,10 @@ export interface LivenessTrackerDeps {
   readonly peers: ConnectedPeers
   readonly own: OwnRecord
   readonly cache: RecordCache
-  /** Returns the nodes whose eviction is pending. They are probed in addition to the ring neighbours. */
+  /**
+   * Returns the nodes whose eviction is pending. This node probes them in addition to the neighbours that it normally
+   * monitors.
+   */
   ending(): Iterable<NodeId>
   /** Called with prefixes whose routes may have to change. */
   reselect(prefixes: readonly Prefix[]): void

@@ -47,7 +47,10 @@ export interface RingFailureDetectorDeps {
   isOverdue(node: NodeId): boolean
   /** Returns the node's current incarnation number, or undefined if it has no live record. */
   incarnationOf(node: NodeId): number | undefined
-  /** Returns the nodes whose eviction is pending. They are probed in addition to the ring neighbours. */
+  /**
+   * Returns the nodes whose eviction is pending. This node probes them in addition to the neighbours that it normally
+   * monitors.
+   */
   ending(): Iterable<NodeId>
   /** Counts the other nodes that report `node` as down. Only reports about its current incarnation count. */
   missedBy(node: NodeId): number
@@ -90,8 +93,8 @@ const graceMs = 5_000
 const gapGraceMs = 500
 const earlyProbeRate = { burst: 8, perMinute: 12 }
 /**
- * How long to wait before the second probe that confirms an agent is down. The delay gives a restarting agent time to
- * come back. It does not hold up any route change.
+ * After a probe finds an agent down, wait this long before confirming with a second probe. This gives a restarting
+ * agent time to come back. The wait does not delay any route change.
  */
 const restartMs = 1_000
 /**

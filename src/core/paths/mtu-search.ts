@@ -23,8 +23,8 @@ export class MtuSearch {
   #isFirst = true
 
   /**
-   * `known` is the MTU that an earlier search found. One round of probes is enough to confirm it, provided that no
-   * larger probe is answered.
+   * `known` is the MTU that an earlier search found. If no probe larger than `known` is answered in the first round,
+   * the search ends there.
    */
   constructor({ ceiling, known = 0 }: { readonly ceiling: number; readonly known?: number }) {
     this.#ceiling = ceiling

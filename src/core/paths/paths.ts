@@ -225,7 +225,8 @@ export class PathTable {
       new Path(record, prefix.family, this.#context.config.mtu)
     this.#paths[prefix.family].set(record.origin, path)
     this.#byPrefix.set(prefix.text, path)
-    // Fast path: a prefix added to an existing direct path affects only its own route.
+    // Shortcut: if the prefix is just being added to an existing direct path, skip recomputing the path. Only that
+    // prefix's route is affected.
     const isAdded =
       before !== path && !isSubnet && path.current && hasSameUnderlay(path.record, record)
     if (isAdded && !this.#tunnelled.has(path) && !this.encrypted.has(path))

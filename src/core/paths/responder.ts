@@ -127,8 +127,8 @@ export class PathTestResponder {
     if (!candidate) return 'differs'
     if (step === 'try') {
       if (leads && this.#context.config.self < path.node) return undefined
-      // The peer's request cancels our own running test. Schedule ours again, because it may have been measuring the
-      // MTU.
+      // Accepting the peer's request cancels any test that we are running on this path. Reschedule our test, because
+      // it may have been measuring the MTU.
       if (this.#tester.tests.has(path) && !path.isSilent) this.#schedule.add(path, 'news')
       this.#tester.end(path)
       this.#tester.change(path, { trial: candidate })

@@ -176,7 +176,10 @@ export class RecordMap {
     return undefined
   }
 
-  /** Returns the live records that affect the choice of subnets, sorted by node id. See `canAffectSubnetChoice`. */
+  /**
+   * Returns the live records that list addresses to avoid when choosing a subnet, sorted by node id. See
+   * `canAffectSubnetChoice`.
+   */
   excluding(): NodeRecord[] {
     return [...this.#excluding.values()].sort((a, b) => (a.origin < b.origin ? -1 : 1))
   }

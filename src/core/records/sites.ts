@@ -59,7 +59,10 @@ export class NatSites {
     this.#records = records
   }
 
-  /** Must be called when a node comes, goes or moves. Returns true if that may affect who can dial whom. */
+  /**
+   * Must be called when a node joins, leaves or changes its network location. Returns true if the change may affect
+   * which nodes can dial each other.
+   */
   moved(node: NodeId): boolean {
     const is = this.#records.record(node)
     if (is?.nat) this.#hidden.add(node)

@@ -76,7 +76,7 @@ export class StagedSettings {
     return this.#waiting.some((stage) => stage.setting === setting)
   }
 
-  /** The part of this node's state that must survive a restart. */
+  /** The state to save across restarts: the settings that are in effect, or will take effect once saved. */
   get stored(): Pick<OwnStateStore['stored'], 'inEffect'> {
     return this.#reached.size > 0 ? { inEffect: [...this.#reached] } : {}
   }

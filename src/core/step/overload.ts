@@ -18,7 +18,7 @@ export class OverloadTracker {
     return this.#noticedAt + Math.min(Math.max(lastedMs, rest.minMs), rest.maxMs)
   }
 
-  /** True if the last overload lasted at least `rest.maxMs`. */
+  /** True if the latest overload was a long one: it lasted at least `rest.maxMs`. */
   get hasLasted(): boolean {
     return this.#noticedAt - this.#since >= rest.maxMs
   }

@@ -87,7 +87,7 @@ export class DockerHealthMonitor {
     const isNew = name !== this.#name
     this.#rename(name)
     this.checkNetwork()
-    // Ignore write errors: disk problems are reported elsewhere, and the name stays in memory.
+    // Ignore write errors. Disk problems are reported elsewhere, and the agent still has the network's name in memory.
     if (isNew) await writeFile(networkNameFile(stateDir), `${name}\n`).catch(() => undefined)
   }
 

@@ -204,7 +204,7 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
     throw new Error('Docker closed the connection')
   }
 
-  /** Reads the running containers, and returns the changes from then on. */
+  /** Reads the running containers, and returns a stream of Docker events for later changes. */
   async #list(signal: AbortSignal): Promise<AsyncIterable<DockerEvent>> {
     const changes = await this.#deps.engine.changes(signal)
     await this.#descriptions.readAll()

@@ -87,7 +87,10 @@ export class Reflector<T extends ApiObject, Facts> {
   readonly #options: ReflectorOptions<Facts>
   readonly #retries: ApiRetryBackoff
   #objects = new Map<string, ReflectedObject<Facts>>()
-  /** The resource version of the mirrored objects. To the server, 0 means any version. */
+  /**
+   * The Kubernetes resource version of our cached objects. The initial '0' tells the API server that any version will
+   * do.
+   */
   #version = '0'
   #next: Step = 'list'
   #auditAt: Millis | undefined
@@ -183,8 +186,8 @@ export class Reflector<T extends ApiObject, Facts> {
     }
     const lastedMs = clock.now() - openedAt
     if (lastedMs < openMs) throw new Error('the server ends each watch at once')
-    // A watch that ends well before its timeout may mean that the server shut down, even if there was no error. Return
-    // early, so that we still check whether etcd was restored from a backup.
+    // If the watch ended well before its timeout, even without an error, the server may have shut down and etcd may
+    // have been restored from a backup. Return now, because the lines below cancel the checks that detect a restore.
     if (lastedMs < seconds * 1_000 - requestTimeoutMs) return
     this.#auditAt = auditAt
     if (auditAt !== undefined && clock.now() >= auditAt) this.#next = 'audit'

@@ -48,7 +48,7 @@ export const soaRecord: PtrOrSoaRecordData = {
  */
 const deadEndAddresses = ['255.255.255.255', 'ff01::1'].flatMap((text) => parseAddress(text) ?? [])
 
-/** Whether the answer to a question may depend on the cluster's names. */
+/** True if answering this DNS question may require looking up the cluster's own names. */
 export function mayBeClusterName({ name, type }: Question): boolean {
   return type === 'PTR' || relativeOf(name.toLowerCase()) !== undefined || isBare(name, type)
 }

@@ -13,7 +13,7 @@ interface Viewer {
    * while on a slow connection.
    */
   readonly bytesMax: number
-  /** The number of messages that were not read yet. */
+  /** The number of messages that the viewer has not read yet. */
   waiting: number
   /** True if the viewer has read a message since the last call to `sweep`. */
   hasTaken: boolean

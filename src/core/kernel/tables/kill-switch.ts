@@ -21,8 +21,8 @@ export interface DesiredKillSwitchState extends TunnelSnatConfig {
   /** This host's own networks that lie inside `covered`. Their traffic does not have to use WireGuard. */
   readonly spared: readonly Prefix[]
   /**
-   * Pools to which containers may never send plaintext. This also protects traffic to nodes that this host does not
-   * know.
+   * The address pools to which containers may never send plaintext. Covering whole pools also protects traffic to
+   * nodes that this host has not heard of.
    */
   readonly pools: readonly Prefix[]
   /** The parts of the pools to which other programs have routes. */

@@ -35,7 +35,7 @@ export class WireguardHandshakeMonitor {
     this.#paths = paths
   }
 
-  /** False while a new peer may still answer its first handshake. */
+  /** True once every new WireGuard peer has either answered its first handshake or timed out. */
   get isSettled(): boolean {
     return [...this.#seen.values()].every(({ state }) => state !== 'new')
   }

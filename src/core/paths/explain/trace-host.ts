@@ -1,4 +1,4 @@
-/** Predicts what one host does with a packet between two addresses, from the answers of its kernel and its agent. */
+/** Predicts what one host does with a packet between two addresses, based on kernel lookups and the agent's state. */
 
 import type { Address } from '../../ip/address.ts'
 import type { Prefix } from '../../ip/prefix.ts'

@@ -45,7 +45,10 @@ export class NatSiteIdAllocator {
   readonly #context: Context
   readonly #deps: NatDetectorDeps
   readonly #timer: Timer
-  /** The NAT site numbers that this host has stopped using since `#keepFormer` last ran. */
+  /**
+   * The site numbers that this host has recently stopped using. A site number identifies a group of hosts behind NAT.
+   * `#keepFormer` drains this list and decides which numbers to publish in `nat.former`.
+   */
   #abandonedNumbers: number[] = []
   /**
    * Limits how often this host splits off from its site (its group of hosts behind one NAT). Two hosts that cannot
@@ -79,11 +82,11 @@ export class NatSiteIdAllocator {
   }
 
   /**
-   * Takes a new site number if the node `there` has the same number as this host but is behind a different NAT. Hosts
-   * may share a site number only if they can reach each other directly.
+   * Picks a new site number for this host if the node `there` has the same number but is behind a different NAT. A
+   * site number identifies a group of hosts behind NAT that can reach each other directly.
    *
-   * The check uses the node's record. Waiting for a dial to fail would not work, because hosts with the same private
-   * address never dial each other.
+   * The clash is detected from the node's record. We cannot wait for a failed dial to reveal it, because hosts with
+   * the same private address never dial each other.
    */
   met(there: NodeRecord): void {
     const { own } = this.#deps
@@ -95,9 +98,10 @@ export class NatSiteIdAllocator {
   }
 
   /**
-   * Moves this host to a new site if `node`, which it cannot reach, is in its current site. A site is a numbered group
-   * of hosts behind NAT that reach each other directly. This host picks a lower site number, which the neighbours that
-   * can reach it then adopt.
+   * Called when this host cannot reach `node`. If both are in the same site, moves this host to a new one. A site is a
+   * numbered group of hosts behind NAT that reach each other directly.
+   *
+   * This host picks a lower site number. Neighbours that can reach this host then adopt that number.
    */
   split(node: NodeId): void {
     const { own, records } = this.#deps

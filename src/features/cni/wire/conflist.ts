@@ -22,7 +22,7 @@ export interface CniNetwork {
   readonly dns?: boolean | undefined
   /** True if one of the plugins always fails on CHECK. */
   readonly failsAtCheck: boolean
-  /** Versions that all plugins support, ascending. There is at least one. */
+  /** The CNI spec versions that all of the network's plugins support, in ascending order. Never empty. */
   readonly versions: readonly CniVersion[]
 }
 

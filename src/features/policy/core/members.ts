@@ -100,7 +100,10 @@ export class ProjectAddressGroups {
     this.groups.release(group)
   }
 
-  /** Stores a node's new member list, and returns the pages that have changed. */
+  /**
+   * Stores a node's updated list of the containers in each project. Returns the ids of the list's pages (chunks) that
+   * have changed.
+   */
   update(node: NodeId, list: PagedList): PageId[] {
     const places = this.index.update(node, list)
     for (const place of places) this.#stale.add(place)

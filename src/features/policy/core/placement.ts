@@ -25,8 +25,8 @@ export class ContainerToBridgePortMatcher {
   /** All local containers. The same array object is reused until a container changes. */
   containers: readonly LocalContainer[] = []
   /**
-   * The containers that lack a bridge port, are blocked after address reuse, or have a problem to report. In the same
-   * order as `containers`.
+   * The containers that need attention, in the same order as `containers`. Each has no bridge port, is blocked because
+   * its address was just reused, or has a problem to report.
    */
   unsettled: ReadonlySet<LocalContainer> = new Set()
   /** All bridge ports except the veths of containers that have a lease. */

@@ -67,7 +67,7 @@ class Projects implements PolicySource {
   readonly #classified = new Map<ContainerLeases, Classified>()
   #containers: readonly ContainerLeases[] | undefined
   #areEarlierHostsChanged = false
-  /** The names of the nodes that do not isolate projects. */
+  /** The names of the nodes on which network isolation between projects is off, by node id. */
   readonly #differing = new Map<NodeId, string>()
   /** A fingerprint of the leases at start-up. Undefined once a lease has been granted or released. */
   #firstLeases: string | undefined

@@ -19,7 +19,7 @@ export function makeNftSetWithHash(type: string, elements: readonly string[]): N
 
 export class SharedNftObjects implements NftTableObjects {
   readonly sets: NftTableObjects['sets'][number][] = []
-  /** The chains, each after the chains that it jumps to. */
+  /** The chains in dependency order: if chain A jumps to chain B, then B comes first. */
   readonly chains: NftTableChain[] = []
   readonly #byText = new Map<string, string>()
   readonly #names = new Set<string>()

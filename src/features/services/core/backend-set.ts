@@ -18,7 +18,10 @@ export interface BackendSet {
   readonly address: Address
   readonly targets: readonly Address[]
   readonly verdict: string
-  /** One map element per backend. The n-th element goes into the n-th map. */
+  /**
+   * One nftables map element per backend. Each goes into a different map: the n-th map holds the n-th backend of every
+   * service.
+   */
   readonly elements: readonly string[]
   readonly chain?: NftTableChain
 }

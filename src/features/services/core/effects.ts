@@ -27,7 +27,10 @@ declare module '../../../core/effect.ts' {
 type ServiceEffect =
   /** Sets the TCP readiness checks to run. The event `ports-checked` follows whenever a result changes. */
   | { readonly type: 'check-ports'; readonly checks: readonly TcpReadinessCheck[] }
-  /** Enables hairpin mode on the bridge ports of the containers with these MAC addresses. Answered by `bridge-read`. */
+  /**
+   * Enables hairpin mode on the bridge ports of the containers with these MAC addresses. The result arrives in the
+   * event `bridge-read`.
+   */
   | { readonly type: 'configure-bridge-ports'; readonly macs: readonly string[] }
   /** Sets the LAN addresses for which to elect a holder. Results arrive in the events `lan-read` and `lan-elected`. */
   | { readonly type: 'run-elections'; readonly contests: readonly InputForLanAddressElection[] }

@@ -123,7 +123,7 @@ export const emptyServiceListing = (service: string): ServiceListing => ({
   forgets: 0,
 })
 
-/** Returns the line of the service, and then those of its containers. */
+/** Formats a listing as text: one line for the service, followed by one line per container. */
 export const formatListingLines = memoized((listing: ServiceListing): string[] => [
   serviceLine(listing),
   ...listing.containers.map((container) => containerLine(listing.service, container)),

@@ -206,8 +206,8 @@ export class LocalServicePublisher {
     if (!hadContainers && old.claims.length === 0)
       return forgets > now && forgets < now + 2 * keptSeconds ? old : undefined
     const { directory } = this.#deps
-    // Other nodes ignore a listing that expires by the cutoff time set with `services --forget`, so choose a later
-    // expiry. Also replace the old expiry if it is too far in the future, because the clock may have been set back.
+    // Choose an expiry later than the cutoff set with `services --forget`, or other nodes would ignore this listing.
+    // If the old expiry is too far in the future, replace it: the clock may have been set back.
     const fresh = Math.max(now + keptSeconds, directory.forgetsOf(service) + 1)
     const until =
       hadContainers || old.until === 0 || old.until > fresh + graceSecondsForEmptyService

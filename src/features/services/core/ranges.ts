@@ -87,8 +87,8 @@ export class ServiceAddressRanges {
   /**
    * Chooses an address for a new service. `inUse` lists the subnets that already have service addresses.
    *
-   * The address comes from the highest free block of the pool, because hosts claim subnets from the bottom. Within the
-   * block it is derived from a hash of the service's name, so all nodes choose the same address.
+   * Hosts claim subnets from the bottom of the pool, so services use the highest free block to stay out of their way.
+   * A hash of the service's name picks the address within that block, so all nodes choose the same address.
    */
   choose(
     pool: Pool,

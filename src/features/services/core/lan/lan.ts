@@ -35,7 +35,7 @@ export type LanEvent =
 export interface LanInterfaceInfo {
   /** The MAC address of each interface, by ifindex. */
   readonly macs: ReadonlyMap<number, string>
-  /** The addresses that services request on the LAN, but that are gateways in this host's routing table. */
+  /** Of the LAN addresses that services request, those that this host's routes already use as gateways. */
   readonly gateways: readonly Address[]
 }
 
