@@ -47,7 +47,7 @@ import { ReportedProblems } from './step/reported-problems.ts'
 export interface AgentConfig extends CoreConfig {
   /** Factories for the components of the enabled features. */
   readonly parts?: readonly FeaturePartFactory[]
-  /** Checks for the disabled features. Each detects a problem caused by its feature being off. */
+  /** Checks that run only while a feature is disabled, to detect problems caused by its absence. */
   readonly offChecks?: readonly ProblemCheckWhileFeatureIsOff[]
 }
 

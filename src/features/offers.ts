@@ -150,8 +150,8 @@ export interface ServicesView {
 export interface ServiceDnsAnswer {
   readonly addresses: readonly Address[]
   /**
-   * True if this answer wins a name conflict. A conflict arises when the DNS client is also on another Docker network,
-   * and a container there has the same name.
+   * True if this answer takes precedence over a container with the same name on one of the DNS client's other Docker
+   * networks. Set only if the service has containers.
    */
   readonly isFirm: boolean
 }

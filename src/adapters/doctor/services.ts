@@ -92,7 +92,9 @@ export async function readDockerFacts(
   return knownFact({ isThere, pools: pools?.map(({ base }) => String(base)) })
 }
 
-/** Detects a running program by a file that it creates. */
+/**
+ * Checks whether the program `name` is running. `trace` is the path of a file that the program creates when it runs.
+ */
 async function runs(trace: string, name: string): Promise<HostFact<boolean>> {
   if (existsSync(trace)) return knownFact(true)
   return (await canSeeHostProcesses()) ? knownFact(false) : elsewhere(`whether ${name} runs`)

@@ -115,8 +115,8 @@ const precedesInForward = (rule: string): boolean => /-j (KUBE-|DOCKER-USER$)/.t
 const isForeignRule = (rule: string): boolean => !/-j STARLING(-\d+)?$/.test(rule)
 
 /**
- * Returns the earliest position in the chain for the rule that jumps to our chain. It must follow every rule that
- * `precedes` selects. Rules after an unconditional verdict never run, so they are ignored.
+ * Returns the earliest index among `others` at which our jump rule may go: just after the last rule for which
+ * `precedes` is true. Rules after an unconditional verdict never run, so they are ignored.
  */
 const firstPlaceAmong = (others: readonly string[], precedes: (rule: string) => boolean): number =>
   others.slice(0, lastPlaceAmong(others)).findLastIndex(precedes) + 1

@@ -117,8 +117,8 @@ function list(command: string): Promise<string | ProgramError> {
 }
 
 /**
- * True if a listed table has flags. A table with the `owner` flag silently disappears when its program exits, so such
- * tables must be polled.
+ * True if any table in nft's JSON listing has flags. The caller must then poll for changes, because the flag may be
+ * `owner`. The kernel deletes an `owner` table without a notification when its program exits.
  */
 const hasFlags = (listing: string): boolean => /"table": \{[^}]*"flags"/.test(listing)
 

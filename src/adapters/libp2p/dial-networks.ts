@@ -40,7 +40,7 @@ export class DialAllowlist {
     this.#configured = configured
   }
 
-  /** Adds the /24 or /64 that contains `ip` to the allowlist. `ip` is the address of a seed (bootstrap peer). */
+  /** Allows dialling the /24 or /64 around `ip`, the address of a seed (bootstrap peer). */
   seedAt(ip: string): void {
     const address = parseAddress(ip)
     if (!address || this.#ofSeeds.size >= networksMax) return

@@ -273,7 +273,7 @@ export class Dialler {
     }
   }
 
-  /** Makes one connection attempt. The `answers` callback may be called several times. */
+  /** Makes one connection attempt. Calls `answers` when the remote end responds, possibly more than once. */
   async #reachOnce(
     addresses: readonly Multiaddr[],
     answers: () => void,

@@ -67,7 +67,7 @@ export function createNode(options: NodeOptions) {
       yamuxWithFewerWindowUpdates({
         // Keep-alives are not needed, because heartbeats keep the connection busy.
         enableKeepAlive: false,
-        // A connection normally has two gossip and two sync streams.
+        // These limits leave plenty of room: a connection normally has only two gossip streams and two sync streams.
         maxInboundStreams: 32,
         maxOutboundStreams: 32,
         // Keep yamux's flow-control window smaller than the buffer of `readFrames`, so that a burst cannot overflow

@@ -17,7 +17,7 @@ interface TaskState {
   failures: number
   dueAt: Millis
   running: boolean
-  /** `wake` was called during the attempt, so its result is outdated. */
+  /** True if `wake` was called while a dial attempt was running. That attempt's result is then outdated. */
   woken: boolean
 }
 

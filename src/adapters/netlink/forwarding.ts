@@ -41,8 +41,8 @@ export async function ensureForwardingEnabled(
       }
     }
   }
-  // Keep accepting router advertisements on uplinks that were added after forwarding was enabled. Errors are ignored,
-  // because they do not affect forwarding.
+  // Set `accept_ra` to 2 on any uplink added since the agent enabled IPv6 forwarding, so that it still accepts router
+  // advertisements. Ignore errors, because they do not affect forwarding.
   if (wanted.includes(6) && (await wasIpv6ForwardingEnabledByAgent(settings)))
     await believe().catch(() => undefined)
   return errors.length > 0 ? { restored, error: errors.join('; ') } : { restored }
@@ -104,8 +104,8 @@ export async function keepAcceptingRouterAdvertisements(
   await ensureSysctl(settings, mark, '2')
   for (const link of uplinks) {
     const path = `net/ipv6/conf/${link}/accept_ra`
-    // Ignore a missing sysctl, because the link may have just been removed. Let any other error propagate, so that the
-    // caller does not enable forwarding.
+    // Ignore a missing sysctl, because the link may have just been removed. Any other error must stop the caller from
+    // enabling forwarding, or the host could lose its default route.
     const is = await settings.read(path).catch(ignoreMissingFile)
     if (is === '1') await settings.write(path, '2').catch(ignoreMissingFile)
   }

@@ -112,8 +112,8 @@ export class KernelNotificationQueue {
     const textAt = (at: number) => (at === 0 ? '' : message.data.toString('latin1', at, at + bytes))
     const identity = `${family}/${length}/${table}/${metric}/${protocol}/${type}/${oif}/${textAt(destinationAt)}/${textAt(gatewayAt)}`
     if ((message.flags & messageFlag.replace) === 0) return this.#keep(identity, message)
-    // This route replaced another one. Queue the notification under a separate key, so that a later notification about
-    // the new route cannot hide the replacement.
+    // The queue keeps only the latest notification per key. This one says that a route was replaced, so give it a
+    // separate key. Otherwise a later notification about the new route would overwrite it and hide the replacement.
     this.#waiting.delete(identity)
     this.#keep(`${identity}=`, message)
   }

@@ -58,8 +58,8 @@ export class KernelMonitor {
   readonly #queue = new KernelNotificationQueue()
   #reader: MonitorProcess | undefined
   /**
-   * The pending or completed result of the latest configuration update sent to the monitor. It is kept so that
-   * `handlers.ready` is called only once per update.
+   * The promise for the latest configuration update sent to the monitor process. Several callers may await the same
+   * update. They compare their promise with this one, so that only the first calls `handlers.ready`.
    */
   #beginning: Promise<unknown> | undefined
   #isAnnounced = false

@@ -165,9 +165,9 @@ export class NftablesListener implements NftListener {
    */
   #advance(generation: number): void {
     const last = this.#generation
-    // Count the missed transactions. `| 0` handles wraparound. The count can be zero or negative, because the kernel
-    // increments its generation number before it sends the notification. A query may therefore have moved `last` to
-    // `generation` or beyond.
+    // Count the missed transactions (`| 0` handles wraparound). The count is zero or negative if we have already read
+    // this generation, or a later one, by querying the kernel. That is possible because the kernel increments the
+    // number before it sends the notification.
     const count = typeof last === 'number' ? (generation - last) | 0 : Number.POSITIVE_INFINITY
     if (count <= 0) return
     this.#generation = generation

@@ -186,7 +186,8 @@ async function towards(
     // there.
     if (leads && !hasAddress(ifindex, host)) continue
     if (leads) return { ifindex, source }
-    // If the seed's address belongs to this host, other hosts reach us through the interface that has it.
+    // The seed (bootstrap peer) may be this host itself. If so, choose the interface that has the seed's address,
+    // because other hosts reach us there.
     const own = host.addresses.find((held) => isSame(held.address, sought[index]))
     if (own && !isLoopback(own)) {
       return { ifindex: own.ifindex, source: firstOfNetwork(own, host).address }

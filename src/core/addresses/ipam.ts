@@ -224,7 +224,8 @@ export class Ipam {
   /** Handles the result of the last `persist-leases` effect. */
   persisted(error: string | undefined): void {
     this.#hasStored ||= error === undefined
-    // Do not retry if the lease file is unreadable, because a write would replace that file.
+    // Retry a failed write, unless the lease file could not be read. Writing would replace that file and lose its
+    // contents.
     if (error !== undefined && this.#readError === undefined) this.#retryTimer.dueIn(retryMs)
     for (const { changes, holds: isGrant } of this.#writes.written(error)) {
       const leases = changes.flatMap((change) => (change.type === 'grant' ? change.lease : []))

@@ -126,8 +126,8 @@ export class AddressesInLostSubnets {
 
   /**
    * Recomputes two lists, if any lease or node record has changed:
-   * - `#kept`: the addresses that this node's containers still use in subnets that it has lost.
-   * - `#awarded`: the owners that this node chose for addresses that other nodes still use in its subnets.
+   * - `#kept`: addresses that local containers still use, although this node has lost their subnet.
+   * - `#awarded`: addresses in our subnets that other nodes still use, each with the node that we allow to keep it.
    */
   flush(): void {
     const { ipam, kernel } = this.#deps

@@ -199,9 +199,10 @@ export interface ContainerLivenessResult {
    */
   readonly life: 'alive' | 'elsewhere' | 'gone' | 'unknown'
   /**
-   * Where the agent looked for the container's network namespace, for example in a directory or a process tree. A
-   * missing container counts as gone only if an earlier check found it in the same place. Empty if the agent can see
-   * no namespaces.
+   * Where the agent looked for the container's network namespace, such as a directory or a process tree. Empty if the
+   * agent can see no namespaces.
+   *
+   * Failing to find a container proves that it is gone only if an earlier check found it in the same place.
    */
   readonly by: string
 }

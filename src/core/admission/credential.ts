@@ -17,8 +17,8 @@ export interface Certificate {
    */
   readonly pinned: readonly Prefix[]
   /**
-   * The ranges within which the node may announce routes besides its own subnets. The subnets in `pinned` are always
-   * allowed.
+   * The node may announce extra routes (beyond its own subnets) only within these ranges. The subnets in `pinned` are
+   * always allowed.
    */
   readonly announce: readonly Prefix[]
   /** Expiry time in ms since 1970. Undefined if the certificate never expires. */

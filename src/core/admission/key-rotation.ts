@@ -245,8 +245,8 @@ export class KeyRotation {
     this.#unfinished = rotations.slice(lastFinished + 1)
     this.#enforced = this.#unfinished
     this.#awaited = byTag([...(this.#unfinished.at(-1)?.roster ?? [])].map(unseen))
-    // Do not wait for nodes that an earlier key rotation locked out, even if the latest rotation's member list
-    // (roster) still includes them.
+    // Stop waiting for this node itself, and for nodes that any unfinished key rotation has locked out. The latest
+    // rotation's member list (roster) may still include nodes that an earlier rotation locked out.
     const lockedOut = this.#unfinished.flatMap((rotation) => rotation.lockedOut)
     for (const node of [this.#context.config.self, ...lockedOut])
       this.#awaited.delete(keyedHashOfNodeId(key, node))

@@ -277,8 +277,8 @@ export class SubnetClaimant {
     if (claim.state === 'confirmed') return false
     if (isLost || this.#choice.isExcluded(pool, claim.prefix)) {
       if (isDue) return this.#choose(pool)
-      // Set the claim again to restart its confirmation delay. Otherwise, if the conflict disappeared before another
-      // subnet was chosen, the claim could be confirmed immediately.
+      // Restart the claim's confirmation delay by setting the claim again. The conflict may disappear before we choose
+      // another subnet, and the claim must not then be confirmed immediately.
       this.#set(claim)
       return this.#rechooseSoon()
     }
@@ -324,9 +324,9 @@ export class SubnetClaimant {
   }
 
   /**
-   * Returns how many free subnets to skip when choosing one. The skipped subnets are left for other nodes that have
-   * lost a subnet conflict and are about to choose again. Once this node has waited `settleMs`, it assumes that those
-   * nodes are gone and skips none.
+   * Returns how many free subnets to skip when choosing one. Other nodes that have lost a subnet conflict are about to
+   * choose too, and skipping keeps us from picking the same subnet. After waiting for `settleMs`, this node assumes
+   * that they are gone and skips none.
    */
   #rank(pool: Pool): number {
     const { now, config } = this.#context

@@ -41,8 +41,8 @@ export class AddressOwnersInLostSubnets {
   /** The assigned owner of each address. The inner map is keyed by the node that made the assignment. */
   readonly #awarded = new Map<string, Map<NodeId, NodeId>>()
   /**
-   * Nodes that held a subnet, but have since left or been evicted. They are remembered because their assignments of
-   * contested addresses in that subnet stay valid until another node takes the subnet over.
+   * Former subnet owners that have left or been evicted. An owner decides which node may use each contested address in
+   * its subnet. Its decisions stay valid until another node takes the subnet over, so we must remember it.
    */
   readonly #ended = new Set<NodeId>()
 
@@ -107,7 +107,10 @@ export class AddressOwnersInLostSubnets {
     return this.#awarded.get(text)?.get(holder)
   }
 
-  /** Like `awardee`, but for an award made by a former holder of the subnet that is no longer in the cluster. */
+  /**
+   * Returns the node that may use the address, as decided by a former owner of the address's subnet. Only owners that
+   * are no longer in the cluster are considered.
+   */
   formerAwardee({ text }: Pick<Address, 'text'>): NodeId | undefined {
     const authors = [...(this.#awarded.get(text)?.keys() ?? [])]
     const last = authors.filter((author) => this.#ended.has(author)).sort()[0]

@@ -251,8 +251,8 @@ export function resolveClaims(
       winners.set(prefix, each)
       return { ...owned, standing: 'winner' }
     }
-    // Record which rule this claim lost by. If it overlaps a claimed subnet of our pools (`isOut`), the rule is
-    // `pool`. Claims to pool subnets are resolved in a separate call, and beat all other claims.
+    // Record the rule that made this claim lose. The rule is `pool` if the claim overlaps a claimed subnet of our
+    // address pools (`isOut`). Those subnets are resolved in a separate call, and always beat other claims.
     const lostBy = isOut || !before ? 'pool' : (firstDifference(before, each)?.step ?? 'prefix')
     return { ...owned, standing: isFenced ? 'fenced' : 'yielding', lostBy }
   })

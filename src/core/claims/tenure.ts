@@ -289,7 +289,7 @@ export class WitnessReportIndex {
     )
   }
 
-  /** Yields each reported holder of the prefix with the nodes that reported it. */
+  /** Returns the votes on who held the prefix, as pairs of a holder and the nodes that voted for it. */
   holders(prefix: Prefix): Iterable<readonly [NodeId, ReadonlySet<NodeId>]> {
     return this.#witnessed.get(prefix.text) ?? []
   }

@@ -31,8 +31,8 @@ const offLink = {
 } as const
 
 /**
- * Describes a path to another host on which probes get no replies. If a tunnel was tried as a fallback, `port` is its
- * UDP port, and otherwise 0.
+ * Describes a path to another host on which probes get no replies. `port` is the UDP port of the tunnel that was tried
+ * as a fallback, or 0 if none was tried.
  */
 type PathSilence = Readonly<
   {

@@ -63,7 +63,10 @@ export class PeerClockOffsets {
     this.#cachedMedian = undefined
   }
 
-  /** Milliseconds by which this host's clock is ahead of most known clocks, or 0 if the difference is small. */
+  /**
+   * How far this host's clock is ahead of the median of the known clocks, in ms. Negative if it is behind, and 0 if
+   * the difference is small.
+   */
   get ownAheadMs(): number {
     const behind = -this.#most
     return Math.abs(behind) > skewMsMax ? behind : 0

@@ -87,7 +87,7 @@ export class PeerOverlay {
    */
   readonly #unneededSince = new Map<NodeId, Millis>()
   /**
-   * The hash of this node's id paired with each other node's. Cached, because hashing thousands of ids would stall
+   * For each other node, a hash of its id combined with ours. Cached, because hashing thousands of ids would stall
    * every recomputation of the overlay.
    */
   readonly #hashes = new Map<NodeId, number>()

@@ -78,7 +78,7 @@ export class EntryReceiver {
    * pass the eviction on to that peer so that it can object.
    */
   readonly #evictionsSent = new Map<NodeId, string>()
-  /** For each untrusted node, the timer that clears its report. */
+  /** For each node whose record we refused, a timer that clears the `record-refused` problem shown to the operator. */
   readonly #distrusted = new Map<NodeId, Timer>()
   /** Set when an entry is ignored because the limit on known nodes is reached. Cleared once there is room again. */
   #isFull = false

@@ -55,8 +55,8 @@ export function killSwitchResource(context: Context, deps: KillSwitchDeps): Kern
     deliveries = [...sources, ...announced].flatMap((prefix) => {
       const isOnBridge = bridge !== '' && sources.some((one) => contains(one, prefix))
       const holders = router.locals.linksOf(prefix)
-      // No interface has this prefix at present, as when a LAN interface loses its address. Keep the prefix's previous
-      // rule, so that packets to it do not leak via the default route.
+      // The prefix is not on any interface right now, for example because a LAN interface has lost its address. Keep
+      // its previous firewall rule, so that packets to the prefix do not leak via the default route.
       if (!isOnBridge && holders.length === 0)
         return deliveries.filter((one) => one.prefix.text === prefix.text)
       if (isOnBridge && !sources.includes(prefix)) return []

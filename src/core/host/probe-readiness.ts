@@ -26,8 +26,8 @@ export function checkProbeReadiness(
   if (!subnet || !own) return 'unready'
   const isCaptured =
     candidate.kind === 'vxlan' && rib.covering(candidate.far).some((prefix) => paths.target(prefix))
-  // Probes cannot reach the peer's bridge (gateway) address if this host has the same address. That happens if this
-  // host lost the subnet to the peer, but still has containers in it.
+  // Probes are sent to the peer's gateway address. If this host has the same address, they would be delivered locally.
+  // That happens when this host has lost the subnet to the peer, but still has containers in it.
   const isLocal = host.has(gatewayOf(subnet)) && !path.sharesGateway
   if (isCaptured || isLocal || checks.usage.bypass(keyOf(subnet))) return 'unable'
   const key = keyOf(testRoute ?? subnet)

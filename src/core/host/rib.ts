@@ -147,9 +147,9 @@ export const isRoutePermitted = (selected: SelectedRoute | undefined): boolean =
   !('refusal' in selected.outcome && selected.outcome.refusal !== 'no-next-hop')
 
 /**
- * True if the route may need re-evaluating even when no node record or interface has changed. There are two cases: a
- * route that we refused to install depends on other routes, and a route across NAT depends on which peers are
- * connected.
+ * True if the route can become outdated without any change to a node record or an interface. There are two cases:
+ * - We refused to install the route. That decision depends on other routes.
+ * - The route crosses NAT. Its path depends on which peers are connected.
  */
 export const dependsOnOtherRoutesOrPeers = (
   { outcome }: SelectedRoute,

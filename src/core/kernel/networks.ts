@@ -233,8 +233,8 @@ export class LocalNetworks {
   }
 
   /**
-   * True if `candidate` is a network that this agent itself put on the bridge. It does not conflict with a route to
-   * another node, because the agent removes it once that node takes over the prefix.
+   * True if `candidate` is the subnet of an address that this agent added to the bridge. Such a subnet does not block
+   * a route to another node: the agent removes the address once that node takes the subnet over.
    */
   isLeaving(candidate: Prefix): boolean {
     const bridge = this.#bridge()?.ifindex

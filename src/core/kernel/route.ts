@@ -23,8 +23,8 @@ export type RouteTarget =
     }
   | { readonly type: 'unreachable' }
   /**
-   * Packets are encapsulated, and sent from the local endpoint `near` to the remote endpoint `far`. The host's own
-   * packets get `source` as their inner source, because the peer accepts only that address.
+   * A route through a tunnel from the local endpoint `near` to the remote endpoint `far`. `source` is the inner source
+   * address for packets that the host itself sends. The peer would reject the host's other addresses.
    */
   | {
       readonly type: 'tunnel'

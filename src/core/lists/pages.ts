@@ -1,8 +1,9 @@
 /**
  * A list of lines, split into pages so that a change costs the same however long the list is.
  *
- * A line's first word is its key, and the hash of the key selects its page. The root is the hash of all pages' hashes.
- * So equal lines give an equal root whatever their history, and a signed root vouches for every line.
+ * A line's first word is its key, and the hash of the key selects its page. The list's root hash is computed from the
+ * hashes of all pages. Two lists with the same lines therefore have the same root, however they were built. Signing
+ * the root authenticates every line.
  */
 
 import { fnv1aWithFinalizer } from '../text/fnv1a.ts'

@@ -21,8 +21,8 @@ export type PathCandidate = { readonly id: string; readonly mtu: number } & (
   | { readonly kind: 'direct'; readonly nextHop: Address; readonly ifindex: number }
   | { readonly kind: 'vxlan'; readonly near: Address; readonly far: Address }
   /**
-   * `endpoints` is empty if we must wait for the remote host to contact us. `ifindex` is the WireGuard device's index,
-   * or 0 while that device is missing or down.
+   * A path through WireGuard. `endpoints` is empty if we must wait for the remote host to contact us. `ifindex` is the
+   * WireGuard device's index, or 0 while that device is missing or down.
    */
   | {
       readonly kind: 'wireguard'

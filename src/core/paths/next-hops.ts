@@ -97,8 +97,8 @@ export class NextHopCache {
   }
 
   /**
-   * True if `prefix` contains a next hop that is directly connected to this host. Other next hops are ignored, because
-   * a node could announce any address as its next hop.
+   * True if `prefix` contains a next hop on one of this host's own links. Off-link next hops do not count: a node can
+   * announce any address as its next hop, so they cannot be trusted.
    */
   anyInUse(prefix: Prefix, isOnNetwork: (hop: Address) => boolean): boolean {
     for (const texts of this.#trie.covered(prefix)) {
@@ -132,8 +132,8 @@ export class NextHopCache {
   }
 
   /**
-   * Returns the next batch of kernel lookups, and marks them as requested. If a node's IPv4 next hop is off-link, its
-   * link-local next hop must be off-link too, and is returned in `lost` without a lookup.
+   * Returns the next batch of next hops to look up in the kernel, and marks them as requested. `lost` lists link-local
+   * next hops that need no lookup: they must be off-link, because the same node's IPv4 next hop is.
    */
   ask(): { readonly questions: readonly NextHopQuery[]; readonly lost: readonly Address[] } {
     const questions = new Map<string, NextHopQuery>()

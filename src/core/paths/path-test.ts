@@ -167,8 +167,8 @@ export class PathTest {
       now + Math.max(askAgainMs, this.#pauseMs),
       this.#progressAt + progressTimeoutMs,
     )
-    // The peer cannot be asked to help with the test until it is connected. Keep probing meanwhile: if a probe is
-    // answered, the connection is no longer needed.
+    // We cannot ask the peer to join the test until we are connected to it. Keep probing in the meantime, because an
+    // answered probe makes the peer's help unnecessary.
     if (asking === 'unconnected' && this.plan.purpose === 'check')
       this.#tools.probe(this, this.search.takeRound())
     return undefined

@@ -59,8 +59,8 @@ export interface PathTestMessage {
   /** The receiver's address, as the sender sees it on their connection. */
   readonly seenAt?: Address | undefined
   /**
-   * True if both hosts have the same gateway address. In that case, the sender probes between the two subnets' network
-   * addresses instead.
+   * True if both hosts have the same gateway address. Probes normally run from gateway to gateway, so in this case
+   * they use the network address of each host's subnet instead.
    */
   readonly sharesGateway?: boolean
   /** The original sender and the final receiver, if a relay forwards the message. */

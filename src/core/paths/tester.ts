@@ -228,8 +228,8 @@ export class PathTester {
   }
 
   /**
-   * Repeats an inconclusive test after a backoff, if the test was a retry or was prompted by a change. Otherwise the
-   * path would not be tested again for minutes.
+   * Schedules an inconclusive test to run again after a backoff, because the next routine test may be minutes away.
+   * Applies only to retries, and to tests that were prompted by a change.
    */
   #repeatIfInconclusive(path: Path, result: PathTestResult, occasion: PathTestReason): void {
     const count = 1 + (this.#inconclusive.get(path) ?? 0)

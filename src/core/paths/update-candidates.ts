@@ -112,8 +112,8 @@ function reviewPlain(path: Path, facts: PathCandidateContext): void {
   path.lacksHandshake = false
   path.wrapReason = wrapReasonOf(path, facts)
   const prefersDirect = path.wrapReason === 'direct-silent'
-  // Do not choose a path until this host's uplink is known, because tunnels and link-local next hops depend on the
-  // uplink. An ordinary direct route can be chosen without it.
+  // Postpone the choice of path while this host's uplink (`here`) is unknown, because tunnels and link-local next hops
+  // depend on it. The exception is an ordinary direct route (`isPlain`).
   const isPlain = prefersDirect && installed?.type !== 'tunnel' && !there.nat
   path.isUndecided = reach === 'unknown' || link === undefined || !(here || isPlain)
   if (path.isUndecided) return

@@ -225,9 +225,8 @@ export class OwnRecord {
   }
 
   /**
-   * Called with a record that another agent wrote under our node id. We override such records by raising our
-   * incarnation number. True if this record's incarnation exceeds our last override, which proves that the other agent
-   * is still running.
+   * True if the given record proves that another agent is still running under our node id. We override that agent's
+   * records by raising our incarnation number. If this record's number is higher still, the other agent has responded.
    */
   isOutbidBy({ version }: NodeRecord): boolean {
     return version.incarnation > this.#refutedWith

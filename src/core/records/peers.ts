@@ -93,8 +93,8 @@ export class ConnectedPeers {
   }
 
   /**
-   * Gives the peer one round in which to start a digest comparison. Returns false on the first call, and true on later
-   * calls.
+   * True if we have already waited one round for the peer to start a digest comparison. The first call after receiving
+   * the peer's digest starts that wait and returns false.
    */
   waited(id: NodeId): boolean {
     const peer = this.#peers.get(id)

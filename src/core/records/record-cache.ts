@@ -14,7 +14,10 @@ import type { RecordChange, RecordMap } from './record-map.ts'
  * in a large cluster and each write stores all records.
  */
 const listsStoreMs = 60_000
-/** Beyond this many records, the write delay grows proportionally, so that the disk load stays constant. */
+/**
+ * Each write stores all records. With more records than this, the delay between writes grows in proportion, so that
+ * the disk load stays constant.
+ */
 const recordsPerWrite = 256
 /**
  * Delay before a failed write is retried. A timer is needed, because nothing signals that the disk is writable again.

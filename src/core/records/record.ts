@@ -117,8 +117,8 @@ export interface LocationBehindNat {
    */
   readonly isSeen?: true
   /**
-   * Earlier values of `site`. A neighbour that is down still has an old site number in its record. This list shows
-   * that the neighbour belongs to the same site as this host.
+   * The site numbers that this host used before `site`. A neighbour that is down cannot update its record when the
+   * number changes. This list lets other nodes see that the two hosts are still at the same site.
    */
   readonly former?: readonly number[]
 }
@@ -255,7 +255,10 @@ export interface Tombstone {
   readonly version: RecordVersion
   readonly reason: 'left' | 'evicted'
   readonly author: NodeId
-  /** The subnets that this tombstone frees, each with its new fence: the number of times that it has been freed. */
+  /**
+   * The subnets that this tombstone frees. Each comes with its updated fence, a counter of how often the subnet has
+   * been freed.
+   */
   readonly fences: readonly PrefixFencingToken[]
   /**
    * The record that this tombstone replaces, exactly as its node signed it. The tombstone's `origin`, `version` and

@@ -6,8 +6,8 @@ export interface AddedAndRemovedItems<Item> {
 }
 
 /**
- * Returns the added and removed items, compared by identity. Only items between the common prefix and the common suffix
- * are hashed.
+ * Returns the added and removed items, compared by identity. For speed, it skips the items that both arrays share at
+ * the start and at the end.
  */
 export function diffByIdentity<Item>(
   before: readonly Item[],

@@ -228,8 +228,8 @@ export class CniCallHandler {
     const moment = timestampOfCall(call)
     this.#cancelAddsUntil(key, moment.uptimeMs)
     const isReleased = await this.#turns.take(key, async () => {
-      // Skip a stale DEL, which would release a new container's leases. A DEL is stale if its plugin has stopped
-      // waiting and the runtime has since recreated the container.
+      // Skip a stale DEL: the plugin process that sent it has stopped waiting, and the runtime has since recreated the
+      // container. Executing it would release the new container's leases.
       if (this.#isGivenUp(caller, moment) && this.#isNewer(attachment, moment)) return true
       return this.#end(request)
     })

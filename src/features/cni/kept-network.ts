@@ -79,7 +79,10 @@ async function asWritten({ binary, conflists }: CniInstallResult): Promise<Writt
 const isUninstalled = ({ binary, conflist }: Written): boolean =>
   !existsSync(binary) && !existsSync(conflist)
 
-/** Whether the plugin and the network are still in place. Upgrades of other packages may empty the plugin directory. */
+/**
+ * True if the plugin binary still exists and the network's configuration file is unchanged. The binary can vanish when
+ * an upgrade of another package empties the plugin directory.
+ */
 const isAsWritten = async ({ binary, conflist, text }: Written): Promise<boolean> =>
   // Treat an unreadable file as changed, so that it is reinstalled. If the error persists, the reinstall fails and
   // reports it.

@@ -13,8 +13,8 @@ import { CniCallHandler, type CniCallHandlerDeps } from './call-handler.ts'
 import { PluginConnection } from './plugin-connection.ts'
 
 /**
- * Starts serving the plugin, and resolves after the first attempt to listen. `listen` binds the server to the root-only
- * socket.
+ * Starts the server that answers the CNI plugin's calls. Resolves after the first attempt to listen, even if it
+ * failed. `options.listen` binds the server to a socket that only root can use.
  */
 export async function listenForCni(
   options: Pick<DaemonContext, 'bootId' | 'wallMs' | 'reportProblem'> &
@@ -42,7 +42,7 @@ export async function listenForCni(
 
   const attending = runRepeatedly(clock, async () => {
     try {
-      // Execute the queued DELs before accepting new calls.
+      // Before accepting new calls, execute the DELs that the CNI plugin has queued on disk.
       await handler.sweep()
       if (!server.listening) await listen(server)
       // Remove the outage marker, now that the agent is listening. The CNI plugin creates this file when no agent

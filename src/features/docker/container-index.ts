@@ -12,7 +12,7 @@ const commonAddresses = [clusterNameserver[4].text, clusterNameserver[6].text]
 
 interface Tables {
   readonly byAddress: Map<string, DockerContainerView>
-  /** The addresses for each `NETWORK_ID NAME` key. */
+  /** Container addresses by network and name. The key is the network's id, a space and the name. */
   readonly byName: Map<string, Address[]>
 }
 

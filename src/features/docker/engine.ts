@@ -110,7 +110,7 @@ export function createDockerClient(host: string, withinMs = answerMs) {
     remove: (network: string) => call('DELETE', `/networks/${network}`),
     /** The network's containers, including those that are still starting. */
     attached: async (network: string) => attachedTo(await call('GET', `/networks/${network}`)),
-    /** The ids of the network's containers that do not run. */
+    /** The ids of the network's containers that have exited or were never started. */
     stopped: async (network: string) => {
       const filters = JSON.stringify({ network: [network], status: ['created', 'exited'] })
       const listed = await call('GET', `/containers/json?${new URLSearchParams({ filters })}`)

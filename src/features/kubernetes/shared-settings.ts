@@ -171,8 +171,9 @@ async function propose(
   if (former && (isConfigured || hasOwnPool)) return former
   const nodes = await listObjectsOnce(server, nodeResourceKind)
   if (await isAgentAmong(nodes, port)) {
-    // Other agents are running, so the cluster must keep its address pool. If this node has run before, propose its
-    // earlier settings (`former`). A new node does not know the pool, so it proposes nothing.
+    // Other agents are running, so do not choose a new address pool. If this node has run before, propose its earlier
+    // settings (`former`). A new node does not know the pool in use: it proposes nothing if `isConfigured`, and fails
+    // otherwise.
     if (former || isConfigured) return former ?? {}
     throw new Error(
       'agents run, but the Secret starling-cluster was empty: if that lasts, delete the Pod of one',

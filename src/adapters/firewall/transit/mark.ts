@@ -42,8 +42,8 @@ export function recordForwardingChange(family: Family, mark: ForwardingChangeByA
   try {
     writeFileSync(tag, digits === '00' ? '0' : `83${digits}`)
   } catch {
-    // /proc/sys is read-only in a container. The agent then cannot enable forwarding either, so there is nothing to
-    // record.
+    // Ignore the error. In a container, /proc/sys is read-only, so the agent cannot have enabled forwarding and has no
+    // change to record.
   }
 }
 

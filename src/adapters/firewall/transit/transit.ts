@@ -186,8 +186,8 @@ export const didAgentSetIpv6DropPolicy = (): boolean =>
 export async function removeForwardPolicyRules(name: string): Promise<void> {
   const chain = passThroughChainName(name)
   const filters = await readFilterTables(existingFamilies()).catch((thrown) => {
-    // Ignore the read error unless starling has set a FORWARD policy, so that `starling down` does not fail
-    // needlessly.
+    // A read error matters only if starling has set a FORWARD policy. Otherwise ignore it, so that `starling down`
+    // does not fail needlessly.
     if (isAnyLimited()) throw thrown
     return []
   })

@@ -50,7 +50,10 @@ export interface TraceConclusion {
   readonly mend: string
 }
 
-/** Returns the first step that is wrong or, if there is none, the first that is unknown. */
+/**
+ * Sums up a packet trace by reporting its first `wrong` step or, failing that, its first `unknown` step. If it has
+ * neither, the verdict is `ok`.
+ */
 export function concludeTrace(hops: readonly TraceHop[]): TraceConclusion {
   const all = hops.flatMap((hop) => stepsOf(hop).map((step) => ({ hop, step })))
   const found =

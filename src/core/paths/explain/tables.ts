@@ -23,7 +23,10 @@ interface Passage {
   readonly ahead: RouteLookup
 }
 
-/** Evaluates the tunnel's filter for a packet that arrives from another host. */
+/**
+ * Checks whether a packet from another host would pass the tunnel's guard: the firewall rules that restrict which
+ * source addresses each host may use.
+ */
 export function tracePacketThroughTunnelGuard(
   { from, back }: Passage,
   { guard }: NftTraceContext,

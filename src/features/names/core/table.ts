@@ -129,8 +129,8 @@ function natChains({ gateways, fallbacks, bridge }: DnsRedirectConfig): NftTable
   })
   return [
     { name: 'destination', rules: destinations },
-    // Handle our own bridge at an earlier priority than other bridges. If a host runs several agents, each then gets
-    // the queries of its own containers.
+    // Match queries from our own bridge first (-111 runs before -110). If a host runs several agents, this gives each
+    // agent the queries of its own containers.
     entry('own-bridge', 'prerouting priority -111', `iifname "${bridge}"`),
     entry('other-bridges', 'prerouting priority -110', fromContainer),
     entry('host', 'output priority -110', ''),
@@ -200,8 +200,8 @@ const outputChain: NftTableChain = {
 }
 
 /**
- * Returns a rule that drops a "port closed" reply. While the agent restarts, such a reply would make lookups fail
- * immediately rather than retry.
+ * Returns a rule that drops the kernel's "port closed" replies from our DNS addresses. While the agent restarts, those
+ * replies would make clients fail immediately instead of retrying.
  */
 function silencing(refusal: string, v: 4 | 6): string {
   return `${refusal} ${nftFamilyKeyword[v]} saddr @gateways${v} drop`

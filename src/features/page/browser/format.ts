@@ -25,7 +25,7 @@ export const formatWithThousandsSeparators = (count: number | string): string =>
 export const formatKernelRouteCell = ({ kernel }: api.RouteInfo): string =>
   kernel ? formatKernelRoute(kernel) : '–'
 
-/** Returns the name of the container, or how its runtime identifies it. */
+/** Describes the container that holds a lease. Uses the container's id if it has no name. */
 export const formatLeaseHolder = (lease: api.LeaseInfo): string =>
   `${formatLeaseNames(lease) || lease.id || 'somebody'} (${[lease.door, lease.network].filter((part) => part !== '').join(', ')})`
 

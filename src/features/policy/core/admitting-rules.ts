@@ -177,8 +177,8 @@ function isWithin(intervals: readonly Interval<bigint>[], value: bigint): boolea
 }
 
 /**
- * Returns the port matches. Uses named sets, because nft prints an anonymous port set in a form that it cannot parse
- * again.
+ * Returns the nft expressions that match `ports`. Port lists go into named sets, because nft prints an anonymous port
+ * set in a form that it cannot read back.
  */
 function portMatches(ports: readonly PolicyPort[], { v, shared }: RuleCompilerContext): string[] {
   const ranges = ports.filter((port) => port.kind === 'range')

@@ -1,7 +1,9 @@
 /**
- * Keeps projects connected to hosts that run one particular build of 0.2.0. That build identifies projects by their
- * DNS names. If a project's name is not valid in DNS, those hosts publish its containers without a project. The
- * project's containers on this host must therefore admit all project-less containers on those hosts.
+ * Keeps a project's containers connected when some hosts run one particular build of starling 0.2.0.
+ *
+ * That build identifies a project by its DNS name. If the name is not valid in DNS, the build publishes the project's
+ * containers as having no project. We cannot tell them from containers that really have none, so the project's local
+ * containers must accept traffic from both kinds on those hosts.
  */
 
 import { singleAddressPrefix } from '../../../core/ip/prefix.ts'

@@ -38,7 +38,7 @@ export class ContainerToBridgePortMatcher {
   readonly #portsByName = new Map<string, ObservedBridgePort>()
   /** The number of leases on each port, by port name. */
   readonly #leasesOnPort = new Map<string, number>()
-  /** The containers whose rules contain IP blocks. */
+  /** The containers whose policy rules match on CIDR ranges (IP blocks). */
   readonly #withBlocks = new Set<LocalContainer>()
   #attached: readonly ContainerLeases[] = []
   #isolations: readonly ContainerIsolation[] = []

@@ -95,8 +95,8 @@ export class PodAddressPublisher {
       if (isNeeded) this.#own.set(address, { text, sentAt: old?.sentAt })
       else if (old) this.#own.set(address, { agreedAt: this.#context.now, ...old })
     }
-    // If the list has a new entry, publish it at the highest priority, which is named `stop`. Until other nodes
-    // receive the entry, they may treat the address as belonging to its previous Pod, with that Pod's permissions.
+    // Publish new entries urgently (`stop` is the highest priority). Until other nodes learn that an address has a new
+    // Pod, they may give it the permissions of the Pod that had the address before.
     this.#publish(isUrgent ? 'stop' : 'cleanup')
   }
 
@@ -160,8 +160,8 @@ export class PodAddressPublisher {
         endsAt = Math.max(endsAt ?? 0, agreedAt + lingerMs)
       }
     }
-    // An entry expires `lingerMs` after the API server has caught up with it. Set the timer for the last entry to
-    // expire, so that a single update removes them all.
+    // An entry stays in the list for `lingerMs` after the API server reports the same Pod at that address. Set the
+    // timer to the latest expiry time, so that a single update removes all expired entries.
     this.#expiry.dueAt(endsAt ?? Number.POSITIVE_INFINITY)
     this.#list.set([...needed, ...lingering])
     this.#list.publish(urgency)

@@ -1,4 +1,4 @@
-/** Isolates this node's Pods by Kubernetes' NetworkPolicies. */
+/** Enforces Kubernetes NetworkPolicies on this node's Pods. */
 
 import {
   type ContainerLeases,

@@ -87,8 +87,8 @@ export function findOversizedPolicies(
     policyLimits.rules,
     summed((rule, copies) => copies + selectionsOf(rule).length + portNamesOf(rule).length),
   )
-  // Count the addresses that each policy selects. An egress rule with a named port also counts every Pod that defines
-  // that port name, because the name can map to a different number on each Pod.
+  // Limit the number of addresses that the policies select. If an egress rule uses a named port, also count every Pod
+  // that defines the name, because each Pod can map it to a different port number.
   keepWithin(policyLimits.members, ({ policy }) => {
     const meanings = [
       ...rulesOf(policy).flatMap(selectionsOf),

@@ -396,9 +396,9 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
   }
 
   /**
-   * Whether this host is ready for isolation to be switched on across the cluster. The runtime must first have supplied
-   * every container's metadata. Otherwise the rules would cut those containers off, and other hosts would not admit
-   * them.
+   * True if this host is ready for isolation to be switched on across the cluster. The runtime must first have
+   * supplied every container's metadata. A container without metadata would be cut off by our rules, and rejected by
+   * other hosts.
    */
   get #isReadyToEnforce(): boolean {
     const isDescribed = this.containers.every(

@@ -93,9 +93,8 @@ class Projects implements PolicySource {
   }
 
   /**
-   * True once the policy rules may be rewritten after a restart. That is when the other nodes' lists of project
-   * members have arrived, or when a local lease has changed. Until then, the rules from before the restart stay in
-   * place.
+   * After a restart, the old policy rules stay in place until this is true. It becomes true when the other nodes'
+   * lists of project members have arrived, or when a local lease changes.
    */
   get isKnown(): boolean {
     return this.#base.lists.isInSync || !this.#firstLeases

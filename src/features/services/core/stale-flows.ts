@@ -60,8 +60,9 @@ function mustMove(
   const isCaller = isAt(family, original.from)
   const [, own] =
     (isAnswered ? undefined : otherAddresses.find(([otherAddress]) => isCaller(otherAddress))) ?? []
-  // A container sent this flow from its address on a non-starling network, before the SNAT rule for that address
-  // existed. Delete the conntrack entry, so that the rule applies to the next packet.
+  // The flow comes from a container's address on a non-starling network. It should have been source-NATed to `own`,
+  // but began before the SNAT rule existed. Have its conntrack entry deleted, so that the rule applies to the next
+  // packet.
   if (own && own.value !== reply.to && own.value !== reply.from) return true
   return !targets.some(isAt(family, reply.from))
 }

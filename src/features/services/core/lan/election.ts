@@ -63,7 +63,7 @@ export interface RivalForLanAddress {
 
 /** What this host has seen on the LAN since the election's last step. */
 export interface ObservedUseOfLanAddress {
-  /** The MAC addresses of the machines that have answered for the address, or announced it. */
+  /** The MAC addresses of the machines that claim the LAN address, by ARP or NDP replies or announcements. */
   readonly claims: readonly string[]
   /** True if a client on the LAN has used the address. Tracked only until the first use. */
   readonly isCalled: boolean

@@ -32,11 +32,11 @@ export const nameOfMacAddressSet = (kind: MacAddressSetKind, { family, value }: 
   `${kind}${family}_${value.toString(16)}`
 
 /**
- * Returns the placeholder address that the kernel is asked to resolve. A firewall rule then rewrites that request to
- * name the real LAN address.
+ * Returns a placeholder for a LAN address. To send an ARP or NDP request, the agent asks the kernel to resolve the
+ * placeholder. A firewall rule then replaces it with the real address in the outgoing packet.
  *
- * Placeholders come from ranges that no neighbour uses. An IPv6 placeholder has the same multicast group and checksum
- * as the real address, because the rule corrects neither.
+ * Placeholders come from ranges that no neighbour uses. The rule does not update an IPv6 packet's multicast group or
+ * checksum, so the placeholder is chosen to give the same values as the real address.
  */
 export function placeholderAddressForProbe(
   { family, value }: Address,
@@ -80,8 +80,8 @@ function arpInput(probed: ProbedLanAddress): string[] {
   return [
     `${on('iif', probed)} arp saddr ip ${address.text} ${collect('claims', probed, 'arp saddr ether')}`,
     `${on('iif', probed)} ${request} arp saddr ip != ${address.text} ${collect('callers', probed, 'arp saddr ether')}`,
-    // While muted, the host must not answer ARP requests for the address. Drop them on every interface, because Linux
-    // would also answer on a second interface in the same LAN.
+    // Drop ARP requests for the address until this host is confirmed as its owner (`isMuted`). Drop them on every
+    // interface, because Linux would also answer on a second interface in the same LAN.
     ...(isMuted ? [`${request} drop`] : []),
   ]
 }
