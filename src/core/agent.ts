@@ -188,7 +188,7 @@ export class Agent {
     }
   }
 
-  // Propagating changes to the components that they affect
+  // The methods below pass each change on to the components that it affects.
 
   #changed(change: RecordChange): void {
     const { cluster, cache, comparison, liveness, features, sponsor, finder, kernel } = this.#parts
@@ -224,8 +224,8 @@ export class Agent {
   #enteredSync(): void {
     const { keeping, liveness, kernel, rotation } = this.#parts
     rotation.review()
-    // Now that the records are current, work out which addresses in our subnet are still used by containers on other
-    // nodes.
+    // Our subnet may have belonged to other nodes, whose containers still use some of its addresses. Find those
+    // addresses now that the node records are current.
     keeping.changed()
     liveness.enteredSync()
     // Process pending record changes before allowing removals. Otherwise a route that was just announced could be

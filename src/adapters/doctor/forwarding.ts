@@ -77,7 +77,7 @@ export async function findUnrestrictedForwarding(
     const from = address(family, outsideAddresses[family])
     const to = address(family, outsideAddresses[family] + 1n)
     const packet = { family, from, to, iif: '', oif: '', isReply: false }
-    // Ignore unreadable rules here. Other checks report them.
+    // Skip this address family if its firewall rules cannot be read. Other `doctor` checks report that failure.
     const chains = await readBaseChains(family, ownTables, list, isOnForwardingPath).catch(
       () => undefined,
     )

@@ -49,7 +49,10 @@ export class ManagedTables {
   readonly #deps: ManagedTablesDeps
   /** The managed tables. One entry may cover several kernel tables, and is keyed by the first one's name. */
   readonly #entries = new Map<string | undefined, Entry>()
-  /** The number of transactions whose notifications were lost, and that have not been attributed to our own writes. */
+  /**
+   * The number of nftables transactions whose notifications were lost, minus those known to be our own. Any of the
+   * rest may be another program's change to our tables.
+   */
   #unexplained = 0
   readonly #rests = new Set<() => void>()
 

@@ -17,7 +17,7 @@ export const scriptToReplaceTable = (table: string, contents: NftTableObjects): 
  * Returns a script that rewrites an existing table in place. It flushes sets instead of recreating them, because
  * packets in flight would see a deleted set as empty.
  *
- * `intact` lists the sets that are known to be as we last wrote them. Each of these is skipped if it already matches
+ * `intact` lists the sets that nobody has modified since our last write. The script skips those that already match
  * `contents`.
  */
 export function scriptToRewriteTableInPlace(

@@ -60,7 +60,10 @@ const unwatchedPingMs = 18_000
 const disconnectMs = 25_000
 /** If the heartbeat timer fires more than this many ms late, the process is reported as starved of CPU. */
 const starvedMs = 500
-/** How long gossipsub may take to attach to a connection, even on an overloaded host. */
+/**
+ * How long a new connection may take to start carrying gossip before it is dropped. Long enough for an overloaded
+ * host.
+ */
 const gossipMsMax = 30_000
 /** How often to check that gossip reaches all peers. Each check costs as much as a heartbeat. */
 const gossipCheckMs = 10_000

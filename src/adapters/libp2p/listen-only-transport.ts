@@ -22,8 +22,8 @@ export function createListenOnlyTransport(transport: Transport, self: NodeId): T
         if (answer) deliver(answer)
       }),
     publish(entry) {
-      // Ignore requests to forward other nodes' records, because the real cluster members forward them. If the record
-      // is our own, stop the transport so that no peer sees it.
+      // A listen-only node publishes nothing. Another node's record is ignored, because the real cluster members
+      // forward it. An attempt to publish our own record stops the transport, so that no peer sees the record.
       if (entry.body.origin !== self || isMute) return
       isMute = true
       void transport.stop()

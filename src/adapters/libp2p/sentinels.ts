@@ -63,9 +63,9 @@ export class HungPeerMonitor {
   }
 
   /**
-   * Checks whether the agent at `address` is still hung, by watching the idle connection that `post` opened. Resolves
-   * with true if that connection stays open for a whole handshake timeout. Returns undefined if there is no such
-   * connection.
+   * Checks whether the agent at `address` is still hung. We keep an idle connection to a hung agent, which the agent
+   * closes as soon as it resumes. Resolves with true if the connection stays open for a whole handshake timeout.
+   * Returns undefined if we have no idle connection to `address`.
    */
   stands(address: Multiaddr): Promise<boolean> | undefined {
     const sentinel = this.#all.get(`${address}`)

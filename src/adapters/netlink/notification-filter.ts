@@ -67,7 +67,7 @@ export class NotificationFilter {
   }
 }
 
-/** Builds a control message from the monitor, which consists only of a netlink header. */
+/** Builds a message that is only a netlink header. The monitor process uses this form for its control messages. */
 export function headerOnlyMessage(type: number, { seq = 0, port = 0 } = {}): Buffer {
   const bytes = Buffer.alloc(headerBytes)
   bytes.writeUInt32LE(headerBytes, 0)

@@ -68,8 +68,8 @@ export async function createStateFile(place: FileLocation, contents: Uint8Array)
     await syncDirectory(place.directory)
     return true
   } catch (thrown) {
-    // Both codes can mean that another process created the file first. With ENOENT, that process also removed our
-    // temporary file.
+    // EEXIST and ENOENT can both mean that another process created the file first. We get ENOENT if that process also
+    // removed our temporary file.
     const isSecond = ['EEXIST', 'ENOENT'].includes(errorCodeOf(thrown))
     await discard(temporary)
     if (isSecond && (await readIfPresent(place))) return false

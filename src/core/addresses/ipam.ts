@@ -286,7 +286,7 @@ export class Ipam {
     return this.#leaseIndex.taken().filter(({ address }) => containsAddress(subnet, address)).length
   }
 
-  /** Releases all leases, because this node's subnets pass to other nodes. */
+  /** Releases all leases. Called when this node leaves the cluster, after which other nodes may claim its subnets. */
   abandon(): void {
     if (this.#leaseIndex.size > 0) this.#release(this.#leaseIndex.all(), [])
   }

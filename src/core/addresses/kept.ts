@@ -44,7 +44,9 @@ const deferredPublishMs = 5_000
 
 export interface LeaseInLostSubnet {
   readonly lease: Lease
-  /** The node that won the address, if containers on two nodes have it. Undefined if this node keeps the address. */
+  /**
+   * Set if a container on another node has the same address, and that node won the conflict. Holds the winner's id.
+   */
   readonly lostTo: NodeId | undefined
 }
 

@@ -10,8 +10,7 @@ export interface PortRange {
 }
 
 /**
- * Splits a label value into entries. Strips the quotes and brackets that end up in the value when the label is written
- * as a list or a list item.
+ * Splits a label value into entries. Quotes and list brackets are ignored, so `["web", "db"]` is the same as `web,db`.
  */
 export const splitLabelValue = (value: string): string[] =>
   value

@@ -46,7 +46,7 @@ export interface KeyRotationProgress {
 export interface NodeAwaitingNewKey {
   readonly tag: string
   /**
-   * The argument to pass to `starling evict`. It is the node's id, or `unseen-` followed by `tag` if the local agent
+   * The id by which `starling evict` refers to this node. Normally the node id, but `unseen-<tag>` if the local agent
    * has never seen the node's record.
    */
   readonly id: string

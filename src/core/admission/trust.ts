@@ -38,7 +38,7 @@ const earliestValidTimestampMs = 1_577_836_800_000
 export class TrustStore {
   readonly #config: CoreConfig
   readonly #revocations = new Map<NodeId, Credential<Revocation>>()
-  /** For each used join token, the certificate of the node that it admits. */
+  /** For each join token that has been used, the certificate of the node that joined with it. */
   readonly #tokenUses = new Map<NodeId, Credential<Certificate>>()
   readonly #digest = new Digest()
   /** The certificates in which the operator has assigned (pinned) a subnet to the node. */

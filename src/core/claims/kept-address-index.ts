@@ -30,8 +30,9 @@ const nothing: Assignments = { kept: [], awarded: [] }
 export class AddressOwnersInLostSubnets {
   readonly #isOurs: (prefix: Prefix) => boolean
   /**
-   * Each node's published address lists, after validation. `kept` has the addresses that the node still uses in
-   * subnets it has lost. `awarded` has the contested addresses to which it has assigned an owner.
+   * The two address lists that each node publishes, after validation:
+   * - `kept`: addresses that the node's containers still use, although the node has lost their subnet.
+   * - `awarded`: addresses that several nodes want, and for which the node has chosen a winner.
    */
   readonly #assignments = new Map<NodeId, Assignments>()
   /** The nodes whose addresses are included in the `#kept` index below. Limited to `keepersMax` nodes. */

@@ -302,8 +302,11 @@ function firstDifference(a: Ranked, b: Ranked): Difference | undefined {
 export const earliestValidTimestampMs = 1_577_836_800_000
 
 /**
- * Orders claims by precedence. Confirmed claims come first, then used claims, then earlier confirmations. Node id and
- * prefix break ties.
+ * Orders subnet claims by precedence. The first rule that tells two claims apart decides:
+ * 1. A confirmed claim beats an unconfirmed one.
+ * 2. A claim marked `used` beats an unused one.
+ * 3. The claim that was confirmed earlier wins.
+ * 4. Node id and prefix break ties.
  */
 export const compareClaims = (a: ClaimWithOwner, b: ClaimWithOwner): number =>
   byClaim(a, b)?.order ?? 0

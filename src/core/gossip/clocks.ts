@@ -30,8 +30,11 @@ export class PeerClockOffsets {
   #cachedMedian: number | undefined
 
   /**
-   * Records a peer's clock offset. Returns true if this node should send its own time to the peer. That message either
-   * asks for a second reading, because the first looked too far behind, or answers the same request from the peer.
+   * Records a peer's clock offset. Returns true if this node should send its own time to the peer, which happens in
+   * two cases:
+   * - Our first reading shows the peer far behind, perhaps because its message was delayed. Sending our time asks the
+   *   peer for a second reading.
+   * - The peer is asking us for a second reading.
    */
   read(peer: NodeId, aheadMs: number, now: Millis): boolean {
     const before = this.#readings.get(peer)

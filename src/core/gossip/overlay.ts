@@ -233,8 +233,8 @@ export class PeerOverlay {
   }
 
   /**
-   * Closes unneeded connections to nodes that are not our overlay neighbours (`wanted`). Waits until most of the
-   * neighbours are connected.
+   * Closes unneeded connections to nodes outside `wanted`, the set of our gossip neighbours. Closes none until most of
+   * those neighbours are connected.
    */
   #release(wanted: ReadonlySet<NodeId>, living: number): void {
     const { now } = this.#context

@@ -51,9 +51,10 @@ export class SponsorOfJoiningNodes {
   /** The peers that were asked for the digest of their records and have not answered yet. */
   readonly #awaitedPeers = new Set<NodeId>()
   /**
-   * These two fields prevent sending the same message twice for one digest of our records:
-   * - `#polled`: our digest when we last asked peers for theirs.
-   * - `#agreed`: our digest when we last told joining peers that all nodes agree.
+   * Each of these messages is sent only once until the digest of our records changes. The fields hold the digest at
+   * the time of the last send:
+   * - `#polled`: the request for the peers' digests.
+   * - `#agreed`: the notice to joining peers that all nodes agree.
    */
   #polled = ''
   #agreed = ''

@@ -162,7 +162,7 @@ export function firewallResource<T>(
 
 interface Inputs {
   readonly own: readonly unknown[]
-  /** A counter that increases whenever an input from another node changes. */
+  /** A counter that increases whenever other nodes' state changes in a way that may affect the cached value. */
   readonly revision: number
 }
 

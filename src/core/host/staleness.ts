@@ -211,8 +211,8 @@ export function canAddressAffectRouting(
 function causesOfLink(link: Link, situation: KernelChangeContext): CacheInvalidationCause[] {
   const before = situation.link(link.ifindex)
   if (isEqual(before, link)) return []
-  // Report any change to a known interface as `link-went`, so that the routes are read again. The interface may have
-  // gone down and back up, which deletes its IPv4 routes.
+  // Treat any change to a known interface as if the interface had gone down (`link-went`), so that the routes are read
+  // again. It may have gone down and back up unnoticed, which deletes its IPv4 routes.
   if (situation.matters(link)) return [before ? 'link-went' : 'link-came']
   return link.up && situation.seeksLinks() ? ['link-came'] : []
 }

@@ -14,7 +14,7 @@ export type RouteBypassReason =
       readonly type: 'shadowed'
       readonly by: string
       readonly part: 'all' | 'some'
-      /** True if the overriding route lies inside a pool. */
+      /** True if the route that overrides ours is for a prefix inside one of the cluster's address pools. */
       readonly isInPool: boolean
       /** The pool that holds the prefix, if any. */
       readonly pool?: string
@@ -165,8 +165,8 @@ export class EffectiveRouteCache {
 }
 
 /**
- * True if the lookup suggests that our route is missing. The kernel silently drops routes when their link or address is
- * removed.
+ * True if the lookup suggests that our route is missing: it found no route, or only a broader one. The kernel deletes
+ * routes without a notification when their link or address is removed.
  */
 export const isRouteMissing = ({ question, use }: EffectiveRouteResult): boolean => {
   if (use.type === 'none') return true

@@ -19,8 +19,8 @@ export interface RouteWriteFailure {
 }
 
 /**
- * The maximum number of attempts to write a route when the kernel returns EEXIST but route dumps show no conflicting
- * route. Further attempts wait for the next change.
+ * Adding a route can fail with EEXIST even though route dumps show no conflicting route. After this many attempts, the
+ * agent gives up until the route changes in the kernel or a resync is run.
  */
 const blockedTriesMax = 3
 

@@ -298,8 +298,8 @@ export class EvictionTracker {
     const states = records.members.map((node) => liveness.of(node))
     const { sites } = liveness
     const standing = records.members.filter((node) => !isNodeDown(liveness.of(node)))
-    // Count the nodes behind other NATs as alive only while at least one public node (one not behind NAT) is alive.
-    // Only public nodes can tell us when those nodes fail.
+    // We cannot connect to nodes behind another NAT, so we rely on public nodes (those not behind NAT) to report their
+    // failures. If no public node is alive, count only the nodes that we can connect to.
     const hasNews = standing.some((node) => !sites.isHidden(node))
     const living = standing.filter((node) => hasNews || sites.canConnect(node)).length
     const replaced = states.filter((state) => state === 'displaced').length

@@ -86,9 +86,9 @@ const evidenceMin = 2
 /** How long to wait for a monitored node to connect. After that, this node dials it to check whether it is alive. */
 const graceMs = 5_000
 /**
- * Replaces `graceMs` for a node whose neighbour on the ring of node ids has just failed. The node is probed sooner,
- * because it may have failed along with its neighbour. `earlyProbeRate` limits these probes, so that fake nodes cannot
- * trigger a burst of dials.
+ * How long to wait before probing a node whose neighbour on the ring of node ids has just failed. This is shorter than
+ * the usual `graceMs`, because the two nodes may have failed together. `earlyProbeRate` limits these probes, so that
+ * fake nodes cannot trigger a burst of dials.
  */
 const gapGraceMs = 500
 const earlyProbeRate = { burst: 8, perMinute: 12 }

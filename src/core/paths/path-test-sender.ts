@@ -66,8 +66,8 @@ export class PathTestSender {
     const mayRelay = isOfRelay || test.dial === 'silent' || !sites.canDial(path.node)
     const isAsked = peers.has(path.node) || (mayRelay && !!this.#firstHop(path.node))
     if (isAsked) this.sendStep(test, purpose === 'try' ? 'try' : 'check')
-    // There is normally no need to dial an agent that is connected. The exception is when traffic on the path gets no
-    // replies. The connection may then be broken too, and that would take 25 s to detect without a dial.
+    // Do not dial an agent that is already connected, unless traffic on the path gets no replies. In that case the
+    // connection may be dead, which would take 25 s to detect without a dial.
     if (peers.has(path.node) && occasion !== 'unanswered') return 'requested'
     const isWorthIt = isRoutine ? now >= this.#mayDialAt : occasion !== 'traffic'
     const mayDial = !isOfRelay && sites.mayDial(path.node) && isWorthIt

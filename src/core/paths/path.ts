@@ -114,7 +114,9 @@ export class Path {
     return this.trial !== undefined || this.sharesGateway
   }
 
-  /** The destination of the temporary host route that the current test needs, if any. */
+  /**
+   * The /32 or /128 prefix that needs a temporary route while this path is tested. Undefined if no route is needed.
+   */
   get testRoute(): Prefix | undefined {
     const { subnet, trial, isWidened } = this
     if (!subnet || !(trial || isWidened)) return undefined

@@ -116,8 +116,8 @@ export class PathTestSchedule {
   /**
    * Called when a path has carried traffic. Schedules a test of the path if one is due.
    *
-   * The test may open a connection to the remote agent only if an earlier test failed. Otherwise all hosts would dial
-   * a restarting agent at once.
+   * A test scheduled as `traffic` never dials the remote agent, so that hosts do not all dial a restarting agent at
+   * once. A test scheduled as `unanswered` may dial it, and is used only after an earlier test has failed.
    */
   carries(path: Path, flow: TrafficDirectionality): void {
     const testedAt = this.#testedAt.get(path)

@@ -243,7 +243,7 @@ export class RecordMap {
     return before
   }
 
-  /** Removes expired tombstones. Their prefixes stay marked as freed. */
+  /** Removes expired tombstones. The prefixes that those tombstones released remain marked as freed. */
   collect(now: Millis): void {
     for (const [node, at] of this.#expiries) if (at <= now) this.forget(node)
   }

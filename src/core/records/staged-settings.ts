@@ -82,8 +82,8 @@ export class StagedSettings {
   }
 
   /**
-   * Called once this node's state is on disk. A waiting setting is first saved in `inEffect`, and only then applied,
-   * by this method.
+   * Called once this node's state is on disk. Applies the pending settings that the saved state lists in `inEffect`. A
+   * setting is never applied before it has been saved.
    */
   persisted(): void {
     const { inEffect = [] } = this.#deps.store.stored

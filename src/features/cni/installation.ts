@@ -95,7 +95,10 @@ export async function installCniPluginAndNetworks(
   return { binary, conflists, versions, warnings }
 }
 
-/** Installs only the plugin. The file is replaced atomically, so running plugins are not affected. */
+/**
+ * Installs the plugin binary, but no CNI network configuration. The binary is replaced atomically, so running plugin
+ * processes are not affected.
+ */
 export async function installPlugin(
   directory: string,
   cniSocket: string | undefined,

@@ -36,7 +36,7 @@ export async function findRootlessDockerSocket(): Promise<string | undefined> {
   const directories = [process.env.XDG_RUNTIME_DIR ?? [], users.map((id) => `/run/user/${id}`)]
   for (const directory of directories.flat().filter((each) => each !== '/run')) {
     const path = join(directory, 'docker.sock')
-    // Use `lstat` to skip the symbolic link that podman creates at this path.
+    // podman may put a symbolic link at this path. Use `lstat`, so that the link is not mistaken for Docker's socket.
     if ((await lstat(path).catch(() => undefined))?.isSocket()) return path
   }
   return undefined

@@ -20,7 +20,10 @@ export class SharedNamespaceWarnings {
   readonly #labelsOf: (id: string) => readonly Label[] | undefined
   readonly #report: (reason: string | undefined) => void
 
-  /** `labelsOf` returns undefined for a container that is not on starling's network. */
+  /**
+   * `labelsOf` looks up a container's labels by its id. It returns undefined if the container is not on starling's
+   * network.
+   */
   constructor(
     reportProblem: (report: ProblemReport) => void,
     labelsOf: (id: string) => readonly Label[] | undefined,

@@ -62,8 +62,8 @@ export function guessPodNetwork(nodes: readonly NodeFacts[]): Prefix[] {
 }
 
 /**
- * Returns a pool that contains neither a Node's address nor the Service address `service`. Prefers the default pools in
- * `usual`, and falls back to them if no pool qualifies.
+ * Chooses an address pool for Pods that contains neither a Node's address nor the Service address `service`. The
+ * default pools in `usual` are tried first. If every candidate conflicts, returns `usual` anyway.
  */
 export function chooseUnusedPodNetwork(
   usual: readonly Prefix[],

@@ -140,8 +140,9 @@ function addressesOf(
   // containers on the project's Docker network, because that network covers only this host.
   if (ofProject?.isFirm) return ofProject.addresses
   const own = asker.onOwnNetworks(name)
-  // Next, try containers with this name on the client's non-starling networks. Skip them if the project has a service
-  // of this name and they all have starling addresses: they are then probably about to join that service.
+  // Next, answer with containers of this name on the client's non-starling networks. The exception is containers that
+  // are probably about to join the project's service of the same name. We assume so if that service exists and all the
+  // containers have starling addresses.
   if (own.length > 0 && !(ofProject && own.every(asker.isLeased))) return own
   const found = isDnsName(name) ? names.resolve({ name, project, services }, asker.turn) : []
   if (found.length > 0) return found

@@ -24,7 +24,10 @@ export interface PoolMapLayout {
   readonly cellLength: number
 }
 
-/** A range of cells on a pool's map. `pool` is the pool's index, or -1 if the prefix is on no map. */
+/**
+ * The cells that a prefix occupies on the map of an address pool. `pool` is the pool's index, or -1 if no map shows
+ * the prefix.
+ */
 export interface CellRange {
   readonly pool: number
   readonly at: number

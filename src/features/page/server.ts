@@ -159,7 +159,10 @@ function explainer({
 const notUnderstood =
   'This is not an address, a prefix or a known node. A prefix is written with zero host bits: 172.16.4.0/22.'
 const busy = 'Too many requests at once: try again.'
-/** The limit on concurrent searches, each of which may wait for another node. */
+/**
+ * The maximum number of concurrent searches from the web page. A search can be slow, because it may have to query
+ * another node.
+ */
 const explainsMax = 8
 
 function answer(response: ServerResponse, status: number, body: object): void {

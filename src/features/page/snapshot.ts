@@ -75,7 +75,10 @@ export async function createSnapshotSource({
   }
 }
 
-/** Creates successive snapshots of one agent. Unchanged rows are the same objects as before. */
+/**
+ * Returns a function that builds a snapshot of the agent's state for the web page. Each snapshot reuses the previous
+ * snapshot's objects for table rows that have not changed.
+ */
 export function createSnapshotBuilder(
   describe: NoteFormatter,
 ): (live: AgentView, host: HostSide) => WebPageSnapshot {

@@ -26,7 +26,7 @@ const text = {
 const subnetsMax = 65_536
 const idBytesMax = 1_024
 
-/** Makes the same call to `node` and resolves with its response. */
+/** Forwards an API call to the agent on `node`, and resolves with that agent's response. */
 export type StellarCallForwarder = (
   node: NodeRecord,
   method: string,

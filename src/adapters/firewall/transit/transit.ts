@@ -1,10 +1,10 @@
 /**
  * Sets the FORWARD policy that Docker would have set if starling were not installed.
  *
- * Docker sets the policy to DROP only if it enables forwarding itself. If starling enables forwarding first, it records
- * that in a sysctl, and sets DROP as soon as Docker is running or about to start. Like Docker, it does so once per
- * boot, so the operator can still change the policy. The same transaction adds the pass-through chain, which accepts
- * the cluster's traffic.
+ * Docker sets the policy to DROP only if it enables forwarding itself, so it skips that step if starling got there
+ * first. starling therefore records in a sysctl that it enabled forwarding, and sets DROP as soon as Docker is running
+ * or about to start. Like Docker, starling sets the policy once per boot, so the operator can still change it.
+ * Together with the policy, starling atomically adds a chain that accepts the cluster's traffic.
  */
 
 import type { Family } from '../../../core/ip/address.ts'

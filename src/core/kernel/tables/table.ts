@@ -29,8 +29,8 @@ export interface NftTableDefinition<State = unknown> {
 
 export interface NftTableContents extends NftTableObjects {
   /**
-   * Matches the table's essential rule in `nft list` output. After a failed write, the table counts as missing unless
-   * this rule is found.
+   * A pattern that finds the table's essential rule in `nft list` output. After a failed write, the table is treated
+   * as missing if the pattern does not match.
    */
   readonly marker: RegExp
   /** The name of the bridge that the rules refer to. */

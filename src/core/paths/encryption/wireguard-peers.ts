@@ -123,8 +123,9 @@ export const isEvidenceOfTwoWayTraffic = (bytes: number): boolean =>
   bytes % requestBytes !== 0 || bytes > requestsMax * requestBytes
 
 /**
- * Deletes and recreates the peer with its next endpoint, which forces an immediate handshake. Otherwise WireGuard would
- * keep using a dead session for 15 s, and would reject handshakes from a host whose clock was set back.
+ * Deletes and recreates a WireGuard peer to force an immediate handshake. Each call tries the next of the peer's
+ * endpoints. Without this, WireGuard would keep using a dead session for 15 s, and would reject handshakes from a host
+ * whose clock was set back.
  */
 function renewal(actual: WireguardDevicePeer, history: History): WireguardPeerChange[] {
   const { desired, renewals } = history

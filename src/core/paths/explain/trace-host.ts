@@ -25,7 +25,10 @@ export interface PacketTraceContext {
   /** The route back to the sender, which shows the interface on which the packet arrives. */
   readonly back: RouteLookup
   readonly ahead: RouteLookup
-  /** Whether the kernel accepts the packet from outside. Undefined if the kernel was not queried. */
+  /**
+   * Whether the kernel's routing accepts the packet when it arrives from another host. Undefined if the kernel was not
+   * queried.
+   */
   readonly input: InboundRouteLookupResult | undefined
   /** Whether IP forwarding is enabled on the interface where the packet arrives. */
   readonly forwarding: 'on' | 'off' | 'unknown'

@@ -41,7 +41,10 @@ const passedBackoff: Backoff = { minMs: 15_000, maxMs: 1_800_000 }
  */
 const spacingMs = 2_000
 
-/** The state of the dial-backs for a peer's current connection. */
+/**
+ * The results of our test dials to one peer since it last connected. These dials check whether the peer accepts
+ * inbound connections.
+ */
 interface Dials {
   /** When the last dial finished. Infinity while a dial is in progress. */
   answeredAt: Millis

@@ -22,7 +22,10 @@ export interface ContainerWithDnsNames {
 const wordsMax = 16
 const suffixesMax = 4
 
-/** Formats the lines for one container, given its leases. */
+/**
+ * Formats one container's lines in this node's published list of DNS names. Each line has comma-separated addresses,
+ * followed by their names.
+ */
 export const formatNameLines = memoized((leases: readonly Lease[]): string[] => {
   const named = leases.filter(({ naming }) => naming)
   return [...Map.groupBy(named, ({ naming }) => naming?.names.join(' '))].map(

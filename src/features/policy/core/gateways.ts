@@ -17,8 +17,8 @@ export interface GatewayAndNodeAddress {
 }
 
 /**
- * Returns the other hosts' gateways, sorted by `node`. Omits a gateway whose host has no routable address in that
- * family.
+ * Returns the gateway address of each other host's container subnet, paired with the host's main address and sorted by
+ * the latter. Skips a subnet if its host has no routable address of the same IP family.
  */
 export const gatewaysOfOtherNodes = ({ cluster }: Base, self: NodeId): GatewayAndNodeAddress[] =>
   cluster.records

@@ -24,8 +24,8 @@ export class AddressGroups {
 
   /**
    * Returns the group for `text`, creating it if needed, and increments its reference count. The group remains until
-   * each call is matched by a `release`. This is an alternative to `use` and `settle`, and must not be mixed with
-   * `settle`.
+   * each call is matched by a `release`. Do not combine this method with `settle`, which drops groups regardless of
+   * their reference counts.
    */
   hold(text: string): AddressGroup {
     const group = this.#byText.get(text) ?? this.#create(text, { hasPorts: false })

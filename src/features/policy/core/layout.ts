@@ -88,8 +88,8 @@ export function buildLocalContainer(
 ): LocalContainer {
   const { port, siblings, isHeld } = found
   const [{ mac, workload }] = leases
-  // Leave out the container's addresses on other networks while `isHeld` is set. SNAT would rewrite them to its
-  // starling address, which is temporarily blocked because it was just reused.
+  // `isHeld` means that the container's starling address was just reused, and is temporarily blocked. During that
+  // time, omit the container's addresses on other networks, because SNAT would rewrite them to the blocked address.
   const otherAddressStrings = (port && !isHeld ? workload?.sideAddresses : undefined) ?? []
   const isExpected = mac !== '' && !isolation.egress.rules && leases.every((each) => !each.port)
   return {

@@ -20,8 +20,8 @@ export class HostsRunningLegacyAgent {
   #rules: readonly AllowRule[] | undefined
 
   /**
-   * Records whether a node runs an older build that does not publish exact project names. Returns true if this
-   * invalidates cached rules that a container uses.
+   * Records whether a node runs an older agent that does not publish exact project names. Returns true if the cached
+   * rules were in use and must now be rebuilt.
    */
   update(node: NodeId, record: NodeRecord | undefined): boolean {
     const members = readListFromLegacyField(record, legacyFieldForProjectMembers)

@@ -153,9 +153,10 @@ export class PodPolicySource implements PolicySource {
   }
 
   /**
-   * A container's identity is a key shared by all containers that the policies treat alike. A Pod's identity depends
-   * on its labels, which the lease does not store. So this returns `unknownContainerIdentity` for a Pod's lease, and
-   * undefined for any other lease.
+   * Returns `unknownContainerIdentity` for a Pod's lease, and undefined for any other lease.
+   *
+   * An identity is a key shared by all containers that the policies treat alike. A Pod's identity cannot be derived
+   * from its lease, because the lease does not store the Pod's labels.
    */
   identityOf(lease: Lease): string | undefined {
     return podKeyOf(lease) && unknownContainerIdentity

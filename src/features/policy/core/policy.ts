@@ -75,7 +75,10 @@ export interface PolicySource extends Pick<FeaturePart, 'touched'> {
    * previous run.
    */
   readonly isKnown: boolean
-  /** True while the source is loading. Becomes false early if loading is so slow that it is reported as a problem. */
+  /**
+   * True while this policy source is loading its data. If loading takes so long that a problem is reported, this
+   * becomes false even though loading continues.
+   */
   readonly isAwaited?: boolean
   /** Handles an event. Returns true if `classify` must be called again. */
   handle?(event: FeatureEvent): boolean

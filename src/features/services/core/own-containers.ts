@@ -86,8 +86,8 @@ export class LocalServiceContainers {
   }
 
   /**
-   * Finds which of this host's containers belong to services, and any problems with them. A container's readiness is
-   * cached until `findings` is a different object.
+   * Finds which of this host's containers belong to services, and any problems with them. Each container's readiness
+   * is cached, so pass a new `findings` object to have it recomputed.
    */
   evaluate(
     all: readonly ContainerLeases[],

@@ -27,7 +27,10 @@ import type { LocalServiceContainer } from './own-containers.ts'
 import type { ServiceAddressRanges } from './ranges.ts'
 
 const keptSeconds = 24 * 3_600
-/** Limit on the services without containers that one node remembers. */
+/**
+ * A node keeps remembering a service after the service's last container is gone. This limits the number of such
+ * services per node.
+ */
 const rememberedMax = 100
 
 export interface LocalServicePublisherDeps {

@@ -68,8 +68,11 @@ function mustMove(
 }
 
 /**
- * If a flow has had no reply and must be served on this host, returns the local backends that it may use. The flow may
- * be older than those backends, and be stuck at a remote backend whose network policy rejects it.
+ * Returns the local backends that an unanswered flow should go to. Returns undefined if the flow has had a reply, or
+ * need not be served on this host.
+ *
+ * This helps to find stuck flows. A flow that began before the local backends existed may still go to a remote
+ * backend, whose network policy rejects it.
  */
 function localTargets(
   { family, original, isAnswered }: FamilyFlow,

@@ -22,8 +22,8 @@ interface Running {
   candidacy: CandidateForLanAddress | undefined
   observedAt: Millis
   /**
-   * True if the last step's actions failed. A probe may then not have been sent, so a lack of answers does not show
-   * that the address is free.
+   * True if the actions of the last election step failed. The failed action may have been a probe, so silence must not
+   * be taken to mean that the address is free.
    */
   hasFailed: boolean
 }

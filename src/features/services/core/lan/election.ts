@@ -223,8 +223,8 @@ export class LanAddressElection {
     if (claims.length > 0) this.#silentSince = undefined
     if (claims.length > 0 || isBarred) this.#burstProbes = 0
     const state = this.#stateOf(candidacy, now)
-    // Probe more often just after another host has released the address, to take it over sooner. A late answer from
-    // that host resets our wait for silence, and the wait does not start again until our next probe.
+    // Probe more often just after another host has released the address. That host may still send a late answer, which
+    // stops our takeover countdown until our next probe. A short pause restarts the countdown sooner.
     const pauseMs = state === 'vacated' && !isBarred ? probeMs.vacated : probeMs.answered
     // Hosts further back in line probe less often, to reduce LAN traffic.
     if (this.#silentSince === undefined || isBarred)
