@@ -44,7 +44,7 @@ export function toStatusResponse(
   links: LinkNamesByIndex,
   describe: NoteFormatter,
 ): Omit<api.StatusResponse, 'inabilities'> {
-  // Read once, because each property is computed when it is read and there may be thousands of nodes.
+  // Read these properties only once. Each is recomputed on every access, and there may be thousands of nodes.
   const { own, nodes, problems, routes, convergence } = view
   return {
     name: view.name,

@@ -114,7 +114,8 @@ export type FeatureEffect = FeatureEffects[keyof FeatureEffects]
 
 export type Effect =
   /**
-   * Stores this node's state. The next write is issued only after `own-persisted`. Other effects do not wait for it.
+   * Stores this node's state. The core waits for the `own-persisted` event before it stores the state again. Other
+   * effects do not wait for the write.
    */
   | { readonly type: 'persist-own'; readonly own: OwnNodeState }
   /** Writes the cache of known records. The write may be lost, but must be atomic. Nothing waits for it. */

@@ -207,7 +207,7 @@ export interface InventoryHost {
 }
 
 export interface DiscoveredHost {
-  /** A link-local IPv6 address has a zone: `fe80::1%eth0`. */
+  /** The host's IP address. A link-local IPv6 address includes its zone, as in `fe80::1%eth0`. */
   readonly address: string
   readonly port: number
   /** Set if the host comes from the orchestrator's inventory rather than from LAN discovery. */

@@ -129,8 +129,8 @@ export class NftAcceptRuleInstaller {
   /**
    * Removes the chains that we added through nft. Rejects with a ProgramError on failure.
    *
-   * `shown` lists the tables that iptables can read. In all other tables, this method also removes the chain that we
-   * added through iptables.
+   * Also removes a chain that we added through iptables, if iptables can no longer read its table. `shown` lists the
+   * tables that iptables can read.
    */
   async remove(shown: IptablesTableNames): Promise<void> {
     this.#opened.clear()

@@ -1,6 +1,6 @@
 /**
- * Implements the `openForward` setting: adds rules to other programs' chains that accept forwarded container traffic.
- * It does so through nft, and through every iptables variant in use.
+ * Implements the `openForward` setting, which lets forwarded container traffic through other programs' firewall
+ * chains. Accept rules are added through nft, and through every iptables variant in use.
  */
 
 import type { RulesToAcceptForwardedTraffic } from '../../core/kernel/resources.ts'

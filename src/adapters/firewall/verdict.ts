@@ -15,7 +15,10 @@ import {
 } from '../../core/ip/prefix.ts'
 import type { FirewallVerdict } from '../../core/paths/explain/lookup.ts'
 
-/** A packet or a class of packets. A condition that holds for only some of the packets evaluates to unknown. */
+/**
+ * A packet, or a class of packets, to evaluate against firewall rules. If a rule's condition matches only part of the
+ * class, its result is unknown.
+ */
 export interface FirewallFlow {
   readonly family: Family
   readonly from: Address | Prefix

@@ -18,7 +18,7 @@ export type DialOutcome =
 
 export interface DialFailure {
   readonly type: 'failed'
-  /** `handshake-failed` means that TCP connected, so the host at least exists. */
+  /** Why the dial failed. With `handshake-failed`, the TCP connection succeeded, so the host is known to exist. */
   readonly code: 'seed-unreachable' | 'handshake-failed' | 'not-admitted'
   readonly reason: string
   readonly keysDiffer?: true

@@ -65,7 +65,7 @@ interface InboundConnection {
 /** The limit on source addresses whose handshake rate is tracked. Beyond it, the least recently used is forgotten. */
 const addressesMax = 4_096
 
-/** The methods implement libp2p's connection gater. */
+/** Decides which connections to allow, by implementing libp2p's connection gater interface. */
 export class ConnectionGate {
   readonly #deps: ConnectionGateDeps
   readonly #limits: ConnectionGateLimits

@@ -34,8 +34,8 @@ type Fault = Pick<ProblemReport, 'code' | 'reason' | 'keysDiffer'>
  */
 const toleranceMs = 1_000
 /**
- * A handshake is reported as slow after this time, which is half its timeout. Reporting only at the timeout could be
- * too late for a joining node.
+ * A handshake is reported as slow after this time, which is half the handshake timeout. A joining node needs the
+ * report early, and may not wait for the full timeout.
  */
 const handshakeMs = 2_500
 /** How often to resolve the seed's name again, because its addresses may change. */

@@ -256,9 +256,9 @@ export async function openTransportSession(
         // different address.
         const isGone = ['refused', 'silent', 'displaced'].includes(answer.type)
         if (isGone && links.connection(peer) === before) links.disconnect(peer)
-        // The probe opened a new connection. Treat it as a duplicate only if the peer was connected before the probe
-        // began. Otherwise the two nodes may have dialled each other at the same time, and closing one of the
-        // connections could make the peer drop both.
+        // The probe opened a new connection. If the peer was connected before the probe began, have `refreshed` close
+        // the redundant connection. Otherwise close nothing: the two nodes may have dialled each other simultaneously,
+        // and closing one connection could make the peer drop both.
         else if (answer.type === 'connected' && hadLink) links.refreshed(peer)
         deliver({ type: 'peer-probed', peer, answer })
       })

@@ -33,8 +33,8 @@ export function createDiallerForWantedPeers(
         !links.has(id) &&
         dialableAddresses(addresses, networks, id).length === 0,
     )
-    // Report only the first address outside the allowed networks, because thousands of node records may point to the
-    // same third party.
+    // Report only the first address that lies outside the allowed networks. Thousands of node records may name the
+    // same outside host, which would otherwise cause a flood of reports.
     reportForbidden(outside?.addresses[0])
     const before = tasks
     tasks = new Map()

@@ -97,9 +97,9 @@ export class KernelMonitor {
 
   /** Stops reading route changes, our own and others', until `resume`. Returns false if that is not possible. */
   async pause(): Promise<boolean> {
-    // Do not pause if the monitor is not ready. Nor if an earlier pause is unacknowledged, since the monitor process
-    // may be suspended. The caller can safely write routes anyway: at worst the monitor's buffer overruns, and the
-    // agent rereads all routes.
+    // Refuse to pause if the monitor is not ready. Also refuse if it has not acknowledged an earlier pause, because
+    // its process may be suspended. The caller can safely write routes anyway: at worst the monitor's buffer overruns,
+    // and the agent rereads all routes.
     if (this.#capacity === 0 || this.#isPausing) return false
     this.#isPausing = true
     this.#readsRoutes = false

@@ -45,8 +45,9 @@ function changeOf(
 ): KernelChange | undefined {
   const facts = decodeRouteMessage(message)
   if (facts) {
-    // Reduce an irrelevant route change to a count. The monitor process filters too, but it passes on routes from all
-    // routing tables, because it does not know which tables the policy rules use.
+    // If the route is irrelevant to us, only count the change. The monitor process cannot filter out all irrelevant
+    // routes itself. It does not know which routing tables the policy rules use, so it passes on routes from every
+    // table.
     if (!filter.admits(facts)) return { type: 'foreign-routes-changed', count: 1 }
     const route = interner.route(facts, filter)
     return { type: facts.removed ? 'route-removed' : 'route-added', route }

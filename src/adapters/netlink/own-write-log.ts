@@ -61,11 +61,11 @@ export class LogOfOwnRouteWrites {
   }
 
   /**
-   * True if a later write by the agent has made a notification about `route` obsolete. `seq` is the sequence number of
-   * the agent's last write before the notification.
+   * True if the agent has rewritten `route` since a kernel notification about it, which makes the notification
+   * obsolete. `seq` is the sequence number of the agent's last write before the notification.
    *
-   * Only writes with the same route key count. An addition makes any notification obsolete. A removal does so only if
-   * `route` is one of the agent's own.
+   * Only writes with the same route key count. Adding a route always supersedes the notification. Removing a route
+   * supersedes it only if `route` belongs to the agent.
    */
   supersedes(route: KernelRoute, seq: number): boolean {
     for (const entry of this.#entries) {

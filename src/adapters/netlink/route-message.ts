@@ -149,7 +149,7 @@ function readFacts(message: NetlinkMessage, family: 4 | 6): DecodedRouteMessage 
 /** A route from a router advertisement. */
 export interface RouterAdvertisedRoute {
   readonly ifindex: number
-  /** The raw route header. It is sent back with `attributes` to identify the route when removing it. */
+  /** The raw route header. To remove the route, we send this header and `attributes` back to the kernel. */
   readonly header: Uint8Array
   readonly attributes: readonly { readonly type: number; readonly value: Uint8Array }[]
 }

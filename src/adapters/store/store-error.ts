@@ -26,8 +26,8 @@ export class StoreError extends CodedError<StoreErrorCode> {
 type ContentFault = 'damaged' | 'newer-version' | 'foreign-key'
 
 /**
- * Builds the error for a file with unusable contents. `fact` is the kind of damage, the format version or the file's
- * owner.
+ * Builds the error for a file with unusable contents. `fact` is a detail for the message. Depending on `code`, it
+ * gives the kind of damage, the format version or the node that owns the file.
  */
 export const invalidContentError = (code: ContentFault, file: string, fact: string): StoreError =>
   new StoreError(code, {

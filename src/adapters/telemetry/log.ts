@@ -21,8 +21,8 @@ export interface Log extends Telemetry {
   /** Logs at error level, which is used only when the process is stopping. */
   error(message: string, fields?: Fields): void
   /**
-   * Logs the pending counts of rate-limited lines. Nothing else needs flushing, because every line is written
-   * immediately.
+   * Logs how many lines the rate limit has suppressed since the last report. Nothing else needs flushing, because
+   * every line is written immediately.
    */
   close(): void
   readonly lost: number

@@ -114,7 +114,7 @@ export class FreeAddresses {
     return rested && this.claim(rested)
   }
 
-  /** Takes a specific address, for a request or a stored lease. */
+  /** Marks a specific address as allocated, because a container requested it or a stored lease holds it. */
   claim(requested: Address): AllocatedAddress {
     const rest = this.#released.get(requested.text)
     this.#released.delete(requested.text)

@@ -43,9 +43,8 @@ import {
  */
 const earlyReuseMs = 60_000
 /**
- * Interval between retries after a failed lease write. After the failure, the agent reports that it is not ready, so
- * container runtimes stop sending the requests that trigger writes. Without retries, the agent would never notice that
- * the disk has recovered.
+ * Interval between retries after a failed lease write. Only a retry can reveal that the disk has recovered: after the
+ * failure, the agent reports that it is not ready, so container runtimes send no requests that would cause a write.
  */
 const retryMs = 10_000
 

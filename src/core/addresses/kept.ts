@@ -318,8 +318,8 @@ export class AddressesInLostSubnets {
   }
 
   /**
-   * `left` lists the addresses in this node's subnets that are assigned to other nodes. Logs an event for each node
-   * that is new in the list.
+   * Logs an event when another node is first allowed to keep addresses in this node's subnets. `left` lists all
+   * addresses that other nodes currently keep there.
    */
   #reportLeft(left: readonly AssignedAddress[]): void {
     const before = this.#leftTo

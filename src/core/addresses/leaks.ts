@@ -40,7 +40,7 @@ export class LeaseLeakDetector {
   #isProbing = false
   /** The leases that may have leaked, and whose addresses are now being probed with ARP or NDP. */
   #probing: readonly Lease[] = []
-  /** The leases whose addresses did not answer the probe. */
+  /** The possibly leaked leases whose addresses did not answer the last ARP or NDP probe. */
   #silent: readonly Lease[] = []
   #checkAt: Millis
   /** Since when each container has been missing, by address. */

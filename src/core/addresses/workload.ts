@@ -66,8 +66,8 @@ export const pickStarlingLabels = (labels: Iterable<readonly [string, unknown]>)
     .filter(([key]) => key.startsWith('starling.'))
 
 /**
- * Builds the `Workload` of a Nomad job. Nomad appends a suffix to the job id for each launch, and the project is the id
- * without that suffix.
+ * Builds the `Workload` of a Nomad job. Each launch of a periodic or dispatched job adds a suffix to the job id, as in
+ * `backup/periodic-1700000000`. The project name is the id without the suffix.
  */
 export function nomadWorkload(given: Record<'namespace' | 'job' | 'group', string>): Workload {
   const { namespace, job, group } = given

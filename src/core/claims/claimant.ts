@@ -336,8 +336,9 @@ export class SubnetClaimant {
   }
 
   /**
-   * Called when this node found no subnet to claim. Its search left the first `rank` free subnets to other nodes, so
-   * the pool may not be full. Retries soon if any subnet is free, and otherwise marks the pool as full.
+   * Called when this node found no subnet to claim. The pool may not be full, because the search skipped the first
+   * `rank` free subnets to leave them for other nodes. Retries soon if any subnet is free, and otherwise marks the
+   * pool as full.
    */
   #wait(pool: Pool, rank: number): void {
     const { family } = pool.prefix

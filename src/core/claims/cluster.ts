@@ -38,7 +38,7 @@ export interface PrefixClaimsAndAnnouncers {
   readonly prefix: Prefix
   /** The winning claim, which may be this node's own. */
   readonly winner: ResolvedClaim | undefined
-  /** The nodes that announce a route to the prefix in addition to their claimed subnets. */
+  /** The nodes that announce this prefix as an extra route, rather than claim it as their subnet. */
   readonly announcers: Iterable<NodeId>
   /**
    * Returns the node that may keep using this prefix. Applies only if the prefix is a single container address whose

@@ -39,7 +39,7 @@ export class AddressOwnersInLostSubnets {
   #counted: ReadonlySet<NodeId> = new Set()
   /** For each address, the nodes that still use it although they have lost its subnet. */
   readonly #kept = new Map<string, Set<NodeId>>()
-  /** The assigned owner of each address. The inner map is keyed by the node that made the assignment. */
+  /** Which node may use each address, as a map: address → node that decided → node that gets the address. */
   readonly #awarded = new Map<string, Map<NodeId, NodeId>>()
   /**
    * Former subnet owners that have left or been evicted. An owner decides which node may use each contested address in

@@ -137,9 +137,9 @@ export class PrefixOwnership {
   }
 
   /**
-   * Re-evaluates the foreign claims around `prefix`. A claim is foreign if it is not for a subnet of our pools.
-   * Prefixes are either nested or disjoint, so it is enough to find the broadest claim that covers `prefix`, and
-   * re-evaluate everything inside it.
+   * Re-evaluates the foreign claims that a change to `prefix` can affect. A claim is foreign if it is not for a subnet
+   * of our pools. Prefixes are either nested or disjoint, so only the broadest claim that covers `prefix`, and the
+   * claims inside it, can be affected.
    */
   #evaluateForeign(prefix: Prefix, evaluated: Map<string, Prefix>): void {
     const [broadest] = this.#others.covering(prefix)

@@ -49,8 +49,8 @@ export class SubnetChooser {
   }
 
   /**
-   * Picks a free subnet. If a peer offered this node a subnet when it joined, forgets the offer afterwards, so that
-   * the offered subnet is tried only once.
+   * Picks a free subnet. A peer may have offered this node a subnet when it joined. That offer is discarded after this
+   * call, so that it is tried only once.
    */
   choose(pool: Pool, rank: number): Prefix | undefined {
     const chosen = this.free(pool, rank)

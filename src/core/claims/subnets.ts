@@ -89,11 +89,11 @@ export function excludedFractionOfPool(prefixes: readonly Prefix[], pool: Pool):
 }
 
 /**
- * Returns the subnets of the pool that this host's own addresses and routes (`locals`) overlap, merged into sorted
- * prefixes.
+ * Returns the pool's subnets that overlap this host's own addresses and routes (`locals`). The result is merged and
+ * sorted.
  *
- * Two kinds of local prefixes are ignored. A prefix that covers the whole pool is harmless, because our routes are more
- * specific. A prefix inside one of this node's subnets (`held`) cannot be claimed by others anyway.
+ * Two kinds of local prefixes are ignored. A prefix that covers the whole pool is harmless, because our routes are
+ * more specific. A prefix inside one of this node's subnets (`held`) cannot be claimed by others anyway.
  */
 export function subnetsOverlappingHostNetworks(
   pool: Pool,

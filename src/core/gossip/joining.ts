@@ -277,8 +277,8 @@ export class ClusterJoiner {
    */
   #enterAlone(): void {
     const { config } = this.#context
-    // Ignore failed handshakes with hosts found by LAN discovery (`heard`). Any machine on the LAN can answer
-    // discovery, so counting them would let a stranger keep this node from starting.
+    // Ignore failed handshakes with hosts found by LAN discovery (`heard`). A failed handshake keeps this node from
+    // starting alone, and any stranger on the LAN could cause one by answering discovery.
     const failing = this.#deps.reports.of('handshake-failed', 'not-admitted')
     const answering = failing.flatMap((report) =>
       report.heard || this.isFormerSeed(report) ? [] : [report.subject],

@@ -93,7 +93,7 @@ export class PeerOverlay {
   readonly #hashes = new Map<NodeId, number>()
   /** The nodes that the transport was last told to stay connected to. */
   #selected: ReadonlySet<NodeId> = new Set()
-  /** The peer that most recently relayed a joining node's records to us, and when. */
+  /** The peer that brings this node up to date after it joins, and when that peer last sent an update. */
   #sponsor: { readonly peer: NodeId; readonly at: Millis } | undefined
   /** When this node began to postpone dialling its new overlay neighbours. */
   #waitingSince: Millis | undefined

@@ -32,8 +32,8 @@ export interface RecordPublisherDeps {
   readonly tenure: PrefixHolderTracker
   readonly lists: Pick<ListReplicator, 'seal'>
   /**
-   * Collects the contents of this node's record from the agent's other components, each of which first applies its
-   * pending changes.
+   * Collects the fields of this node's record from the agent's other components. Each component applies its pending
+   * changes first.
    */
   contents(): OwnRecordFields
   published(): void
@@ -149,8 +149,8 @@ export class RecordPublisher {
   }
 
   /**
-   * Publishes a newer record to override `foreign`. That is an entry about this node that the running agent did not
-   * write, such as an eviction.
+   * Publishes a newer record to override `foreign`, an entry about this node that this process did not write. An
+   * eviction is one example.
    */
   refute(foreign: EntryBody, what: 'eviction' | 'older-self' | 'twin'): void {
     const { now, isInSync } = this.#context

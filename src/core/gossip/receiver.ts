@@ -109,8 +109,8 @@ export class EntryReceiver {
     const { body } = entry
     const node = body.origin
     if (node === this.#context.config.self) return this.#receiveOwn(entry)
-    // The sender may simply not have switched to the new cluster key yet. Return `ignore`, because `reject` would
-    // penalize the sender.
+    // Drop an entry if a key rotation has locked out its author. Return `ignore`, because `reject` would penalize the
+    // peer that forwarded the entry. That peer may simply not have the new cluster key yet.
     if (rotation.refuses(body, remainMs)) return { verdict: 'ignore', isNews: false }
     const admitted = decideEntryAdmission(entry, {
       cluster: this.#context.config.cluster,
@@ -312,8 +312,8 @@ export function decideEntryAdmission(
   const ended = admitRecord(body.ended.body)
   if (!ended.admitted) return ended
   if (body.reason === 'left') return admitted
-  // Admit an eviction even if the node has published a newer record since. The eviction can no longer remove the node.
-  // But it carries counters of how often each prefix has been freed, and all nodes must agree on those.
+  // Admit an outdated eviction. It cannot remove the node, which has published a newer record since. We need the
+  // eviction for its counters of how often each prefix has been freed, because all nodes must agree on those counters.
   if (known && compareVersions(body.version, known.body.version) < 0) return admitted
   // Refuse the eviction of a node that we know to be alive. Use `ignore`, because `reject` would penalize a sender
   // that may simply be unable to reach that node.

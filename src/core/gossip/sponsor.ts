@@ -44,7 +44,10 @@ export class SponsorOfJoiningNodes {
    * The peers that are joining through this node, each with the time at which this node stops relaying updates for it.
    */
   readonly #newcomers = new Map<NodeId, Millis>()
-  /** The subnets offered to connected newcomers that have claimed none yet. */
+  /**
+   * The subnets that we offered to each joining peer. Covers only peers that are connected and have not claimed a
+   * subnet yet.
+   */
   readonly #offers = new Map<NodeId, readonly Prefix[]>()
   /** For each peer, the nodes whose entries still have to be sent to that peer. */
   readonly #queuedUpdates = new Map<NodeId, Set<NodeId>>()

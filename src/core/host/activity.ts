@@ -1,6 +1,6 @@
 /**
- * Detects which paths to other hosts currently carry traffic. A large cluster has too many paths to probe all of them
- * often.
+ * Detects which paths to other hosts currently carry traffic, so that those paths can be probed more often. A large
+ * cluster has too many paths to probe all of them frequently.
  */
 
 import type { Address } from '../ip/address.ts'

@@ -29,7 +29,10 @@ export class ExcludedSubnetsUpdater {
     this.#claimant.exclude(this.#router.wanted.reserved)
   }
 
-  /** Schedules a rate-limited update, because every new set of exclusions is gossiped to the whole cluster. */
+  /**
+   * Schedules an update of this host's exclusions (the parts of the address pools that it cannot route). Updates are
+   * rate-limited, because each one is gossiped to the whole cluster.
+   */
   kernelChanged(changes: readonly KernelChange[]): void {
     const { config, now } = this.#context
     if (this.#timer.isSet || !changes.some((change) => this.#isRelevant(change))) return

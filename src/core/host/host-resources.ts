@@ -52,7 +52,7 @@ export class HostResources {
   #served: readonly Prefix[] = []
   /** Subnets that this node no longer holds, but in which its containers still have addresses. */
   #kept: readonly Prefix[] = []
-  /** False once the node has left the cluster with no containers remaining. */
+  /** True until this node has left the cluster and has no containers left. */
   #mayHaveContainers = true
 
   constructor(context: Context, deps: HostResourcesDeps) {

@@ -166,7 +166,10 @@ interface Reached {
 /** The route chosen for another node's prefix: either a next hop, or the reason why there is none. */
 export interface SelectedRoute {
   readonly prefix: Prefix
-  /** `kept`: an address that a container still uses although its node lost the subnet. */
+  /**
+   * Why the prefix is routed to the node. `claim`: it is the node's subnet. `extra`: the node announces it as an
+   * additional prefix. `kept`: it is an address that a container still uses, although its node lost the subnet.
+   */
   readonly kind: 'claim' | 'extra' | 'kept'
   readonly origin: NodeId
   readonly name: string

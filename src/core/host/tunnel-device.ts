@@ -50,8 +50,8 @@ export function tunnelResource(
       recheck.dueBy(unusedSince + lingerMs)
       return 'undecided'
     },
-    // Compare with the kernel's state only if tunnels are enabled, because the device's name is otherwise unknown here.
-    // With tunnels disabled, the adapter itself looks for a leftover device.
+    // Define `isInKernel` only if tunnels are enabled, because the check needs the tunnel device's name from the
+    // settings. With tunnels disabled, the kernel adapter itself looks for a leftover device.
     ...(tunnel && {
       isInKernel: (desired, observed) =>
         desired ? isConfigured(desired) && matchesObservedState(desired, observed) : !paths.device,

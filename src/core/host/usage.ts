@@ -119,8 +119,8 @@ export class EffectiveRouteCache {
   }
 
   /**
-   * Chooses the addresses to look up. These are sample addresses that should take our route, plus one address inside
-   * each more specific route of another program.
+   * Chooses the destinations for test route lookups. Some are sample addresses that should take our route. If other
+   * programs have more specific routes inside the prefix, one address from each is added.
    */
   #destinations(prefix: Prefix): Address[] {
     const { aliensWithin, isApart, poolOf } = this.#surroundings

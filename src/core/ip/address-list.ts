@@ -11,7 +11,10 @@ export interface PackedAddressList {
   readonly packed: Uint8Array
 }
 
-/** `sorted` must be ascending and inside the prefix. Addresses that would exceed `bytesMax` are dropped. */
+/**
+ * Encodes addresses compactly. They must be in ascending order and inside `prefix`. Addresses that do not fit into
+ * `bytesMax` are dropped.
+ */
 export function packAddresses(
   prefix: Prefix,
   sorted: Iterable<Address>,

@@ -309,9 +309,9 @@ export function makeBeforeBreak(
   const add = changes.at(-1)
   if (add?.type !== 'add' || !before) return changes
   const targets = [before, add.target]
-  // Decide whether the old route may still carry traffic. If so, a temporary route must cover the gap while it is
-  // replaced. That is the case when the change involves a tunnel or an MTU. A change between two plain `via` routes
-  // means that the next hop has moved, so the old route is already dead.
+  // If the old route may still carry traffic, a temporary route must cover the gap while we replace it. Assume that it
+  // carries traffic if either route has a tunnel or an MTU. A change between two plain `via` routes means that the
+  // next hop has moved, so the old route is already dead.
   const isLive =
     targets.every(({ type }) => type === 'via' || type === 'tunnel') &&
     targets.some((target) => target.type === 'tunnel' || 'mtu' in target)

@@ -11,7 +11,10 @@ import type { Timer } from '../step/timer.ts'
  * and includes the last two seconds of list changes.
  */
 const ownDelayMs = 1_000
-/** Delay before other nodes' lists are stored again. It is long because they change constantly in a large cluster. */
+/**
+ * The delay between disk writes of other nodes' container lists. The delay is long, because those lists change
+ * constantly in a large cluster.
+ */
 const othersDelayMs = 60_000
 /** The rate limit on disk writes, in characters. Each file counts as at least `charactersMin` characters. */
 const pace = { charactersPerMs: 256, charactersMin: 8_192 }

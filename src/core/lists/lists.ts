@@ -147,8 +147,8 @@ export class ListReplicator {
   }
 
   /**
-   * Returns this node's list of the given kind. A feature must make its first call while the agent is being
-   * constructed.
+   * Returns this node's list of the given kind. Each feature must first call this method during the agent's
+   * construction.
    */
   own(kind: ReplicatedListDefinition): PublishedList {
     this.#kinds.set(kind.name, kind)
@@ -186,7 +186,7 @@ export class ListReplicator {
     return !this.#isInSync || this.#hasBacklog || [...this.#replicas.missing].some(isAwaited)
   }
 
-  /** True if the node changes its lists faster than a correct agent would. */
+  /** True if the node changes its container lists faster than a well-behaved agent would. */
   isFlooding(node: NodeId): boolean {
     return this.#pacing.isExcessive(node)
   }
@@ -314,8 +314,8 @@ export class ListReplicator {
     if (!isInSync) return false
     const isFirst = !this.#joining
     this.#joining ??= { at: now, progressAt: now, awaited: [...this.#replicas.missing] }
-    // Fetching lists waits while routes are being installed. On the first call, assume that they are: the nodes'
-    // records have only just arrived, so their routes have not even been requested yet.
+    // Postpone fetching container lists while routes are being installed. Always postpone on the first call: the
+    // nodes' records have only just arrived, so `isRouting()` does not reflect their routes yet.
     const isRouting = isFirst || this.#deps.isRouting()
     if (
       this.#replicas.missing.size > 0 &&

@@ -94,7 +94,10 @@ export class PublishedList {
     return this.isShownEmpty || this.#current.size > 0
   }
 
-  /** The number of items that some nodes do not receive because of size limits. */
+  /**
+   * The number of list items that are dropped because of size limits, from either the paged list or the text for older
+   * agents.
+   */
   get leftOut(): number {
     return Math.max(this.#overflow, this.leftOutOfText)
   }

@@ -1,9 +1,10 @@
 /**
- * Holds replicas of the other nodes' lists.
+ * Holds replicas of the other nodes' container lists.
  *
- * A record contains each list's root hash and latest changes. Applying those changes to the replica usually yields that
- * root. If not, the list is marked as missing and its pages are fetched into a draft. The draft replaces the replica
- * only once it matches the signed root, so a partly fetched list is never used.
+ * A node's signed record contains the root hash and the latest changes of each of its lists. We apply the changes to
+ * our replica, which then usually matches the hash. If it does not, we mark the list as missing and fetch its pages
+ * (chunks) into a draft. The draft replaces the replica only once it matches the hash, so a partly fetched list is
+ * never used.
  */
 
 import {

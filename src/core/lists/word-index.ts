@@ -1,6 +1,6 @@
 /**
- * An index from each word to the pages (chunks) of all nodes' container lists that contain it. Callers search those
- * pages as plain strings, because parsing a million lines into objects would take ten times the memory.
+ * Maps each word in the nodes' container lists to the pages (chunks of a list) in which it occurs. Callers search
+ * those pages as plain strings, because parsing a million lines into objects would take ten times the memory.
  */
 
 import type { NodeId } from '../records/record.ts'

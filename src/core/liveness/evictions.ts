@@ -93,7 +93,8 @@ export class EvictionTracker {
     if (!isInSync || !records.record(node)) return 0
     const { tenureMs } = config.timing
     const answerMs = tenureMs * refutationShareMin
-    // The host was reinstalled, so its old node cannot return to contest the eviction. Use the minimum delay.
+    // Use the minimum delay if the host was reinstalled with a new node identity. The old node cannot return to
+    // contest its eviction.
     if (this.#isReplaced(node)) return answerMs
     const missedAt = isNodeDown(liveness.of(node)) ? liveness.missed.get(node)?.since : undefined
     // Find out when contact with the node was lost. In a full mesh, use the time its connection closed. In a larger
@@ -201,8 +202,9 @@ export class EvictionTracker {
   }
 
   /**
-   * Evicts nodes that have been gone long enough. Each is evicted by the first live node after it on the ring of node
-   * ids, and only if most nodes are alive. No majority is needed if the orchestrator has deleted the host.
+   * Evicts nodes that have been gone long enough. The job falls to the first live node that follows the missing node
+   * on the ring of node ids. An eviction requires that most nodes are alive, unless the orchestrator has deleted the
+   * host.
    */
   #reclaim(): void {
     const { peers, records, liveness, trust, inventory } = this.#deps

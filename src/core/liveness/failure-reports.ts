@@ -113,8 +113,8 @@ export class FailureReports {
     const votes = this.votes(node)
     if (votes.length === 0) return 'alive'
     if (!this.#isQuorum(node, votes)) return 'suspect'
-    // To tell a host failure from an agent failure, count only the reports of nodes that can dial the host. Other
-    // nodes cannot see the difference.
+    // Decide whether the whole host is down, or only its agent. Count only reports from nodes that can dial the host,
+    // because other nodes cannot tell the difference.
     const dials = votes.filter(({ author }) => this.#sites.canDial(node, author))
     const share = (...states: readonly NodeFailureState[]) =>
       dials.filter(({ observed }) => states.includes(observed.state)).length /

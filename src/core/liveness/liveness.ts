@@ -405,8 +405,8 @@ export class LivenessTracker {
   }
 
   /**
-   * Schedules a refutation of other nodes' reports that this node is down. Several reports are refuted promptly, and a
-   * single report with backoff.
+   * If other nodes have reported this node as down, schedules a refutation to show that it is alive. The refutation is
+   * sent promptly if there are several reports, and with backoff if there is only one.
    */
   #scheduleRefutation(): void {
     const { config, now } = this.#context

@@ -294,9 +294,8 @@ export class RingFailureDetector {
   }
 
   /**
-   * Returns the nodes to monitor for failure: this node's neighbours on the ring of node ids. If this node is public
-   * (not behind NAT), only public nodes count as its neighbours. It then also monitors the nodes behind NAT that it
-   * skipped to reach them.
+   * Returns the nodes to monitor for failure: this node's neighbours on the ring of node ids. A public node (one not
+   * behind NAT) monitors its nearest public neighbours, plus the nodes behind NAT that lie in between.
    */
   #spanOf(stands: (node: NodeId) => boolean, reach?: number): Set<NodeId> {
     const { self, sites } = this.#deps
@@ -315,7 +314,10 @@ export class RingFailureDetector {
     return base * (1 + this.#rng())
   }
 
-  /** Returns the nodes to dial now. `answered` must be called for each. */
+  /**
+   * Returns the nodes that are due for a liveness probe. The caller must dial each one and pass the result to
+   * `answered`.
+   */
   take(now: Millis): NodeId[] {
     let free = probesMax
     for (const { probing } of this.#targets.values()) if (probing) free -= 1

@@ -73,7 +73,9 @@ export function findPathProblem(
   return { code: 'path-mtu', ...subjectOf(path), measured: measuredMtu, mtu, isSetting }
 }
 
-/** Returns the problem that prevents any encrypted path to the node. One problem covers both address families. */
+/**
+ * Returns the problem that makes an encrypted path to the node impossible. The same problem covers both IPv4 and IPv6.
+ */
 export function findEncryptionProblem(
   { refusal: why, node, record: { name } }: Path,
   here: UnderlayInfo | undefined,

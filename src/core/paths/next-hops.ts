@@ -184,7 +184,7 @@ export class NextHopCache {
     else this.#counts.set(linkOf(reach), count)
   }
 
-  /** Returns the ifindex to which the lookup is restricted, or 0 for no restriction. */
+  /** Returns the index of the interface on which to look up the next hop, or 0 if any interface will do. */
   #scopeOf(hop: Known): number | 'off-link' | 'unknown' {
     if (!isScoped(hop)) return 0
     if (!hop.beside) return this.#uplink === 0 ? 'off-link' : this.#uplink

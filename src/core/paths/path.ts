@@ -25,7 +25,7 @@ export class Path {
   candidates: readonly PathCandidate[] = []
   /** True if a better way to reach the host has appeared, and no test of it is scheduled yet. */
   hasNewCandidate = false
-  /** Set if no tunnel to the host is possible. Gives the reason. */
+  /** Why no tunnel to the remote host is possible. Undefined if one is possible. */
   lack: NoTunnelReason | undefined
   /** Why the path cannot be encrypted although encryption is needed. While this is set, the host is unreachable. */
   refusal: EncryptionRefusalReason | undefined
@@ -96,8 +96,8 @@ export class Path {
   }
 
   /**
-   * The relay in use, if probing made the path fall back to it. Undefined if the relay was the first choice anyway,
-   * because that choice can be derived from the nodes' records.
+   * The relay that this path fell back to after probing. Undefined if the path uses no relay. Also undefined if the
+   * relay is the path's first choice, which can be recomputed from the nodes' records.
    */
   get detour(): NodeId | undefined {
     const { current, candidates } = this

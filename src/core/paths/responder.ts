@@ -74,8 +74,8 @@ export class PathTestResponder {
     const last = this.#unready.get(path)
     const since = last?.test === message.test ? last.since : now
     this.#unready.set(path, { test: message.test, since })
-    // Decline the test if, after `startMs`, this host is still busy with setup or has no address to probe from. If we
-    // kept replying `unready`, the peer would conclude that we have no route back to it.
+    // Decline the test if this host has been unready for `startMs` because it is busy with setup or has no address to
+    // probe from. More `unready` replies would make the peer conclude that we have no route back to it.
     const isExcused = this.#deps.isBusy() || path.sharesGateway
     return isExcused && now > since + startMs ? this.#putOff(path) : reply
   }
@@ -94,9 +94,9 @@ export class PathTestResponder {
   }
 
   /**
-   * Returns the reply to a peer's path test request while this host has no path to that peer yet. The reply is
-   * normally `unready`. It becomes `unable` if we are still waiting for the kernel `startMs` after startup. The route
-   * may well work in that case, but repeated `unready` replies would make the peer think that it is missing.
+   * Chooses the reply to a peer's path test request when this host has no path to that peer yet. The reply is normally
+   * `unready`. If the kernel's state is still unknown `startMs` after startup, the reply is `unable`. More `unready`
+   * replies would make the peer conclude that we have no route to it, although the route may work.
    */
   #unprepared(path: Path | undefined): ProbeReadiness {
     const { now, startedAt } = this.#context

@@ -39,7 +39,8 @@ const restMs = 1_500
 const retryBackoff: Backoff = { minMs: 2_000, maxMs: 60_000 }
 const silentBackoff: Backoff = { minMs: 2_000, maxMs: 15_000 }
 /**
- * When one path changes, similar paths are tested too. At most this many of those tests may require a new connection.
+ * A change in one network path triggers tests of similar paths. This limits how many of those tests may open a new
+ * connection.
  */
 const similarMax = 4
 /**

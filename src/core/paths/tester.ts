@@ -285,8 +285,8 @@ export class PathTester {
     this.fellSilent(path, result === 'differs' ? 'unrouted' : result)
     if (candidate.kind === 'wireguard') {
       this.change(path, { failures: path.failures + 1 })
-      // If the path has only just failed, do not switch to a relay yet. A new WireGuard handshake may repair the
-      // direct path, which is preferable because a relay can read the traffic.
+      // On the first failure, do not switch to a relay yet, because a new WireGuard handshake may repair the direct
+      // path. We prefer the direct path, since a relay can read the traffic.
       if (!wasSilent && result !== 'differs') return
     }
     if (result === 'differs') this.#improve(path, path.candidates)

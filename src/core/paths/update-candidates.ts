@@ -123,9 +123,8 @@ function reviewPlain(path: Path, facts: PathCandidateContext): void {
   path.lack = typeof found === 'string' ? found : undefined
   const rank = path.better.length
   path.candidates = prefersDirect || path.lack ? [...direct, ...tunnels] : tunnels
-  // Keep using the current candidate path if it still exists, because traffic may switch to another only after that
-  // one has passed a probe. After a restart there is no current candidate, so use the one that matches the route in
-  // the kernel.
+  // Keep the current candidate path if it still exists, because an alternative must pass a probe before it gets
+  // traffic. After a restart there is no current candidate, so keep the one that matches the kernel's route.
   const kept = (mayStay(path, config) ? [...direct, ...tunnels] : []).find((one) =>
     current ? one.id === current.id : matchesRouteTarget(one, installed),
   )

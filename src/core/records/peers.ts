@@ -1,4 +1,6 @@
-/** Tracks the connected nodes (peers), and the digest of all records that each of them last reported. */
+/**
+ * Tracks the connected nodes (peers). For each peer, remembers the latest digest that it sent of the records it holds.
+ */
 
 import {
   type Address,

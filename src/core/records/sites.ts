@@ -35,9 +35,9 @@ export function inferExternalAddress(here: Place, all: readonly Place[]): Addres
   if (publicOf(here).length > 0 || here.nextHops.every(({ family }) => family === 6))
     return undefined
   const entrances = all.filter(({ nat }) => !nat).flatMap(publicOf)
-  // The cluster spans the internet if some host is behind NAT at another location. A host normally counts as local if
-  // its NAT's external address is that of a public node (`entrances`). The exception is a host whose NAT a peer has
-  // confirmed (`isSeen`), because it may be on a separate guest network.
+  // The cluster spans the internet if some host is behind NAT at another location. `entrances` holds the addresses of
+  // the public nodes. A host whose NAT uses one of those addresses is assumed to be local. But if a peer has confirmed
+  // the NAT (`isSeen`), the host counts as remote, because it may be on a separate guest network.
   const isRemote = ({ nat }: Place) =>
     nat && !isPrivate(nat.outside) && (nat.isSeen || !includesAddress(entrances, nat.outside))
   return all.some(isRemote) ? entrances.sort(compareAddresses)[0] : undefined

@@ -46,8 +46,8 @@ export class StagedSettings {
   readonly #deps: StagedSettingsDeps
   readonly #timer: Timer
   /**
-   * The settings that no longer wait for other nodes to be ready. A setting added here takes full effect once the
-   * addition has been saved to disk.
+   * The settings that have finished waiting for other nodes to be ready. Each takes full effect only once this set has
+   * been saved to disk.
    */
   readonly #reached: Set<string>
   #waiting: StagedSettingRules[] = []

@@ -3,8 +3,8 @@
 import type { Millis } from './rng.ts'
 
 /**
- * Bounds on how long non-urgent work stays paused after an overload. Within them, the pause lasts as long as the
- * overload did. `minMs` is long enough to notice whether the overload continues.
+ * After an overload, non-urgent work stays paused for as long as the overload lasted, clamped to this range. `minMs`
+ * is long enough to notice whether the overload continues.
  */
 const rest = { minMs: 3_000, maxMs: 10_000 }
 

@@ -204,8 +204,9 @@ export class ContainerMetadataSync {
   }
 
   /**
-   * Separates a container's own labels from those inherited from its image, by comparing the two. Docker can delete an
-   * image while a container uses it. In that case, returns the result stored earlier for this container.
+   * Separates a container's own labels from those inherited from its image, by comparing the two. If the image has
+   * been deleted, returns the result stored earlier for this container. Docker allows deleting an image that is in
+   * use.
    */
   async #labelled(container: InspectedContainer): Promise<WorkloadLabels> {
     const keys = [...container.labels.keys()]

@@ -121,9 +121,9 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
     const now = clock.now()
     const address = parseAddress(text)
     if (address && operator.view().ipam.at(address)) return now < (this.#unnamed.get(text) ?? 0)
-    // The address has no lease, but it may belong to a starting container on another Docker network. So treat an
-    // unknown address as pending while we await Docker's details of any container. This delays the DNS queries from
-    // that address.
+    // The address has no lease, but it may belong to a container that is starting on another Docker network. While we
+    // await Docker's details of any container, treat every unknown address as pending, so that its DNS queries are
+    // held back.
     const untils = [
       ...this.#unnamed.values(),
       ...[...this.#pendingRequests].map(({ until }) => until),

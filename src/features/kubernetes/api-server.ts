@@ -39,7 +39,7 @@ interface WatchEvent<T> {
 }
 
 export interface KubernetesWatch<T> {
-  /** Throws a KubernetesStatusError for an ERROR event. */
+  /** The watch's events. Iterating throws a KubernetesStatusError if the server sends an ERROR event. */
   readonly events: AsyncIterable<WatchEvent<T>>
   /** Closes the connection, and makes `events` throw. */
   fail(error: Error): void

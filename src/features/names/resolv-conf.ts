@@ -23,7 +23,7 @@ export function parseResolvConf(text: string): ResolvConf {
   const [, ...search] = lines.findLast(([key]) => key === 'search' || key === 'domain') ?? []
   return {
     nameservers: lines.flatMap(([key, value]) => (key === 'nameserver' && value ? value : [])),
-    // systemd-resolved writes `search .` if there are no search domains.
+    // Drop the `.` placeholder, which systemd-resolved writes if there are no search domains.
     search: search.filter((name) => name !== '.'),
     options: optionsIn(lines.flatMap(([key, ...words]) => (key === 'options' ? words : []))),
   }

@@ -25,7 +25,9 @@ export interface WebPageOptions extends WebPageDataSource {
   readonly directory?: string
 }
 
-/** Rejects with a HttpListenError if it cannot listen or the page is not built. */
+/**
+ * Serves the status page. Rejects with an HttpListenError if the server cannot listen or the page has not been built.
+ */
 export async function serveWebPage(options: WebPageOptions): Promise<ClosableListener> {
   const files = readWebPageAssets(options.directory)
   const stream = new WebPageEventStream(options)

@@ -212,7 +212,10 @@ function exclusionsOf(
   return found
 }
 
-/** How long `HostSide` is cached. It holds the interface names, and lists what the agent cannot do on this host. */
+/**
+ * How long to cache the host's interface names and the list of things that the agent cannot do on this host
+ * (`HostSide`).
+ */
 const hostMs = 15_000
 const problemsMax = 100
 const namesMax = 3

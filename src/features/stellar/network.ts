@@ -116,7 +116,10 @@ export class StellarNetwork {
     return { ip: lease?.address.text ?? '', node: node || record.name }
   }
 
-  /** Returns an empty address for an unknown id. An error would keep Stellar's plugin from deleting the container. */
+  /**
+   * Returns an empty address for an unknown id, rather than an error. After an error, Stellar's plugin could not
+   * delete the container.
+   */
   async GetIP(request: Words<'id' | 'node'>): Promise<Words<'ip'>> {
     const record = this.#find(request.node)
     if (!record) return { ip: '' }

@@ -32,8 +32,8 @@ export function readRecordedForwardingChange(family: Family): ForwardingChangeBy
 }
 
 /**
- * Records how the agent changed forwarding for one address family. The IPv4 and IPv6 values share one sysctl. The
- * function is synchronous so that concurrent updates cannot overwrite each other.
+ * Records how the agent changed IP forwarding for one address family. The marks for IPv4 and IPv6 are stored together
+ * in one sysctl. The function is therefore synchronous, so that concurrent updates cannot overwrite each other.
  */
 export function recordForwardingChange(family: Family, mark: ForwardingChangeByAgent): void {
   const digitOf = (each: Family) =>

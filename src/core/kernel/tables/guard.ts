@@ -34,8 +34,8 @@ export const tunnelGuardTable: NftTableDefinition<TunnelGuardConfig> = {
 }
 
 function contentsOf(wanted: TunnelGuardConfig): NftTableContents {
-  // If the bridge's name cannot be written in an nft rule, clear `gateways` to omit the SNAT rules. No other rules
-  // need the name, and the tunnel works without SNAT.
+  // The SNAT rules need the bridge's name. If nft cannot express that name, omit those rules by clearing `gateways`.
+  // No other rule uses the name, and the tunnel works without SNAT.
   const guard = isInterfaceNameUsableInRules(wanted.bridge) ? wanted : { ...wanted, gateways: [] }
   const { senders } = guard
   const bySender = Map.groupBy(senders, ({ address }) => chainOf(address))

@@ -8,7 +8,7 @@ export interface DesiredMasqueradeState {
   readonly sources: readonly Prefix[]
   /** The cluster's prefixes, sorted and disjoint. */
   readonly inside: readonly Prefix[]
-  /** Packets that stay on this bridge are not changed. */
+  /** The container bridge. Packets between its ports are not masqueraded. */
   readonly bridge: string
   /** The UDP port of path probes. Packets that the host itself sends from this port are never translated. */
   readonly probePort: number

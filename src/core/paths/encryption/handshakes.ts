@@ -80,7 +80,8 @@ export class WireguardHandshakeMonitor {
 }
 
 function next(was: Seen | undefined, bytes: number, now: Millis): Seen {
-  // The counter restarts at 0 when a peer is recreated.
+  // Compute the bytes received since the last reading. If the counter has decreased, the WireGuard peer was recreated
+  // and counting restarted at 0.
   const arrived = was && bytes >= was.bytes ? bytes - was.bytes : bytes
   if (isEvidenceOfTwoWayTraffic(arrived)) return { bytes, state: 'answers', at: now }
   if (!was) return { bytes, state: 'new', at: now }

@@ -16,7 +16,8 @@ export interface WireguardDevicePeer
 }
 
 /**
- * A change to one peer, which is created if necessary. Each prefix in `added` moves from whichever peer had it before.
+ * A change to one WireGuard peer. The peer is created if it does not exist. The prefixes in `added` join its allowed
+ * IPs, and are taken away from any other peer that has them.
  */
 export interface WireguardPeerChange {
   readonly publicKey: string

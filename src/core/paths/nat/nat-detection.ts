@@ -71,8 +71,8 @@ export class NatDetector {
   }
 
   /**
-   * When a node's addresses or incarnation change, tests again whether it can be dialled. The incarnation matters
-   * because a node raises it after being reported as down, which may mean that others could not dial it.
+   * Retests whether a node can be dialled if its addresses or its incarnation number have changed. A node raises its
+   * incarnation after being reported as down, so a new incarnation hints that others could not dial it.
    */
   changed({ node, before, after }: RecordChange): void {
     const [was, is] = [before, after]

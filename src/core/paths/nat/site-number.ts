@@ -122,9 +122,9 @@ export class NatSiteIdAllocator {
   }
 
   /**
-   * Remembers the old numbers of this host's site (its group of hosts behind one NAT). A dead neighbour cannot update
-   * its record, so we need its old number to recognize it as part of this site. Numbers that a live node uses are left
-   * out.
+   * Remembers the ids (site numbers) that this host's site used before. A site is a group of hosts behind one NAT. A
+   * dead host's record keeps showing an old id, so we need that id to recognize the host as part of our site. Ids that
+   * a live node uses are left out.
    */
   #keepFormer(): void {
     const { own, records, liveness } = this.#deps

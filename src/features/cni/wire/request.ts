@@ -40,8 +40,8 @@ export interface AddRequest extends ContainerDescription {
 }
 
 /**
- * An ADD that only adds the agent's DNS settings to the result. starling's plugin runs a second time in the CNI chain
- * for this, because the `bridge` plugin before 1.2 drops the DNS settings from the IPAM result.
+ * A CNI ADD call that only inserts the agent's DNS settings into the result. Before version 1.2, the `bridge` plugin
+ * drops the DNS settings from the IPAM result, so starling's plugin runs a second time in the chain to restore them.
  */
 export interface AddDnsSettingsRequest {
   readonly type: 'dns'

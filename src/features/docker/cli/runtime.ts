@@ -99,7 +99,8 @@ async function findLeftovers({
     obstacle:
       keys !== undefined &&
       `Docker's containers would lose their resolver: remove ${keys} from ${daemonJsonPath}, and restart Docker`,
-    // Remove the network while the agent still runs. Without its IPAM driver, Docker waits 15 s for each address.
+    // Remove the network before the agent stops. The agent is the network's IPAM driver, and without it Docker would
+    // wait 15 s for each address.
     async removeBeforeLeave(steps) {
       for (const name of networks) {
         const stopped = await Promise.all((await engine.stopped(name)).map(engine.container))

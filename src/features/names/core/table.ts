@@ -165,7 +165,8 @@ const portChains: readonly NftTableChain[] = [
   {
     name: 'agent-port',
     rules: [
-      // The agent's heartbeat refreshes the `alive` set.
+      // The agent sends heartbeat packets to its own DNS port. Each one renews an expiring entry in the `alive` set,
+      // which tells the other rules that the agent is running.
       ...families.map(
         (v) =>
           `udp sport ${dnsListenPort} udp dport ${dnsListenPort} ${nftFamilyKeyword[v]} daddr @gateways${v} update @alive { meta nfproto } drop`,

@@ -1,4 +1,6 @@
-/** Shows a pool as a map of subnets, for pointer, keyboard and screen readers. */
+/**
+ * Shows an address pool as a map of its subnets. The map can be used with a pointer, a keyboard or a screen reader.
+ */
 
 import { useComputed, useSignal } from '@preact/signals'
 import { useEffect, useRef } from 'preact/hooks'

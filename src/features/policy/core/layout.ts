@@ -47,8 +47,8 @@ export interface ContainerWithPolicy extends ContainerIsolation {
    */
   readonly expectedMac?: string
   /**
-   * True while the container is cut off from other hosts' containers, because its address recently belonged to another
-   * container. The other hosts could still mistake it for that container.
+   * True while the container is cut off from containers on other hosts. This happens when it reuses a recently
+   * released address, because other hosts could mistake it for the address's previous owner.
    */
   readonly isHeld: boolean
   /** The container's addresses and ports on the host's other bridges. */

@@ -3,8 +3,8 @@
 import type { PolicyPeer, PortRange, Protocol } from './isolation.ts'
 
 /**
- * Labels or ports as one string of `KEY=VALUE` pairs, each surrounded by newlines. Maps for 100,000 Pods would take ten
- * times the memory.
+ * Labels or ports, packed into one string of `KEY=VALUE` pairs. Each pair is surrounded by newlines. A string is used
+ * because a `Map` for each of 100,000 Pods would take ten times the memory.
  */
 export type PackedKeyValues = string
 

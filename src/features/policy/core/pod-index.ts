@@ -26,7 +26,7 @@ export class PodIndex {
   /** Maps each address to the newest Pod that lists the address in its status. */
   readonly #reported = new Map<string, Pod>()
   /**
-   * When several Pods report the same address, this holds all but the newest of them, sorted from newer to older.
+   * For each address that several Pods report, holds every Pod except the newest, sorted from newer to older.
    * Duplicates occur because the API server may keep a dead Pod while its node is down.
    */
   readonly #rivals = new Map<string, Pod[]>()

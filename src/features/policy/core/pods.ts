@@ -44,7 +44,7 @@ declare module '../../../core/event.ts' {
   }
 }
 
-/** `key`: NAMESPACE/NAME, or the name of a namespace. */
+/** A change to a Kubernetes object. `key` is `NAMESPACE/NAME`, or just the name if the object is a namespace. */
 export type KubernetesObjectChange = { readonly key: string } & (
   | { readonly kind: 'pod'; readonly after: Pod | undefined }
   | { readonly kind: 'namespace'; readonly after: PackedKeyValues | undefined }

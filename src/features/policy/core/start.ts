@@ -16,8 +16,8 @@ export interface ContainerStartDecision {
 }
 
 /**
- * Decides whether a lease's container may start. `conntrackError` is set if the conntrack entries of the address's
- * previous container could not be removed.
+ * Decides whether a lease's container may start. `conntrackError` is set if we failed to remove the conntrack entries
+ * left by the previous user of the address.
  */
 export function decideContainerStart(
   policy: PolicyView,

@@ -41,7 +41,7 @@ interface Contest {
  */
 interface Lines {
   service?: ServiceListing | undefined
-  /** The containers, indexed by the keys of their lines. */
+  /** The service's containers. Each has one line in the published list, and is indexed by that line's key. */
   readonly containers: Map<string, ServiceContainer>
 }
 

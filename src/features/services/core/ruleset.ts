@@ -111,8 +111,8 @@ export class ServiceRuleset {
     const layout = this.#layout
     const { config } = this.#context
     const { isInSync } = this.#base.lists
-    // After a restart, leave the kernel's rules alone until other nodes have sent their current service lists. Our
-    // copies on disk may be older than the rules, so using them could undo recent changes.
+    // After a restart, leave the kernel's rules alone until other nodes have sent their current service lists. The
+    // lists that we cached on disk may be older than the rules, so rebuilding the rules now could undo recent changes.
     if (!layout || (!isInSync && !this.#base.kernel.isPurged)) return 'undecided'
     if (!this.#isWanted) return undefined
     const removals = this.#backends.removals + this.#ownRevision

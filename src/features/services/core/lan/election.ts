@@ -181,8 +181,8 @@ export class LanAddressElection {
     if (!candidacy || !observation || now > this.#probedAt + burst.validMs) this.#burstProbes = 0
     if (!candidacy || !observation) this.#silentSince = undefined
     if (this.#tenure && !candidacy) this.#heldAt = now
-    // Give up the address if this host may no longer hold it on this interface, or did not renew it in time. If a
-    // paused agent misses the renewal, another host may already have taken the address.
+    // Release the address if this host is no longer eligible to hold it on this interface. Also release it if we
+    // missed its renewal, for example while the agent was paused, because another host may have taken it since.
     const isLost =
       candidacy?.ifindex !== this.ifindex || now >= this.#renewedAt + lanAddressLifetimeMs
     if (this.#tenure && isLost) return this.#release()
@@ -289,8 +289,8 @@ export class LanAddressElection {
   }
 
   /**
-   * True if this host must give up the address because another node also holds it. This host yields only to a node
-   * that answers on the LAN, so each part of a split LAN keeps its own holder.
+   * True if this host must give up the address because another node also holds it. The other node counts only if we
+   * can hear it on the LAN. If the LAN is partitioned, each side therefore keeps its own holder.
    */
   #mustYield(
     candidacy: CandidateForLanAddress,
