@@ -329,7 +329,9 @@ export class CommandHandler {
     this.#settle(id, () => this.#departure({ keepsKillSwitch }))
   }
 
-  /** Builds the result of `leave`, stating only what peers and the kernel have confirmed. */
+  /**
+   * Builds the reply to `leave`. The reply warns if no peer has acknowledged the departure, or if routes may remain.
+   */
   #departure({ keepsKillSwitch }: { readonly keepsKillSwitch: boolean }): CommandResult {
     const { cluster, farewell, kernel } = this.#deps
     const { self } = this.#context.config

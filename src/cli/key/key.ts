@@ -195,9 +195,8 @@ function refuseUntimely(
   const outdated: ProblemCode = 'key-outdated'
   const problem = status.problems.find(({ code }) => code === outdated)
   if (!problem) return
-  // This host has missed a key rotation (`key-outdated`), so refuse to start another. But if the new rotation removes
-  // nodes (`leaving`), only warn. A refusal would let a compromised host block its own removal by triggering
-  // `key-outdated`.
+  // Another node reports a newer key than ours, which normally forbids a new rotation. A compromised node could fake
+  // that report to avoid being removed. So a rotation that removes nodes goes ahead, with a warning.
   if (leaving.length === 0) throw refuse(`${problem.message}: ${problem.mend}`)
   steps.print(
     'warning',

@@ -31,8 +31,8 @@ interface OwnReport extends PrefixWitnessReport {
 }
 
 /**
- * A prefix that one node holds and another node (`rival`) also claims. The rival's claim ranks higher only because of
- * its timestamp.
+ * A prefix that one node holds and another node (`rival`) also claims. The rival says that it claimed the prefix
+ * first, but timestamps can be wrong or forged.
  */
 export interface ContestedClaim extends PrefixWitnessReport {
   readonly rival: NodeId

@@ -256,7 +256,10 @@ export class StellarNetwork {
     throw new CallRefusedError('address-outside', message)
   }
 
-  /** The family to allocate from. Stellar only knows IPv4, but a node without an IPv4 subnet grants IPv6 addresses. */
+  /**
+   * Chooses the address family for a new lease. Prefers IPv4, which Stellar expects. Falls back to IPv6 if this node
+   * has only an IPv6 subnet.
+   */
   #family(): Family {
     const [first, ...more] = this.#operator.view().ipam.subnets.map(({ prefix }) => prefix.family)
     return more.includes(4) ? 4 : (first ?? 4)

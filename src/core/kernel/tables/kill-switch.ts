@@ -27,7 +27,7 @@ export interface DesiredKillSwitchState extends TunnelSnatConfig {
   readonly pools: readonly Prefix[]
   /** The parts of the pools to which other programs have routes. */
   readonly aliens: readonly Prefix[]
-  /** This host's own prefixes. If `pools` is not empty, decrypted packets for any other destination are dropped. */
+  /** This host's own prefixes. When encryption is required, decrypted packets must be addressed to one of them. */
   readonly own: readonly Prefix[]
   /** For each local prefix, the interfaces besides the bridge through which decrypted packets may be delivered. */
   readonly deliveries: readonly { readonly prefix: Prefix; readonly links: readonly string[] }[]
