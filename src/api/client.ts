@@ -8,7 +8,7 @@ import {
   buildOperatorService,
   errorCodeMetadataKey,
   type FeatureProtoDefinition,
-  serviceMethod,
+  findGrpcMethodOrThrow,
 } from './service.ts'
 import { isNoListenerError, tryConnect } from './socket.ts'
 
@@ -63,7 +63,7 @@ export async function connectApi(
           path,
           requestSerialize: write,
           responseDeserialize: read,
-        } = serviceMethod(service, name)
+        } = findGrpcMethodOrThrow(service, name)
         const deadline = Date.now() + timeoutMs
         client.makeUnaryRequest(path, write, read, request, { deadline }, (error, response) => {
           if (error) reject(apiError(error, socket))
@@ -76,7 +76,7 @@ export async function connectApi(
           path,
           requestSerialize,
           responseDeserialize: read,
-        } = serviceMethod(service, 'Watch')
+        } = findGrpcMethodOrThrow(service, 'Watch')
         const stream = client.makeServerStreamRequest(path, requestSerialize, read, request)
         signal.addEventListener('abort', () => stream.cancel())
         stream.on('metadata', started)

@@ -18,7 +18,7 @@ import { parseRequestAddress } from './leases.ts'
 import {
   buildOperatorService,
   type FeatureGrpcService,
-  serviceMethod,
+  findGrpcMethodOrThrow,
   type UnaryHandler,
 } from './service.ts'
 
@@ -53,7 +53,7 @@ export async function forwardCall(
   node: NodeRecord,
   { service, method, request }: { service: ServiceDefinition; method: string; request: object },
 ): Promise<object> {
-  const { requestSerialize, responseDeserialize } = serviceMethod(service, method)
+  const { requestSerialize, responseDeserialize } = findGrpcMethodOrThrow(service, method)
   const bytes = Buffer.concat([Buffer.from(`${method}\n`), requestSerialize(request)])
   const answered = Buffer.from(await callNode(remote, node, bytes))
   const rest = answered.subarray(1)
@@ -92,7 +92,7 @@ export function serveForwardedCalls(
       const [service, perform] = calls.get(name) ?? []
       if (!service || !perform)
         throw new CallRefusedError('unsupported', 'this agent does not support that call')
-      const { requestDeserialize, responseSerialize } = serviceMethod(service, name)
+      const { requestDeserialize, responseSerialize } = findGrpcMethodOrThrow(service, name)
       const response = await perform(
         requestDeserialize(Buffer.from(request.subarray(end + 1))) as never,
       )

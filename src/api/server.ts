@@ -15,10 +15,10 @@ import { healthHandlers } from './health.ts'
 import { readProto } from './read-proto.ts'
 import { reflectionHandlers } from './reflection.ts'
 import {
+  buildGrpcServiceDefinition,
   buildOperatorService,
   type FeatureGrpcService,
   grpcServiceNames,
-  loadService,
   type ProtoFile,
 } from './service.ts'
 import {
@@ -141,11 +141,11 @@ function serverOf(
   const names = [...offers.map(([name]) => name), healthName, current, former]
   const reflecting = reflectionHandlers(names, files, lasting)
   const standard: readonly Offer[] = [
-    [healthName, loadService(health, healthName), healthHandlers(names, lasting)],
-    [current, loadService(reflection, current), reflecting],
+    [healthName, buildGrpcServiceDefinition(health, healthName), healthHandlers(names, lasting)],
+    [current, buildGrpcServiceDefinition(reflection, current), reflecting],
     // Also serve reflection under its older v1alpha name, the only one that the clients Evans, grpcui and Postman
     // support.
-    [former, loadService(reflection, current, former), reflecting],
+    [former, buildGrpcServiceDefinition(reflection, current, former), reflecting],
   ]
   const server = new grpc.Server({
     'grpc.max_receive_message_length': 65_536,

@@ -52,7 +52,11 @@ export interface FeatureProtoDefinition {
  * Builds a service definition from a protobufjs JSON descriptor. `name` is the fully qualified service name, and
  * `servedAs` is the name used in request paths.
  */
-export function loadService(descriptor: unknown, name: string, servedAs = name): ServiceDefinition {
+export function buildGrpcServiceDefinition(
+  descriptor: unknown,
+  name: string,
+  servedAs = name,
+): ServiceDefinition {
   let messages: protobuf.Namespace | undefined
   const type = (typeName: string): (() => protobuf.Type) => {
     let found: protobuf.Type | undefined
@@ -82,7 +86,10 @@ export function loadService(descriptor: unknown, name: string, servedAs = name):
   )
 }
 
-export function serviceMethod(service: ServiceDefinition, name: string): ServiceDefinition[string] {
+export function findGrpcMethodOrThrow(
+  service: ServiceDefinition,
+  name: string,
+): ServiceDefinition[string] {
   const method = service[name]
   invariant(method !== undefined, 'a call is one of its service')
   return method
@@ -118,7 +125,7 @@ export const grpcServiceNames = {
 } as const
 
 export const buildOperatorService = (parts: readonly FeatureProtoDefinition[]): ServiceDefinition =>
-  loadService(mergeDescriptors(parts), grpcServiceNames.operator)
+  buildGrpcServiceDefinition(mergeDescriptors(parts), grpcServiceNames.operator)
 
 export const mergeDescriptors = (parts: readonly FeatureProtoDefinition[]): unknown =>
   parts.map((part) => part.descriptor).reduce<unknown>(merged, descriptor)

@@ -6,7 +6,11 @@ import { after, afterEach, before, describe, test } from 'node:test'
 import grpc from '@grpc/grpc-js'
 import { until } from '../../simulations/lab/poll.ts'
 import { type ApiClient, type ApiError, connectApi } from '../../src/api/client.ts'
-import { buildOperatorService, grpcServiceNames, serviceMethod } from '../../src/api/service.ts'
+import {
+  buildOperatorService,
+  findGrpcMethodOrThrow,
+  grpcServiceNames,
+} from '../../src/api/service.ts'
 import { type EventStream, streamNotes } from '../../src/api/watchers.ts'
 import type { Note } from '../../src/core/note.ts'
 import { describeBaseNote } from '../../src/messages/catalogue.ts'
@@ -75,7 +79,7 @@ describe('a waiting status', () => {
   test('is dropped when its caller goes away', async () => {
     agent.view = viewWithProblems()
     const impatient = new grpc.Client(`unix:${agent.socket}`, grpc.credentials.createInsecure())
-    const { requestSerialize, responseDeserialize } = serviceMethod(
+    const { requestSerialize, responseDeserialize } = findGrpcMethodOrThrow(
       buildOperatorService([]),
       'Status',
     )

@@ -14,7 +14,7 @@ import type {
 } from '../kernel/route.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
-import { dependsOnOtherRoutesOrPeers } from './rib.ts'
+import { lacksNextHopOrInvolvesNat } from './rib.ts'
 import type { RouteDrift } from './route-writer.ts'
 import type { Router } from './router.ts'
 import {
@@ -83,7 +83,7 @@ export class KernelEventHandler {
     else if (this.#isOutdated || hasOtherAliens) this.#reselectAll()
     else
       this.#router.reselectSoon(
-        rib.prefixes((selected) => dependsOnOtherRoutesOrPeers(selected, paths.here)),
+        rib.prefixes((selected) => lacksNextHopOrInvolvesNat(selected, paths.here)),
       )
     kernel.giveUpBlocked((key) => wanted.isSelected(key))
   }

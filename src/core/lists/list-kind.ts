@@ -17,11 +17,11 @@ export interface ReplicatedListDefinition extends LegacyListField {
    * Builds the single string from which older agents read the list. `lines` must be in the order in which the feature
    * set them.
    */
-  toText(lines: readonly string[]): LegacyListText
+  toText(lines: readonly string[]): ListAsSingleString
   fromText(text: string): readonly string[]
 }
 
-export interface LegacyListText {
+export interface ListAsSingleString {
   readonly text: string
   /** The number of items that did not fit into `text`. Each feature defines what counts as one item of its list. */
   readonly leftOut: number

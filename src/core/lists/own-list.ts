@@ -3,11 +3,11 @@
  * list, and the lines that were last published.
  */
 
-import type { LegacyListValue, ListVersionHeader } from '../records/record.ts'
+import type { ListNameAndText, ListVersionHeader } from '../records/record.ts'
 import { diffByIdentity } from '../step/difference.ts'
 import type { Millis } from '../step/rng.ts'
 import {
-  type LegacyListText,
+  type ListAsSingleString,
   type ReplicatedListDefinition,
   withoutInlineDiff,
 } from './list-kind.ts'
@@ -50,7 +50,7 @@ export class PublishedList {
   #lines: readonly string[]
   /** The number of lines that were dropped because their page of the list was full. */
   #overflow = 0
-  #text: LegacyListText | undefined
+  #text: ListAsSingleString | undefined
   /** Recent changes by key, oldest first. */
   readonly #recent = new Map<string, Recent>()
   /**
@@ -162,12 +162,12 @@ export class PublishedList {
     return withoutInlineDiff(head)
   }
 
-  get text(): LegacyListText {
+  get text(): ListAsSingleString {
     this.#text ??= this.kind.toText(this.#lines)
     return this.#text
   }
 
-  get extension(): LegacyListValue {
+  get extension(): ListNameAndText {
     return [this.kind.name, this.text.text]
   }
 

@@ -242,7 +242,7 @@ export interface NodeRecord {
    * The container lists embedded as plain strings, for older agents that cannot fetch them in pages. Absent if the
    * cluster has no such agent.
    */
-  readonly extensions?: readonly LegacyListValue[]
+  readonly extensions?: readonly ListNameAndText[]
   /** The node's certificate as the operator signed it. */
   readonly certificate?: Uint8Array
 }
@@ -308,7 +308,7 @@ export interface LegacyListField {
   readonly bytesMax: number
 }
 
-export type LegacyListValue = readonly [name: string, text: string]
+export type ListNameAndText = readonly [name: string, text: string]
 
 /**
  * Reads a container list in the legacy format: a single string that the record carries for older agents. Returns

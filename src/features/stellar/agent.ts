@@ -6,7 +6,11 @@
 import { forwardCall } from '../../api/forward.ts'
 import { CallRefusedError } from '../../api/grpc-handlers.ts'
 import { readProto } from '../../api/read-proto.ts'
-import { type FeatureGrpcService, loadService, type UnaryHandler } from '../../api/service.ts'
+import {
+  buildGrpcServiceDefinition,
+  type FeatureGrpcService,
+  type UnaryHandler,
+} from '../../api/service.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import { StellarNetwork } from './network.ts'
 import files from './proto/files.json' with { type: 'json' }
@@ -32,7 +36,7 @@ export function service({
   readonly config: GrpcOverTcpSettings
 }): FeatureGrpcService {
   const { grpcListen } = config
-  const definition = loadService(descriptor, name)
+  const definition = buildGrpcServiceDefinition(descriptor, name)
   const forClients = new StellarNetwork(operator, (node, method, request) =>
     forwardCall(remote, node, { service: definition, method, request }),
   )

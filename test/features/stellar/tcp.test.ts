@@ -10,7 +10,7 @@ import { after, before, describe, test } from 'node:test'
 import grpc from '@grpc/grpc-js'
 import { readProto } from '../../../src/api/read-proto.ts'
 import { type AgentApiServer, serveApi } from '../../../src/api/server.ts'
-import { loadService } from '../../../src/api/service.ts'
+import { buildGrpcServiceDefinition } from '../../../src/api/service.ts'
 import { SocketError } from '../../../src/api/socket.ts'
 import { service } from '../../../src/features/stellar/agent.ts'
 import { describeBaseNote } from '../../../src/messages/catalogue.ts'
@@ -117,7 +117,7 @@ function serve(
 
 /** Returns the service's id, or the status of the failure. */
 function info(credentials: grpc.ChannelCredentials): Promise<string> {
-  const definition = loadService(network, 'stellar.services.network.v1.Network')
+  const definition = buildGrpcServiceDefinition(network, 'stellar.services.network.v1.Network')
   const Client = grpc.makeGenericClientConstructor(definition, 'Network')
   const client = new Client(`127.0.0.1:${port}`, credentials)
   type Info = (

@@ -26,7 +26,7 @@ const suffixesMax = 4
  * Formats one container's lines in this node's published list of DNS names. Each line has comma-separated addresses,
  * followed by their names.
  */
-export const formatNameLines = memoized((leases: readonly Lease[]): string[] => {
+export const formatNameListLines = memoized((leases: readonly Lease[]): string[] => {
   const named = leases.filter(({ naming }) => naming)
   return [...Map.groupBy(named, ({ naming }) => naming?.names.join(' '))].map(
     ([names, all]) => `${all.map(({ address }) => address.text).join()} ${names}`,
@@ -78,7 +78,7 @@ export function linesContainingWord(list: string, word: string): string[] {
 const isBorder = (character = ' '): boolean => ' ,\n'.includes(character)
 
 /** Parses a line. Ignores unrecognized words, which later versions may add. */
-export const parseNameLine = (line: string): ContainerWithDnsNames => ({
+export const parseNameListLine = (line: string): ContainerWithDnsNames => ({
   addresses: addressesInLine(line),
   names: line
     .split(' ', wordsMax + 1)
@@ -100,7 +100,7 @@ export function addressesInLine(line: string): Address[] {
   return addresses
 }
 
-export function isNameInLine(line: string, name: string): boolean {
+export function lineContainsDnsName(line: string, name: string): boolean {
   let at = endOf(line, ' ', 0) + 1
   for (let count = 0; at < line.length && count < wordsMax; count += 1) {
     const until = endOf(line, ' ', at)

@@ -19,11 +19,11 @@ import {
   addressesInLine,
   dnsNameListDefinition,
   extractNamesAndSuffixes,
-  formatNameLines,
+  formatNameListLines,
   indexKeyForSubdomains,
-  isNameInLine,
+  lineContainsDnsName,
   linesContainingWord,
-  parseNameLine,
+  parseNameListLine,
 } from './name-list.ts'
 import { DnsRedirector } from './redirect.ts'
 
@@ -125,7 +125,7 @@ class Names implements FeaturePart, ContainerNamesView {
     if (node === undefined || this.#isGone(node)) return undefined
     const { pages } = this.#index.listOf(node)
     for (const line of pages.flatMap((page) => linesContainingWord(page, address.text))) {
-      const { addresses, names } = parseNameLine(line)
+      const { addresses, names } = parseNameListLine(line)
       if (addresses.some(({ text }) => text === address.text)) return names[0]
     }
     return undefined
@@ -139,7 +139,7 @@ class Names implements FeaturePart, ContainerNamesView {
   *all(): Generator<ContainerNamesAndAddresses> {
     for (const node of [...this.#index.nodes]) {
       if (this.#isGone(node)) continue
-      for (const container of allLinesOfList(this.#index.listOf(node)).map(parseNameLine)) {
+      for (const container of allLinesOfList(this.#index.listOf(node)).map(parseNameListLine)) {
         const addresses = this.#routedTo(node, container.addresses)
         if (addresses.length > 0) yield { ...container, addresses, node }
       }
@@ -162,7 +162,7 @@ class Names implements FeaturePart, ContainerNamesView {
       const page = this.#index.at(places[(at + first) % places.length] ?? 0)
       if (!page || (isKnown && this.#isGone(page.node))) continue
       for (const line of linesContainingWord(page.text, name)) {
-        const isNamed = isNameInLine(line, name)
+        const isNamed = lineContainsDnsName(line, name)
         isKnown ||= isNamed
         if (this.#isGone(page.node)) break
         if (isNamed) found.push(...this.#routedTo(page.node, addressesInLine(line)))
@@ -196,7 +196,7 @@ class Names implements FeaturePart, ContainerNamesView {
   #listOwnNames(): void {
     // List the oldest containers first, so that a new container never pushes an older one out of a truncated list.
     const { added } = this.#list.set(
-      fastFlatMap(containersOldestFirst(this.#base.ipam.containers), formatNameLines),
+      fastFlatMap(containersOldestFirst(this.#base.ipam.containers), formatNameListLines),
     )
     // Publish removals at a lower priority, so that they do not delay new names, which clients are waiting for.
     this.#list.publish(added.length > 0 ? 'start' : 'cleanup')

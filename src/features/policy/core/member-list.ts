@@ -21,7 +21,7 @@ import {
  * Marks a line of the member list that came from an older agent. Older agents publish only the DNS form of project and
  * container names, not the originals.
  */
-export const markerForLinesFromOlderAgents = '~'
+export const inexactNameMarker = '~'
 
 export interface ProjectMember {
   /** The addresses, which are parsed only when needed. */
@@ -50,15 +50,13 @@ export const formatProjectMemberLines = memoized((leases: readonly Lease[]): str
 
 export function parseProjectMemberLine(line: string): ProjectMember {
   const [addresses = '', ...all] = line.split(' ')
-  const plain = all.filter(
-    (word) => !word.startsWith('=') && word !== markerForLinesFromOlderAgents,
-  )
+  const plain = all.filter((word) => !word.startsWith('=') && word !== inexactNameMarker)
   const exact = all.flatMap((word) => (word.startsWith('=') ? word.slice(1) : []))
   const isReplaced = (word: string) =>
     exact.some((each) => isEncodedProjectName(each) === isEncodedProjectName(word))
   return {
     addresses: addresses.split(','),
-    isExact: all[0] !== markerForLinesFromOlderAgents,
+    isExact: all[0] !== inexactNameMarker,
     words: exact.length === 0 ? plain : [...exact, ...plain.filter((word) => !isReplaced(word))],
     plain,
   }
@@ -74,7 +72,7 @@ export const isEncodedProjectName = (word: string): boolean => word.startsWith('
 export const indexKeyForProject = (
   word: string,
   { isExact }: Pick<ProjectMember, 'isExact'>,
-): string => (isExact ? word : `${markerForLinesFromOlderAgents}${word}`)
+): string => (isExact ? word : `${inexactNameMarker}${word}`)
 
 /**
  * Returns the case-insensitive index key of a container or project name, for looking up the names in `starling.allow`
@@ -87,7 +85,7 @@ export function indexKeysOfMembersInPage(page: string): string[] {
   const keys: string[] = []
   for (const line of page.split('\n')) {
     const [, ...words] = line.split(' ')
-    const isExact = words[0] !== markerForLinesFromOlderAgents
+    const isExact = words[0] !== inexactNameMarker
     for (const each of words) {
       const word = each.startsWith('=') ? each.slice(1) : each
       if (isEncodedProjectName(word)) keys.push(indexKeyForProject(word, { isExact }))

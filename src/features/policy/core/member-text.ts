@@ -16,7 +16,7 @@ import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { ReplicatedListDefinition } from '../../../core/lists/list-kind.ts'
 import { truncateLinesToLimit } from '../../../core/lists/pages.ts'
 import { legacyFieldForProjectMembers } from './fields.ts'
-import { markerForLinesFromOlderAgents } from './member-list.ts'
+import { inexactNameMarker } from './member-list.ts'
 
 /**
  * The maximum number of base addresses in a legacy member list. That format has one base address per subnet, and
@@ -48,8 +48,7 @@ export const projectMemberListDefinition = (
     )) {
       for (const each of addresses) {
         const words =
-          wordsByAddress.get(each.text) ??
-          (hasExactProjectNames(text) ? [] : [markerForLinesFromOlderAgents])
+          wordsByAddress.get(each.text) ?? (hasExactProjectNames(text) ? [] : [inexactNameMarker])
         wordsByAddress.set(each.text, words)
         words.push(word)
       }

@@ -7,7 +7,7 @@
  * Agents before 0.3.0 put the containers' fields on the service's line.
  */
 
-import type { LegacyListText, ReplicatedListDefinition } from '../../../core/lists/list-kind.ts'
+import type { ListAsSingleString, ReplicatedListDefinition } from '../../../core/lists/list-kind.ts'
 import {
   keyOfListLine,
   splitPageIntoLines,
@@ -43,7 +43,7 @@ interface Service {
  * Builds the size-limited form of the list for older agents. If it is too long, every service is capped at the same
  * number of containers, so that a large service cannot crowd out the rest.
  */
-function toText(lines: readonly string[]): LegacyListText {
+function toText(lines: readonly string[]): ListAsSingleString {
   const byService = Map.groupBy(lines, (line) => parseServiceIdFromKey(keyOfListLine(line)))
   const all = [...byService].map(([name, own]): Service => {
     const containers = own.flatMap((line) =>

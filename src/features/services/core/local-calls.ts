@@ -14,7 +14,7 @@ import { fastFlatMap } from '../../../core/step/memoized.ts'
 import type { ServiceDirectory } from './directory.ts'
 import { type LocalServiceContainer, readyAddresses } from './own-containers.ts'
 
-export interface RuleToUseLocalBackends {
+export interface LocalLoadBalancingRule {
   readonly caller: Address | 'host'
   /** The service's address. */
   readonly address: Address
@@ -26,12 +26,12 @@ export interface RuleToUseLocalBackends {
   readonly targets: readonly Address[]
 }
 
-export class RulesToUseLocalBackends {
+export class LocalLoadBalancingRules {
   /** The rules of all services. The array is replaced only when the rules change. */
-  all: readonly RuleToUseLocalBackends[] = []
+  all: readonly LocalLoadBalancingRule[] = []
   readonly #base: Base
   readonly #directory: ServiceDirectory
-  readonly #byService = new Map<string, readonly RuleToUseLocalBackends[]>()
+  readonly #byService = new Map<string, readonly LocalLoadBalancingRule[]>()
   #hostText = ''
 
   constructor(base: Base, directory: ServiceDirectory) {
@@ -66,7 +66,7 @@ export class RulesToUseLocalBackends {
     if (isChanged) this.all = fastFlatMap(this.#byService.values(), (calls) => calls)
   }
 
-  #callsTo(address: Address, targets: readonly Address[]): RuleToUseLocalBackends[] {
+  #callsTo(address: Address, targets: readonly Address[]): LocalLoadBalancingRule[] {
     const { offered, kernel, own } = this.#base
     const { admittedPorts } = offered
     const isHere = ({ family }: Pick<Address, 'family'>) => family === address.family
@@ -75,7 +75,7 @@ export class RulesToUseLocalBackends {
     if (!admittedPorts || !server || !subnet) return []
     const node = own.underlay.nextHops.find(isHere)
     const ofHost = admittedPorts({ server, peer: gatewayOf(subnet), node })
-    const calls = targets.flatMap((self): RuleToUseLocalBackends | [] => {
+    const calls = targets.flatMap((self): LocalLoadBalancingRule | [] => {
       const except = admittedPorts({ server: self, peer: self })
       return except === 'all' ? [] : { caller: self, address, except, targets: [self] }
     })

@@ -12,7 +12,7 @@ import {
 } from '../../../core/kernel/tables/table.ts'
 import { type BackendSet, buildBackendNftObjects, loadBalancingDnatRules } from './backend-set.ts'
 import type { LanPortForward } from './lan/plan.ts'
-import type { RuleToUseLocalBackends } from './local-calls.ts'
+import type { LocalLoadBalancingRule } from './local-calls.ts'
 
 export interface ServiceRuleInputs {
   readonly families: readonly Family[]
@@ -22,7 +22,7 @@ export interface ServiceRuleInputs {
    * The floating LAN addresses that this host may hold. The rules for an address apply only while the host holds it.
    */
   readonly lan: readonly LanLayout[]
-  readonly localCalls: readonly RuleToUseLocalBackends[]
+  readonly localCalls: readonly LocalLoadBalancingRule[]
   /** The addresses of this host's containers that belong to services, ready or not. */
   readonly backends: readonly Address[]
   readonly otherAddresses: readonly (readonly [otherAddress: Address, own: Address])[]
@@ -195,7 +195,7 @@ const blocksOfHairpins = memoizeInShards(
   }),
 )
 
-const hostCallMap = (v: Family, calls: readonly RuleToUseLocalBackends[]) => ({
+const hostCallMap = (v: Family, calls: readonly LocalLoadBalancingRule[]) => ({
   name: `host_calls${v}`,
   type: `type ipv${v}_addr : ipv${v}_addr`,
   elements: calls.map(({ address, targets }) => `${address.text} : ${targets[0]?.text}`),
@@ -207,9 +207,9 @@ const hostCallMap = (v: Family, calls: readonly RuleToUseLocalBackends[]) => ({
  * takes constant time.
  */
 const blocksOfCalls = memoizeInShards(
-  ({ address }: RuleToUseLocalBackends) => address.text,
+  ({ address }: LocalLoadBalancingRule) => address.text,
   (calls, v: Family) => {
-    const isUsual = ({ caller, except, targets }: RuleToUseLocalBackends) =>
+    const isUsual = ({ caller, except, targets }: LocalLoadBalancingRule) =>
       caller === 'host' && except.length === 0 && targets.length === 1
     return {
       part: { sets: [hostCallMap(v, calls.filter(isUsual))], chains: [] },
@@ -233,7 +233,7 @@ function lanChains(lan: readonly LanLayout[], v: Family): NftTableChain[] {
   ]
 }
 
-function localRules({ caller, address, except, targets }: RuleToUseLocalBackends): string[] {
+function localRules({ caller, address, except, targets }: LocalLoadBalancingRule): string[] {
   const header = nftFamilyKeyword[address.family]
   const from = caller === 'host' ? 'iif 0' : `${header} saddr ${caller.text}`
   return [

@@ -24,7 +24,7 @@ import { serviceDisplayName } from './labels.ts'
 import { LanAddressPlanner, type LanEvent } from './lan/lan.ts'
 import { servicesListDefinition } from './list.ts'
 import type { ServiceListing } from './listing.ts'
-import { RulesToUseLocalBackends } from './local-calls.ts'
+import { LocalLoadBalancingRules } from './local-calls.ts'
 import { ServiceLookup } from './lookup.ts'
 import { ServiceNameResolver } from './names.ts'
 import { NodesThatSupportServices } from './node-support.ts'
@@ -87,7 +87,7 @@ class Services implements FeaturePart {
   readonly #directory: ServiceDirectory
   readonly #backends: ServiceBackends
   readonly #own: LocalServicePublisher
-  readonly #calls: RulesToUseLocalBackends
+  readonly #calls: LocalLoadBalancingRules
   readonly #lan: LanAddressPlanner
   readonly #ruleset: ServiceRuleset
   readonly #views: ServiceViewBuilder
@@ -128,7 +128,7 @@ class Services implements FeaturePart {
     this.#ranges = ranges
     this.#directory = directory
     this.#backends = new ServiceBackends(context, base, directory)
-    this.#calls = new RulesToUseLocalBackends(base, directory)
+    this.#calls = new LocalLoadBalancingRules(base, directory)
     this.#lan = new LanAddressPlanner(context, base, directory)
     this.#views = new ServiceViewBuilder({
       base,

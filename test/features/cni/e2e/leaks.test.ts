@@ -14,7 +14,7 @@ import { executable, type LabHost } from '../../../../simulations/lab/host.ts'
 import { ip } from '../../../../simulations/lab/iproute.ts'
 import { waitForExit } from '../../../../simulations/lab/programs.ts'
 import { readProto } from '../../../../src/api/read-proto.ts'
-import { loadService } from '../../../../src/api/service.ts'
+import { buildGrpcServiceDefinition } from '../../../../src/api/service.ts'
 import { rerunInNamespace } from '../../../adapters/netlink/in-namespace.ts'
 import {
   fetchLeases,
@@ -285,7 +285,7 @@ const idsOn = async (host: LabHost): Promise<string[]> =>
   (await fetchLeases(host)).map(({ id }) => id).sort()
 
 async function allocateByGrpc(host: LabHost, id: string): Promise<void> {
-  const definition = loadService(network, 'stellar.services.network.v1.Network')
+  const definition = buildGrpcServiceDefinition(network, 'stellar.services.network.v1.Network')
   const Client = grpc.makeGenericClientConstructor(definition, 'Network')
   const client = new Client(`unix:${host.socket}`, grpc.credentials.createInsecure())
   type Call = (request: object, done: (error: grpc.ServiceError | null) => void) => void
