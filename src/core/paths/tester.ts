@@ -48,12 +48,14 @@ const repeatBackoff: Backoff = { minMs: 4_000, maxMs: 30_000 }
 const repeatsMax = 8
 
 /**
- * How long each temporary state of a path lasts. Callers of `limit` may add extra time.
+ * How long each temporary state of a path lasts:
  * - `trial`: the other agent is testing an alternative path. This must outlast its test.
  * - `former`: packets are still accepted over the previously used path.
  * - `searching`: probes fail, and alternatives are being tried.
- * - `doubted`: on expiry, the path is tested again.
- * - `split`: on expiry, the path is tested again if the hosts still appear to be behind different NATs.
+ * - `doubted`: the path is waiting for another test.
+ * - `split`: the path is waiting for a test, because its hosts appear to be behind different NATs.
+ *
+ * The last two are 0 here, because the code that sets those states chooses the delay.
  */
 const lifetimeMs = { trial: 15_000, former: 2_000, searching: 5_000, doubted: 0, split: 0 } as const
 type TemporaryCondition = keyof typeof lifetimeMs
