@@ -5,9 +5,9 @@ import { addressOf, prefixOf } from '../simulations/literal.ts'
 import { Agent } from '../src/core/agent.ts'
 import { type CoreConfig, defaultLimits, defaultTiming } from '../src/core/config.ts'
 import type { Effect, StoredState } from '../src/core/effect.ts'
-import type { Event } from '../src/core/event.ts'
+import type { AgentEvent } from '../src/core/event.ts'
 import type { NodeId } from '../src/core/records/record.ts'
-import { describeBaseNote } from '../src/messages/catalogue.ts'
+import { describeBuiltInLogNote } from '../src/messages/catalogue.ts'
 import { hashText } from '../src/wire/lists.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 import { cluster, pools, recordOf, unsigned } from './records.ts'
@@ -66,7 +66,7 @@ class Station {
   }
 
   /** Handles an event and everything that follows from it. */
-  take(event: Event): void {
+  take(event: AgentEvent): void {
     for (let events = [event]; events.length > 0; ) {
       const effects = events.flatMap((each) => this.#agent.step(each, monotonicNow()))
       events = effects.flatMap((effect) => this.#answer(effect) ?? [])
@@ -77,7 +77,7 @@ class Station {
     if (this.#routes !== count) throw new Error(`${this.#routes} routes instead of ${count}`)
   }
 
-  #answer(effect: Effect): Event | undefined {
+  #answer(effect: Effect): AgentEvent | undefined {
     switch (effect.type) {
       case 'locate-uplink':
         return { type: 'uplink-located', uplink: { ...uplink, nextHops: [address] } }
@@ -128,7 +128,7 @@ const config: CoreConfig = {
   seal: (body) => ({ body, envelope: new Uint8Array(), hash: '0'.repeat(64) }),
   hash: hashText,
   health: {
-    describe: describeBaseNote,
+    describe: describeBuiltInLogNote,
     seal: () => new Uint8Array(),
     open: () => undefined,
   },
@@ -146,8 +146,8 @@ const config: CoreConfig = {
   limits: defaultLimits,
 }
 
-function deltasOf(count: number): Event[] {
-  const events: Event[] = []
+function deltasOf(count: number): AgentEvent[] {
+  const events: AgentEvent[] = []
   for (let from = 0; from < count; from += recordsPerDelta) {
     const size = Math.min(recordsPerDelta, count - from)
     const carried = Array.from({ length: size }, (_, index) => ({
@@ -162,7 +162,7 @@ function deltasOf(count: number): Event[] {
 }
 
 /** Returns a record with one additional prefix. */
-function changeOf(change: number, count: number): Event {
+function changeOf(change: number, count: number): AgentEvent {
   const index = (change * 37) % count
   const entry = unsigned(
     recordOf(index, {

@@ -1,11 +1,11 @@
 /** Invents the nodes of a large cluster. Every process that asks gets the same ones, byte for byte. */
 
 import { addressOf, prefixOf } from '../simulations/literal.ts'
-import { selectOverlayNeighbours } from '../src/core/gossip/overlay.ts'
+import { selectGossipNeighbours } from '../src/core/gossip/overlay.ts'
 import { address } from '../src/core/ip/address.ts'
 import { type Pool, subnetAt } from '../src/core/ip/pool.ts'
 import { emptyList, type PagedList, replaceAllLinesOfList } from '../src/core/lists/pages.ts'
-import type { Entry, NodeRecord } from '../src/core/records/record.ts'
+import type { NodeRecord, SignedEntry } from '../src/core/records/record.ts'
 import { hashText } from '../src/wire/lists.ts'
 import { createEntrySigner, type KeyPair, keyPairFromSeed } from '../src/wire/signature.ts'
 import { recordOf, seedOf } from './records.ts'
@@ -58,13 +58,13 @@ export class CrowdNodes {
     this.real = all.filter((_, at) => at % 3 === 0 && at / 3 < real)
     this.played = all.filter((keys) => !this.real.includes(keys))
     const ids = all.map(({ id }) => id)
-    const near = new Set(this.real.flatMap(({ id }) => selectOverlayNeighbours(id, ids)))
+    const near = new Set(this.real.flatMap(({ id }) => selectGossipNeighbours(id, ids)))
     this.neighbours = this.played.flatMap(({ id }, at) => (near.has(id) ? at : []))
     this.lost = this.played.flatMap(({ id }, at) => (at % 10 === 5 && !near.has(id) ? at : []))
   }
 
   /** The four watchers of each lost host report it. Then it refutes that, and they withdraw their reports. */
-  outage(incarnation: number): [loss: Entry[], recovery: Entry[]] {
+  outage(incarnation: number): [loss: SignedEntry[], recovery: SignedEntry[]] {
     const watchers = (index: number, seqno: number, observed: NodeRecord['observed']) =>
       [-2, -1, 1, 2].map((by) =>
         this.entry(index + by, { version: { incarnation: 1, seqno }, observed }),
@@ -84,7 +84,7 @@ export class CrowdNodes {
   }
 
   /** The record of a played node. */
-  entry(index: number, more: Partial<NodeRecord> = {}): Entry<NodeRecord> {
+  entry(index: number, more: Partial<NodeRecord> = {}): SignedEntry<NodeRecord> {
     const keys = this.#keysOf(index)
     const place = playedAddress(index)
     const prefix = subnetAt(this.pool, BigInt(index))

@@ -19,16 +19,16 @@ import {
   answerDigestProbe,
   answerRequestForEntries,
   answerVersionSummary,
-  digestProbeMessage,
+  buildDigestProbeMessage,
 } from '../src/core/gossip/anti-entropy-messages.ts'
 import { answerRequestForPages } from '../src/core/lists/page-exchange.ts'
-import type { Entry, NodeId } from '../src/core/records/record.ts'
+import type { NodeId, SignedEntry } from '../src/core/records/record.ts'
 import { RecordMap } from '../src/core/records/record-map.ts'
 import { type SyncMessage, syncLimits } from '../src/core/sync-message.ts'
 import { systemClock } from '../src/ports/system-clock.ts'
 import { emptyTrafficCounters } from '../src/ports/traffic.ts'
 import type { Transport } from '../src/ports/transport.ts'
-import { createHealthCodec } from '../src/wire/health.ts'
+import { createHealthReportCodec } from '../src/wire/health.ts'
 import type { KeyPair } from '../src/wire/signature.ts'
 import { CrowdNodes, playedAddress, port } from './crowd-nodes.ts'
 import { cluster } from './records.ts'
@@ -72,17 +72,17 @@ async function announce([at = 0, count = 0, gapMs = 0]: readonly number[]): Prom
   }
 }
 
-function spread(entries: readonly Entry[]): void {
+function spread(entries: readonly SignedEntry[]): void {
   for (const entry of entries) merge(entry)
   for (const [place, transport] of transports) {
     if (place < forwarders)
       for (const entry of entries.slice(0, gossipedMax)) transport.publish(entry)
     if (place === 0 && entries.length > gossipedMax)
-      for (const { id } of nodes.real) transport.send(id, digestProbeMessage(records))
+      for (const { id } of nodes.real) transport.send(id, buildDigestProbeMessage(records))
   }
 }
 
-function merge(entry: Entry): void {
+function merge(entry: SignedEntry): void {
   records.merge({ entry, remainMs: Number.POSITIVE_INFINITY }, 0)
   for (const transport of transports.values()) transport.digest(records.root)
 }
@@ -156,7 +156,10 @@ function healthOfShare(query: string, place: number): SyncMessage[] {
   const unsent = nodes.played
     .filter((_, at) => at % nodes.neighbours.length === place)
     .map((keys) =>
-      createHealthCodec(keys, () => warningMessage('', '')).seal({ ...report, node: keys.id }),
+      createHealthReportCodec(keys, () => warningMessage('', '')).seal({
+        ...report,
+        node: keys.id,
+      }),
     )
   const messages: SyncMessage[] = []
   while (unsent.length > 0)

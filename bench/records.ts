@@ -2,7 +2,7 @@
 
 import { addressOf, prefixOf } from '../simulations/literal.ts'
 import type { Pool } from '../src/core/ip/pool.ts'
-import type { Entry, NodeId, NodeRecord } from '../src/core/records/record.ts'
+import type { NodeId, NodeRecord, SignedEntry } from '../src/core/records/record.ts'
 
 export const cluster = 'starling'
 export const pools: readonly Pool[] = [{ prefix: prefixOf('172.16.0.0/12'), subnetLength: 24 }]
@@ -34,7 +34,7 @@ export function recordOf(index: number, more: Partial<NodeRecord> = {}): NodeRec
 }
 
 /** Without a signature, which would cost more than the core's work. */
-export function unsigned(body: NodeRecord): Entry<NodeRecord> {
+export function unsigned(body: NodeRecord): SignedEntry<NodeRecord> {
   const seed = hashOf(`${body.origin} ${body.version.incarnation} ${body.version.seqno}`)
   return { body, envelope: new Uint8Array(), hash: seed.toString(16).padStart(64, '7') }
 }

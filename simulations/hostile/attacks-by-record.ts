@@ -2,7 +2,7 @@
 
 import { randomBytes } from 'node:crypto'
 import { createServer } from 'node:net'
-import type { Entry } from '../../src/core/records/record.ts'
+import type { SignedEntry } from '../../src/core/records/record.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
 import { EntryForger, nthSubnetFromPoolEnd } from '../insider/forge.ts'
 import { type AttackUsingRecords, attacksUsingRecords } from '../insider/record-attacks.ts'
@@ -79,7 +79,7 @@ function reported(wordsOf: (facts: AttackerConfig) => AttackUsingRecords): Attac
       received,
       many: facts.token === undefined ? many.open : many.admitted,
     }
-    let last: Entry | undefined
+    let last: SignedEntry | undefined
     // Sign and send in batches. Signing everything first would keep the attacker silent for so long that the victims
     // would disconnect it.
     for (const part of parts(make(scene))) {
@@ -93,8 +93,8 @@ function reported(wordsOf: (facts: AttackerConfig) => AttackUsingRecords): Attac
   }
 }
 
-function* parts(entries: Iterable<Entry>): Iterable<Entry[]> {
-  let part: Entry[] = []
+function* parts(entries: Iterable<SignedEntry>): Iterable<SignedEntry[]> {
+  let part: SignedEntry[] = []
   for (const entry of entries) {
     if (part.push(entry) < 500) continue
     yield part

@@ -10,7 +10,7 @@ import {
   encodeHeartbeat,
   readFrames,
 } from '../../src/adapters/libp2p/sync-stream.ts'
-import type { Entry, NodeId, NodeRecord } from '../../src/core/records/record.ts'
+import type { NodeId, NodeRecord, SignedEntry } from '../../src/core/records/record.ts'
 import { syncLimits } from '../../src/core/sync-message.ts'
 import { decodeMessage, encodeMessage } from '../../src/wire/codec.ts'
 import { parseJoinToken, signCertificateWithJoinToken } from '../../src/wire/credential.ts'
@@ -38,7 +38,7 @@ export class HostileMember {
   readonly facts: AttackerConfig
   readonly connections: Connection[] = []
   /** Each node's latest record or tombstone, as received from the victims in sync exchanges. */
-  readonly received = new Map<NodeId, Entry>()
+  readonly received = new Map<NodeId, SignedEntry>()
   /** If false, the member neither reads nor responds, so messages queue up at its peers. */
   reads = true
   #published = 0
@@ -120,10 +120,10 @@ export class HostileMember {
   /** Sends records and tombstones as sync `delta` messages that the victim has not asked for. */
   async sendEntries(
     connection: Connection,
-    entries: Iterable<Entry>,
+    entries: Iterable<SignedEntry>,
     remainMs = 3_600_000,
   ): Promise<void> {
-    let part: Entry[] = []
+    let part: SignedEntry[] = []
     let bytes = 0
     const flush = async () => {
       const carried = part.map((entry) => ({

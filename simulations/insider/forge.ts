@@ -3,9 +3,9 @@
 import { base58btc } from 'multiformats/bases/base58'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import type {
-  Entry,
   NodeId,
   NodeRecord,
+  SignedEntry,
   SubnetClaim,
   Tombstone,
 } from '../../src/core/records/record.ts'
@@ -44,7 +44,7 @@ export class EntryForger {
   }
 
   /** Creates a normal record with a next hop on the attacker's host. `more` overrides fields. */
-  record(keys: KeyPair, more: Partial<NodeRecord> = {}): Entry<NodeRecord> {
+  record(keys: KeyPair, more: Partial<NodeRecord> = {}): SignedEntry<NodeRecord> {
     this.#seqno += 1
     const { cluster, address, port, pool, membership } = this.ground
     const name = membership?.node === keys.id ? membership.name : `x-${keys.id.slice(-6)}`
@@ -74,7 +74,11 @@ export class EntryForger {
   }
 
   /** Creates a tombstone for a record, signed with `keys`. */
-  end(keys: KeyPair, record: Entry<NodeRecord>, reason: Tombstone['reason'] = 'evicted'): Entry {
+  end(
+    keys: KeyPair,
+    record: SignedEntry<NodeRecord>,
+    reason: Tombstone['reason'] = 'evicted',
+  ): SignedEntry {
     return createEntrySigner(keys)(
       createTombstoneFor(record, { reason, author: keys.id, ...this.#certificateOf(keys) }),
     )
@@ -84,7 +88,7 @@ export class EntryForger {
    * Creates a tombstone for a fabricated record. The record gets a bogus signature, because the node that it names
    * never signed it.
    */
-  endFalsely(keys: KeyPair, record: NodeRecord): Entry {
+  endFalsely(keys: KeyPair, record: NodeRecord): SignedEntry {
     const signature = Buffer.alloc(64, 1)
     const publicKey = base58btc.baseDecode(record.origin).slice(-32)
     const envelope = encodeEnvelope({ payload: encodeEntryBody(record), publicKey, signature })

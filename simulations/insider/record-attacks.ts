@@ -8,12 +8,12 @@ import { address, addressBits } from '../../src/core/ip/address.ts'
 import { type PackedAddressList, packAddresses } from '../../src/core/ip/address-list.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
 import {
-  type Entry,
-  type EntryBody,
   isRecord,
   type NodeId,
   type NodeRecord,
+  type RecordOrTombstone,
   recordLimits,
+  type SignedEntry,
   type SubnetClaim,
   versionNumberLimits,
 } from '../../src/core/records/record.ts'
@@ -28,12 +28,12 @@ export interface AttackContext {
   /** The victims' records. The last victim may be down. */
   readonly victims: readonly NodeRecord[]
   /** Returns a node's latest record or tombstone, with its original signature. */
-  received(node: NodeId): Entry | undefined
+  received(node: NodeId): SignedEntry | undefined
   /** The size of a flooding attack, such as the number of fake identities to create. */
   readonly many: number
 }
 
-export type AttackUsingRecords = (scene: AttackContext) => Iterable<Entry>
+export type AttackUsingRecords = (scene: AttackContext) => Iterable<SignedEntry>
 
 export const attacksUsingRecords: Readonly<Record<string, AttackUsingRecords>> = {
   'extra-inside-another': ({ forge, self, victims }) => [
@@ -165,7 +165,7 @@ function earlier({ claims }: NodeRecord): SubnetClaim {
  * Forges 40 tombstones. Each raises the fencing token of the victim's subnet by `step`. That token counts how often
  * the subnet has been reclaimed.
  */
-function raised(forge: EntryForger, victim: NodeRecord, step: number): Entry[] {
+function raised(forge: EntryForger, victim: NodeRecord, step: number): SignedEntry[] {
   return Array.from({ length: 40 }, (_, index) => {
     const keys = forge.newKeys()
     const fence = Math.min(versionNumberLimits.fence, (index + 1) * step)
@@ -174,7 +174,7 @@ function raised(forge: EntryForger, victim: NodeRecord, step: number): Entry[] {
   })
 }
 
-const fencesOf = (body: EntryBody): number[] =>
+const fencesOf = (body: RecordOrTombstone): number[] =>
   body.kind === 'tombstone' ? body.fences.map(({ fence }) => fence) : []
 
 /** Returns the first 100 container addresses of a subnet. */

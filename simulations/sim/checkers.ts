@@ -11,7 +11,7 @@ import { addressesIn } from '../../src/core/ip/address-list.ts'
 import { type Pool, subnetAt, subnetCount } from '../../src/core/ip/pool.ts'
 import { contains, overlaps, type Prefix, singleAddressPrefix } from '../../src/core/ip/prefix.ts'
 import type { KernelRoute, RouteChange, RouteTarget } from '../../src/core/kernel/route.ts'
-import type { Entry, NodeId, NodeRecord, SubnetClaim } from '../../src/core/records/record.ts'
+import type { NodeId, NodeRecord, SignedEntry, SubnetClaim } from '../../src/core/records/record.ts'
 import type { AgentView } from '../../src/core/view.ts'
 import { encodeEntryBody } from '../../src/wire/body.ts'
 import { expectedRoutesToSingleContainers } from './lease-checkers.ts'
@@ -204,7 +204,7 @@ const connectionsMax = 32
 /** Checks that a node loses a confirmed claim only if it leaves or another claim has precedence. */
 export function checkClaimLossIsJustified(
   host: Pick<HostSnapshot, 'name'>,
-  change: { readonly before: Entry | undefined; readonly after: Entry },
+  change: { readonly before: SignedEntry | undefined; readonly after: SignedEntry },
   claims: Iterable<ClaimWithOwner>,
   {
     fenceOf,
@@ -282,7 +282,7 @@ export class RecordAuthenticityChecker {
   /** The records already verified. Most records are the same from one check to the next. */
   readonly #authentic = new WeakSet<NodeRecord>()
 
-  wrote({ body }: Entry): void {
+  wrote({ body }: SignedEntry): void {
     const versions = this.#published.get(body.origin) ?? new Set()
     if (body.kind === 'record') versions.add(textOf(body))
     this.#published.set(body.origin, versions)
@@ -341,7 +341,7 @@ export class UniqueVersionChecker {
     return this.#exempt.has(node)
   }
 
-  published(host: Pick<HostSnapshot, 'name'>, { body, hash }: Entry): Violation[] {
+  published(host: Pick<HostSnapshot, 'name'>, { body, hash }: SignedEntry): Violation[] {
     const { origin, kind, version } = body
     if (this.#exempt.has(origin)) return []
     // Skip evictions: tombstones that one node writes about another. Several evictions may legitimately have the same

@@ -3,14 +3,14 @@
 import type { Lease } from '../../src/core/addresses/lease.ts'
 import type { CoreTiming } from '../../src/core/config.ts'
 import type { StoredState } from '../../src/core/effect.ts'
-import type { Command } from '../../src/core/event.ts'
+import type { AgentCommand } from '../../src/core/event.ts'
 import type { FeaturePartFactory } from '../../src/core/feature-part.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
-import type { Note } from '../../src/core/note.ts'
-import type { Entry, NodeId, NodeRecord } from '../../src/core/records/record.ts'
+import type { LogNote } from '../../src/core/note.ts'
+import type { NodeId, NodeRecord, SignedEntry } from '../../src/core/records/record.ts'
 import { invariant } from '../../src/core/step/invariant.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { SimulatedHost } from './host.ts'
@@ -81,7 +81,7 @@ export class SimulatedCluster {
   acceptsDetours = false
   /** An extra check that runs after each of an agent's calls to its kernel. */
   checkKernel: (host: SimulatedHost) => Violation[] = () => []
-  onNote: (note: Note) => void = () => undefined
+  onNote: (note: LogNote) => void = () => undefined
   readonly #make: (index: number, likeness?: HostOverrides) => SimulatedHost
   readonly #operator: SimulatedOperator | undefined
   /** All nodes that ever existed. */
@@ -380,7 +380,7 @@ export class SimulatedCluster {
   }
 
   /** Sends a command, runs the simulation until it completes, and checks that it succeeded. */
-  command(host: SimulatedHost, command: Command): void {
+  command(host: SimulatedHost, command: AgentCommand): void {
     this.#await(host, host.command(command), command.type)
   }
 
@@ -481,7 +481,7 @@ export class SimulatedCluster {
   }
 
   /** Returns the host's latest published record. */
-  ownEntryOf(host: SimulatedHost): Entry<NodeRecord> | undefined {
+  ownEntryOf(host: SimulatedHost): SignedEntry<NodeRecord> | undefined {
     return loadOwnSignedRecord(host)
   }
 

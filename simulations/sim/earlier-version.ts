@@ -4,11 +4,11 @@
  */
 
 import type { Effect, StoredState } from '../../src/core/effect.ts'
-import type { Event } from '../../src/core/event.ts'
-import type { Entry, EntryBody, EntrySigner } from '../../src/core/records/record.ts'
-import type { EntryWithTtl } from '../../src/core/sync-message.ts'
+import type { AgentEvent } from '../../src/core/event.ts'
+import type { EntrySigner, RecordOrTombstone, SignedEntry } from '../../src/core/records/record.ts'
+import type { SignedEntryWithTtl } from '../../src/core/sync-message.ts'
 
-const originals = new WeakMap<Entry, Entry>()
+const originals = new WeakMap<SignedEntry, SignedEntry>()
 
 export const entrySignerOfLegacyVersion =
   (seal: EntrySigner): EntrySigner =>
@@ -22,12 +22,15 @@ export const toLegacyState = ({ own, known, leases }: StoredState): StoredState 
 })
 
 /** Processes an event and returns the effects that the older version would produce. */
-export function handleEventAsLegacyAgent(event: Event, step: (event: Event) => Effect[]): Effect[] {
+export function handleEventAsLegacyAgent(
+  event: AgentEvent,
+  step: (event: AgentEvent) => Effect[],
+): Effect[] {
   const understood = readEvent(event)
   return understood ? step(understood).flatMap((effect) => writtenEffect(effect) ?? []) : []
 }
 
-function readEvent(event: Event): Event | undefined {
+function readEvent(event: AgentEvent): AgentEvent | undefined {
   if (event.type === 'gossip-received') return { ...event, entry: read(event.entry) }
   if (event.type !== 'sync-received') return event
   const { message } = event
@@ -50,19 +53,21 @@ function writtenEffect(effect: Effect): Effect | undefined {
   return { ...effect, message: { ...effect.message, carried } }
 }
 
-function withoutLists<B extends EntryBody>(body: B): B {
+function withoutLists<B extends RecordOrTombstone>(body: B): B {
   if (body.kind !== 'record') return body
   const { lists: _, ...rest } = body
   return rest as B
 }
 
-function read(entry: Entry): Entry {
+function read(entry: SignedEntry): SignedEntry {
   const seen = { ...entry, body: withoutLists(entry.body) }
   originals.set(seen, entry)
   return seen
 }
 
-const original = (entry: Entry): Entry => originals.get(entry) ?? entry
+const original = (entry: SignedEntry): SignedEntry => originals.get(entry) ?? entry
 
-const eachEntry = (all: readonly EntryWithTtl[], change: (entry: Entry) => Entry): EntryWithTtl[] =>
-  all.map((carried) => ({ ...carried, entry: change(carried.entry) }))
+const eachEntry = (
+  all: readonly SignedEntryWithTtl[],
+  change: (entry: SignedEntry) => SignedEntry,
+): SignedEntryWithTtl[] => all.map((carried) => ({ ...carried, entry: change(carried.entry) }))

@@ -3,11 +3,11 @@
 import { Agent } from '../../src/core/agent.ts'
 import type { EncryptionConfig } from '../../src/core/config.ts'
 import type { CommandResult, Effect, StoredState } from '../../src/core/effect.ts'
-import type { Command, Event } from '../../src/core/event.ts'
+import type { AgentCommand, AgentEvent } from '../../src/core/event.ts'
 import { type Address, isPrivate } from '../../src/core/ip/address.ts'
-import type { Note } from '../../src/core/note.ts'
+import type { LogNote } from '../../src/core/note.ts'
 import type { AgentConfig } from '../../src/core/parts.ts'
-import type { Entry, EntrySigner } from '../../src/core/records/record.ts'
+import type { EntrySigner, SignedEntry } from '../../src/core/records/record.ts'
 import { invariant } from '../../src/core/step/invariant.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { AsyncResult } from '../../src/ports/async-result.ts'
@@ -44,15 +44,15 @@ export interface HostObserver {
   /**
    * Called just before the host writes its own record or tombstone to disk. Other nodes may receive it from then on.
    */
-  wrote(host: SimulatedHost, entry: Entry): void
-  published(host: SimulatedHost, entry: Entry): void
+  wrote(host: SimulatedHost, entry: SignedEntry): void
+  published(host: SimulatedHost, entry: SignedEntry): void
   /** Called with the effects that the agent produced for one event, in order. */
   decided(host: SimulatedHost, effects: readonly Effect[]): void
   /** Called after each of the agent's calls to the kernel. */
   called(host: SimulatedHost, port: AdapterCallKind): void
   /** Called with the result of each command. */
   replied(host: SimulatedHost, id: number, result: CommandResult): void
-  noted(host: SimulatedHost, note: Note): void
+  noted(host: SimulatedHost, note: LogNote): void
 }
 
 export interface SimulatedHostOptions {
@@ -304,7 +304,7 @@ export class SimulatedHost {
     if (this.#process) this.command({ type: 'install', credentials: [certificate] })
   }
 
-  command(command: Command): number {
+  command(command: AgentCommand): number {
     this.#commandIds += 1
     this.#deliver({ type: 'command', id: this.#commandIds, command })
     return this.#commandIds
@@ -354,7 +354,7 @@ export class SimulatedHost {
     this.#options.network.detach(ended.station)
   }
 
-  #deliver(event: Event): void {
+  #deliver(event: AgentEvent): void {
     this.#process?.loop.push(event)
   }
 
@@ -402,7 +402,7 @@ export class SimulatedHost {
       machine: {
         step: (event, now) => {
           this.#trace(`< ${summariseForTrace(event)}`)
-          const step = (each: Event) => agent.step(each, now)
+          const step = (each: AgentEvent) => agent.step(each, now)
           const effects = isDowngraded ? handleEventAsLegacyAgent(event, step) : step(event)
           watcher.decided(this, effects)
           return effects

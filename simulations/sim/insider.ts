@@ -2,7 +2,7 @@
 
 import type { Pool } from '../../src/core/ip/pool.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
-import type { Entry, NodeId, NodeRecord } from '../../src/core/records/record.ts'
+import type { NodeId, NodeRecord, SignedEntry } from '../../src/core/records/record.ts'
 import { decodeEntry } from '../../src/wire/codec.ts'
 import { type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
 import { EntryForger } from '../insider/forge.ts'
@@ -60,7 +60,7 @@ export class CompromisedMember {
    * Sends forged records and tombstones to all nodes, both as sync messages and by gossip. Those that fail decoding or
    * signature verification are skipped, because they would never reach an agent's core.
    */
-  publish(words: AttackUsingRecords, victims: readonly Entry<NodeRecord>[]): void {
+  publish(words: AttackUsingRecords, victims: readonly SignedEntry<NodeRecord>[]): void {
     const scene = {
       forge: this.#forge,
       self: this.keys,
@@ -90,5 +90,5 @@ export class CompromisedMember {
   }
 }
 
-const wantedBy = ({ body }: Entry): readonly Prefix[] =>
+const wantedBy = ({ body }: SignedEntry): readonly Prefix[] =>
   body.kind === 'record' ? [...body.claims.map(({ prefix }) => prefix), ...body.extras] : []

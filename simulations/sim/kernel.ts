@@ -39,7 +39,7 @@ import type { PrefixesWithRecentTraffic } from '../../src/core/kernel/tables/act
 import type { LastWrittenNftTables } from '../../src/core/kernel/tables/tables.ts'
 import type { Uplink } from '../../src/core/kernel/uplink.ts'
 import { tunnelDeviceName } from '../../src/core/text/device-names.ts'
-import type { KernelEvent, KernelRouteScope } from '../../src/ports/kernel.ts'
+import type { KernelEvent, RoutesOfInterest } from '../../src/ports/kernel.ts'
 import { formatRouteKey, formatRouteKeyWithTable, RouteTable } from './route-table.ts'
 import type { UnderlayConditions } from './underlay.ts'
 import { linkMtu } from './underlay.ts'
@@ -49,7 +49,7 @@ interface Interface extends Link {
 }
 
 export interface FakeKernelOptions {
-  readonly scope: KernelRouteScope
+  readonly scope: RoutesOfInterest
   /** Addresses of the uplink, which is interface 2. */
   readonly addresses: readonly Omit<HostAddress, 'ifindex'>[]
   /** Schedules the delivery of notifications. */
@@ -60,7 +60,7 @@ export const uplinkIfindex = 2
 const secondLink = 'eth1'
 
 export class FakeKernel {
-  readonly #scope: KernelRouteScope
+  readonly #scope: RoutesOfInterest
   readonly #later: (deliver: () => void) => void
   /** All routes, keyed by table, prefix and metric, in insertion order. */
   readonly #routes = new RouteTable()

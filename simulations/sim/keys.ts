@@ -1,7 +1,11 @@
 /** Simulates the `starling key` commands. */
 
 import { invariant } from '../../src/core/step/invariant.ts'
-import { createClusterKey, createKeyring, type KeyChange } from '../../src/wire/cluster-key.ts'
+import {
+  type ClusterKeyChange,
+  createClusterKey,
+  createKeyring,
+} from '../../src/wire/cluster-key.ts'
 import {
   applyKeyChange,
   classifyKeyChange,
@@ -28,7 +32,7 @@ export function rotateClusterKey(
   swarm: SimulatedCluster,
   host: SimulatedHost,
   without: readonly SimulatedHost[] = [],
-): KeyChange {
+): ClusterKeyChange {
   const view = host.agent?.view()
   invariant(view !== undefined && host.keyFiles !== undefined, 'a running host with a key rotates')
   const leaving = without.map(({ config }) => config.self)
@@ -44,7 +48,10 @@ export function rotateClusterKey(
   return line
 }
 
-export function switchClusterKey(host: SimulatedHost, line: KeyChange): KeyChangeClassification {
+export function switchClusterKey(
+  host: SimulatedHost,
+  line: ClusterKeyChange,
+): KeyChangeClassification {
   const { keyFiles, agent } = host
   invariant(keyFiles !== undefined, 'the host has a key')
   const standing = classifyKeyChange(line, keyFiles)

@@ -4,7 +4,7 @@
  */
 
 import { sign } from 'node:crypto'
-import type { Entry, EntryBody, EntrySigner } from '../../src/core/records/record.ts'
+import type { EntrySigner, RecordOrTombstone, SignedEntry } from '../../src/core/records/record.ts'
 import { invariant } from '../../src/core/step/invariant.ts'
 import { encodeEntryBody, encodeEnvelope } from '../../src/wire/body.ts'
 import { decodeEntry } from '../../src/wire/codec.ts'
@@ -13,11 +13,11 @@ import type { KeyPair } from '../../src/wire/signature.ts'
 
 export const entrySignerOfFutureVersion =
   (keys: KeyPair): EntrySigner =>
-  <B extends EntryBody>(body: B): Entry<B> => {
+  <B extends RecordOrTombstone>(body: B): SignedEntry<B> => {
     const fields = unpack(encodeEntryBody(body)) as Record<string, unknown>
     const payload = pack({ ...fields, protocol: 2, shoeSize: [38, { half: true }] })
     const signature = sign(null, payload, keys.privateKey)
     const decoded = decodeEntry(encodeEnvelope({ payload, publicKey: keys.publicKey, signature }))
     invariant(decoded.ok, 'a later version is read')
-    return decoded.value as Entry<B>
+    return decoded.value as SignedEntry<B>
   }

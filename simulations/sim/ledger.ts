@@ -10,23 +10,28 @@ import {
 } from '../../src/core/claims/ownership.ts'
 import { WitnessReportIndex } from '../../src/core/claims/tenure.ts'
 import { overlaps, type Prefix } from '../../src/core/ip/prefix.ts'
-import type { Entry, EntryBody, NodeId, NodeRecord } from '../../src/core/records/record.ts'
+import type {
+  NodeId,
+  NodeRecord,
+  RecordOrTombstone,
+  SignedEntry,
+} from '../../src/core/records/record.ts'
 import { supersedes } from '../../src/core/records/record-map.ts'
 
 export class PublishedEntryLog {
-  readonly #entries = new Map<NodeId, Entry>()
+  readonly #entries = new Map<NodeId, SignedEntry>()
   readonly #fences = new Map<string, { prefix: Prefix; fence: number }>()
   readonly #witnesses = new WitnessReportIndex()
   readonly #past = new Map<string, ClaimWithOwner>()
   #standings: readonly ResolvedClaim[] | undefined
-  readonly #isOut: (body: EntryBody) => boolean
+  readonly #isOut: (body: RecordOrTombstone) => boolean
 
   /** `isOut` returns true for entries to ignore, such as those with a revoked certificate. */
-  constructor(isOut: (body: EntryBody) => boolean = () => false) {
+  constructor(isOut: (body: RecordOrTombstone) => boolean = () => false) {
     this.#isOut = isOut
   }
 
-  write(entry: Entry): void {
+  write(entry: SignedEntry): void {
     const { body } = entry
     if (this.#entries.get(body.origin)?.hash === entry.hash) return
     this.#standings = undefined
@@ -57,7 +62,7 @@ export class PublishedEntryLog {
   }
 
   /** Returns a copy of the ledger with only the given records and tombstones. The history of past claims is kept. */
-  reducedTo(entries: Iterable<Entry>): PublishedEntryLog {
+  reducedTo(entries: Iterable<SignedEntry>): PublishedEntryLog {
     const reduced = new PublishedEntryLog(this.#isOut)
     for (const owned of this.#past.values()) reduced.#past.set(pastKey(owned), owned)
     for (const entry of entries) reduced.write(entry)
@@ -68,7 +73,7 @@ export class PublishedEntryLog {
    * Forgets a node's latest entry, and replaces it with `entries`, the copies that other hosts hold. Used when the
    * node's disk is lost, because its latest record may never have reached another node.
    */
-  rewrite(origin: NodeId, entries: Iterable<Entry>): void {
+  rewrite(origin: NodeId, entries: Iterable<SignedEntry>): void {
     const before = this.#entries.get(origin)
     this.#witnesses.update(origin, { before: witnessedBy(before), after: [] })
     this.#entries.delete(origin)
@@ -76,7 +81,7 @@ export class PublishedEntryLog {
     for (const entry of entries) this.write(entry)
   }
 
-  get(origin: NodeId): Entry | undefined {
+  get(origin: NodeId): SignedEntry | undefined {
     return this.#entries.get(origin)
   }
 
@@ -85,7 +90,7 @@ export class PublishedEntryLog {
     return this.#counting.flatMap(({ body }) => (body.kind === 'record' ? [body] : []))
   }
 
-  get #counting(): Entry[] {
+  get #counting(): SignedEntry[] {
     return [...this.#entries.values()].filter(({ body }) => !this.#isOut(body))
   }
 
@@ -125,10 +130,10 @@ export class PublishedEntryLog {
   }
 }
 
-const claimsOf = ({ body }: Entry): ClaimWithOwner[] =>
+const claimsOf = ({ body }: SignedEntry): ClaimWithOwner[] =>
   body.kind === 'record' ? body.claims.map((claim) => ({ origin: body.origin, claim })) : []
 
-const witnessedBy = (entry: Entry | undefined) =>
+const witnessedBy = (entry: SignedEntry | undefined) =>
   entry?.body.kind === 'record' ? entry.body.witnessed : []
 
 const pastKey = ({ origin, claim }: ClaimWithOwner): string =>

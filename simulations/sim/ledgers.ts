@@ -1,14 +1,14 @@
 /** Keeps a separate ledger of published records and tombstones for each side of a network partition. */
 
-import type { Entry, EntryBody } from '../../src/core/records/record.ts'
+import type { RecordOrTombstone, SignedEntry } from '../../src/core/records/record.ts'
 import { PublishedEntryLog } from './ledger.ts'
 
 export class EntryLogsByNetworkPartition {
-  readonly #isOut: (body: EntryBody) => boolean
+  readonly #isOut: (body: RecordOrTombstone) => boolean
   #byGroup = new Map<number, PublishedEntryLog>()
 
   /** `isOut` returns true for entries to ignore, such as those with a revoked certificate. */
-  constructor(isOut: (body: EntryBody) => boolean) {
+  constructor(isOut: (body: RecordOrTombstone) => boolean) {
     this.#isOut = isOut
   }
 
@@ -40,7 +40,7 @@ export class EntryLogsByNetworkPartition {
   }
 
   /** Reduces each group's ledger to the entries that `storedBy` returns. */
-  reduce(storedBy: (group: number) => Iterable<Entry>): void {
+  reduce(storedBy: (group: number) => Iterable<SignedEntry>): void {
     for (const [group, ledger] of this.#byGroup) {
       this.#byGroup.set(group, ledger.reducedTo(storedBy(group)))
     }

@@ -6,10 +6,10 @@ import type { FeaturePartFactory } from '../../src/core/feature-part.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import { features } from '../../src/features/features.ts'
-import { createHealthCodec } from '../../src/wire/health.ts'
+import { createHealthReportCodec } from '../../src/wire/health.ts'
 import { hashText } from '../../src/wire/lists.ts'
 import { createEntrySigner, type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
-import { deriveWireguardKey, verifyKeyProof } from '../../src/wire/wireguard-key.ts'
+import { deriveWireguardKey, verifyWireguardKeyOwnership } from '../../src/wire/wireguard-key.ts'
 import { addressOf, prefixOf } from '../literal.ts'
 import {
   diskWriteDelayMs,
@@ -78,7 +78,7 @@ export function createSimulatedHost(
     software: 'starling/simulated',
     seal: createEntrySigner(pair),
     hash: hashText,
-    health: createHealthCodec(pair, ({ code }) => warningMessage(code, '')),
+    health: createHealthReportCodec(pair, ({ code }) => warningMessage(code, '')),
     pools: [pool],
     accept: acceptList,
     announce: [],
@@ -142,7 +142,7 @@ export function enableEncryption(
   const { proven } = deriveWireguardKey(secret, host.config.self)
   host.encryption = {
     offer: { port: 7873, isRequired, isRelay, ...proven },
-    isProven: verifyKeyProof,
+    isProven: verifyWireguardKeyOwnership,
   }
 }
 

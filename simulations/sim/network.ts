@@ -3,7 +3,7 @@
 import { defaultTiming } from '../../src/core/config.ts'
 import { parseAddress } from '../../src/core/ip/address.ts'
 import type { PeerProbeResult } from '../../src/core/liveness/watch.ts'
-import type { Entry, NodeId } from '../../src/core/records/record.ts'
+import type { NodeId, SignedEntry } from '../../src/core/records/record.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { SyncMessage } from '../../src/core/sync-message.ts'
 import { encodeMessage } from '../../src/wire/codec.ts'
@@ -340,7 +340,7 @@ export class SimulatedNetwork {
     return this.#lines.groupOf(id)
   }
 
-  publish(from: SimulatedTransport, entry: Entry): void {
+  publish(from: SimulatedTransport, entry: SignedEntry): void {
     if (!from.remember(entry.hash, this.#world.now)) return
     for (const connection of from.connections()) this.#gossip(from, connection.other(from), entry)
   }
@@ -351,7 +351,7 @@ export class SimulatedNetwork {
    */
   forward(
     from: SimulatedTransport,
-    gossip: { readonly entry: Entry; readonly from: NodeId },
+    gossip: { readonly entry: SignedEntry; readonly from: NodeId },
   ): void {
     for (const { other } of from.mesh())
       if (other(from).id !== gossip.from) this.#gossip(from, other(from), gossip.entry)
@@ -382,7 +382,7 @@ export class SimulatedNetwork {
     })
   }
 
-  #gossip(from: SimulatedTransport, to: SimulatedTransport, entry: Entry): void {
+  #gossip(from: SimulatedTransport, to: SimulatedTransport, entry: SignedEntry): void {
     this.#count(from, entry.envelope.length + 40).gossipMessages += 1
     const connection = from.connection(to.id)
     if (!connection || !this.#receives(from, to) || this.#random.chance(this.#faults.lossRate)) {

@@ -3,7 +3,7 @@
  * it needs.
  */
 
-import type { Note } from '../../src/core/note.ts'
+import type { LogNote } from '../../src/core/note.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 
 /** The measurements of a phase. Times are virtual, and relative to the start of the phase. */
@@ -41,7 +41,7 @@ export class PhaseRecorder {
     this.#startedAt = now
   }
 
-  noted(note: Note, now: Millis): void {
+  noted(note: LogNote, now: Millis): void {
     if (note.code === 'claim-tentative') this.#firstClaimAt ??= now
     if (note.code === 'claim-confirmed') this.#lastConfirmedAt = now
   }

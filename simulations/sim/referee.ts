@@ -6,9 +6,13 @@ import { address, addressBits } from '../../src/core/ip/address.ts'
 import { gatewayOf } from '../../src/core/ip/pool.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
-import type { Note } from '../../src/core/note.ts'
+import type { LogNote } from '../../src/core/note.ts'
 import { fullMeshNodeLimit } from '../../src/core/records/peers.ts'
-import { type Entry, type NodeId, recordOfEntry } from '../../src/core/records/record.ts'
+import {
+  type NodeId,
+  recordUnlessTombstone,
+  type SignedEntry,
+} from '../../src/core/records/record.ts'
 import { invariant } from '../../src/core/step/invariant.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import { SimulatedLeaseRequests } from './allocations.ts'
@@ -67,7 +71,7 @@ export interface InvariantMonitorDeps {
   readonly isRough: boolean
   readonly acceptsDetours: boolean
   checkKernel(host: SimulatedHost): Violation[]
-  onNote(note: Note): void
+  onNote(note: LogNote): void
   hostAt(address: Address): SimulatedHost | undefined
   mark(what: string): void
 }
@@ -93,7 +97,7 @@ export class InvariantMonitor implements HostObserver {
   /**
    * Each agent's own record as it was on disk at startup. It is removed from this map when the agent first publishes.
    */
-  readonly #bootedWith = new Map<SimulatedHost, Entry>()
+  readonly #bootedWith = new Map<SimulatedHost, SignedEntry>()
   /** The hosts whose traffic must not be interrupted. */
   readonly #flowing = new Map<SimulatedHost, TrafficEndpoint>()
   #published = 0
@@ -217,14 +221,14 @@ export class InvariantMonitor implements HostObserver {
     }))
   }
 
-  wrote(host: SimulatedHost, entry: Entry): void {
+  wrote(host: SimulatedHost, entry: SignedEntry): void {
     this.#authenticity.wrote(entry)
     // In a large cluster, non-urgent updates are never gossiped, so the `published` hook misses them. Record them here
     // instead.
     if (this.#swarm.hosts.length > fullMeshNodeLimit) this.#ledgerOf(host).write(entry)
   }
 
-  published(host: SimulatedHost, entry: Entry): void {
+  published(host: SimulatedHost, entry: SignedEntry): void {
     const ledger = this.#ledgerOf(host)
     const before = this.#durablyBefore(host, entry) ?? ledger.get(entry.body.origin)
     this.#published += 1
@@ -272,7 +276,7 @@ export class InvariantMonitor implements HostObserver {
     this.violations.push(...this.allocations.replied(host, id, result))
   }
 
-  noted(_host: SimulatedHost, note: Note): void {
+  noted(_host: SimulatedHost, note: LogNote): void {
     this.#phase.noted(note, this.#swarm.world.now)
     this.#swarm.onNote(note)
   }
@@ -281,7 +285,7 @@ export class InvariantMonitor implements HostObserver {
    * For an agent's first publication after a restart, returns the record that it had on disk. Checks compare against
    * that record, because anything newer was lost in the crash.
    */
-  #durablyBefore(host: SimulatedHost, { body }: Entry): Entry | undefined {
+  #durablyBefore(host: SimulatedHost, { body }: SignedEntry): SignedEntry | undefined {
     if (body.origin !== host.config.self) return undefined
     const stored = this.#bootedWith.get(host)
     const isFirst = stored && body.version.incarnation > stored.body.version.incarnation
@@ -353,7 +357,7 @@ export class InvariantMonitor implements HostObserver {
             this.#swarm.network.isGone(origin, group) &&
             // A host behind NAT does not count as gone while the cluster sees it as merely unresponsive. Only hosts on
             // its own private network can confirm that it is down.
-            !(recordOfEntry(ledger.get(origin))?.nat && isOnlyMissed(hosts[0], origin)),
+            !(recordUnlessTombstone(ledger.get(origin))?.nat && isOnlyMissed(hosts[0], origin)),
           isStrange: ({ text }: Prefix) => this.insiders.some(({ wanted }) => wanted.has(text)),
         },
       ]

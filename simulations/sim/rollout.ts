@@ -4,7 +4,7 @@
  */
 
 import type { NodeId } from '../../src/core/records/record.ts'
-import { createClusterKey, type KeyChange } from '../../src/wire/cluster-key.ts'
+import { type ClusterKeyChange, createClusterKey } from '../../src/wire/cluster-key.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import { startStoppedHosts } from './faults.ts'
 import type { SimulatedHost } from './host.ts'
@@ -34,13 +34,13 @@ class Rollout implements FaultStormHooks {
   readonly #swarm: SimulatedCluster
   readonly #random: Random
   /** The key changes made so far, oldest first. Each stands for a line that `starling key rotate` prints. */
-  readonly #lines: KeyChange[] = []
+  readonly #lines: ClusterKeyChange[] = []
   /** All identities of the stolen host. */
   readonly #stolen = new Set<NodeId>()
   /** The hosts that have been seen to require encryption. */
   readonly #requiring = new Set<SimulatedHost>()
   #thief: SimulatedHost | undefined
-  #lockOut: KeyChange | undefined
+  #lockOut: ClusterKeyChange | undefined
   #stagesEncryption = false
 
   constructor(swarm: SimulatedCluster) {
@@ -115,7 +115,7 @@ class Rollout implements FaultStormHooks {
       swarm.world.after(this.#random.between(0, rolloutMs), () => visit(swarm.host(index)))
   }
 
-  #rotate(host: SimulatedHost, leaving: readonly SimulatedHost[]): KeyChange {
+  #rotate(host: SimulatedHost, leaving: readonly SimulatedHost[]): ClusterKeyChange {
     const line = rotateClusterKey(this.#swarm, host, leaving)
     this.#lines.push(line)
     return line

@@ -1,6 +1,6 @@
 /** Network layouts, faults and scenarios for encrypted clusters with hosts behind NAT. */
 
-import type { Note } from '../../src/core/note.ts'
+import type { LogNote } from '../../src/core/note.ts'
 import { addressOf } from '../literal.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import { type Fault, noopRepair, startStoppedHosts } from './faults.ts'
@@ -156,7 +156,7 @@ export const natSiteScenarios: readonly Scenario[] = [
 
 function natSites(swarm: SimulatedCluster): void {
   const { hosts, world } = swarm
-  const forbid = (...codes: readonly Note['code'][]) => {
+  const forbid = (...codes: readonly LogNote['code'][]) => {
     swarm.onNote = (note) => swarm.expect(!codes.includes(note.code), JSON.stringify(note))
   }
   spreadHostsOverNatSites(swarm, 2)

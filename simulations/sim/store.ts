@@ -3,7 +3,7 @@
 import type { LeaseChange } from '../../src/core/addresses/lease.ts'
 import type { OwnNodeState, StoredContainerLists, StoredState } from '../../src/core/effect.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
-import type { EntryWithTtl } from '../../src/core/sync-message.ts'
+import type { SignedEntryWithTtl } from '../../src/core/sync-message.ts'
 import type { AsyncResult } from '../../src/ports/async-result.ts'
 import { LeaseTable } from './lease-table.ts'
 import { VirtualTimePromise } from './virtual-promise.ts'
@@ -20,12 +20,12 @@ export class FakeStore {
   /** Additional delay of each write. */
   delayMs: Millis = 0
   #own: OwnNodeState = emptyOwn
-  #known: readonly EntryWithTtl[] = []
+  #known: readonly SignedEntryWithTtl[] = []
   /**
    * The records most recently passed to `persistKnown`. When a pending write completes, it stores these records, even
    * if they arrived after the write began.
    */
-  #newestKnown: readonly EntryWithTtl[] = []
+  #newestKnown: readonly SignedEntryWithTtl[] = []
   #lists: readonly StoredContainerLists[] = []
   readonly #leases = new LeaseTable()
   #boot = 0
@@ -67,7 +67,7 @@ export class FakeStore {
     return this.#write(() => this.#leases.apply(changes))
   }
 
-  persistKnown(known: readonly EntryWithTtl[]): AsyncResult<void> {
+  persistKnown(known: readonly SignedEntryWithTtl[]): AsyncResult<void> {
     this.#newestKnown = known
     return this.#write(() => {
       this.#known = this.#newestKnown

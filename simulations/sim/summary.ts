@@ -3,12 +3,12 @@
  */
 
 import type { Effect } from '../../src/core/effect.ts'
-import type { Event } from '../../src/core/event.ts'
+import type { AgentEvent } from '../../src/core/event.ts'
 import type { KernelChange, RouteChange } from '../../src/core/kernel/route.ts'
-import type { Entry } from '../../src/core/records/record.ts'
+import type { SignedEntry } from '../../src/core/records/record.ts'
 import type { SyncMessage } from '../../src/core/sync-message.ts'
 
-export function summariseForTrace(item: Event | Effect): string {
+export function summariseForTrace(item: AgentEvent | Effect): string {
   switch (item.type) {
     case 'gossip-received':
       return `${item.type} ${item.id} ${entryText(item.entry)} from ${item.from.slice(-6)}`
@@ -54,7 +54,7 @@ export function summariseForTrace(item: Event | Effect): string {
   }
 }
 
-const entryText = ({ body, hash }: Entry): string =>
+const entryText = ({ body, hash }: SignedEntry): string =>
   `${body.kind} ${body.origin.slice(-6)} ${body.version.incarnation}.${body.version.seqno} ${hash.slice(0, 8)}`
 
 function syncText(message: SyncMessage): string {

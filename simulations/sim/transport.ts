@@ -1,7 +1,7 @@
 /** The simulated transport of one process: its dial targets, its connections, and the gossip that it has seen. */
 
 import type { GossipVerdict, WantedPeer } from '../../src/core/effect.ts'
-import type { Entry, NodeId } from '../../src/core/records/record.ts'
+import type { NodeId, SignedEntry } from '../../src/core/records/record.ts'
 import { backoffMs, dialBackoff } from '../../src/core/step/backoff.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { TransportEvent } from '../../src/ports/transport.ts'
@@ -38,7 +38,7 @@ export interface SimulatedDialler {
 }
 
 export interface GossipMessage {
-  readonly entry: Entry
+  readonly entry: SignedEntry
   readonly from: NodeId
 }
 

@@ -5,7 +5,7 @@ import type { FailureCode } from '../core/note.ts'
 import { CodedError } from '../ports/errors.ts'
 import type { Calls, EventInfo, WatchRequest } from '../wire/proto/starling.ts'
 import {
-  buildOperatorService,
+  buildOperatorGrpcService,
   errorCodeMetadataKey,
   type FeatureProtoDefinition,
   findGrpcMethodOrThrow,
@@ -51,7 +51,7 @@ export async function connectApi(
   const error = await tryConnect(socket)
   if (error)
     throw new ApiError('unreachable', unreachableText(error, socket), isNoListenerError(error))
-  const service = buildOperatorService(protos)
+  const service = buildOperatorGrpcService(protos)
   const client = new grpc.Client(`unix:${socket}`, grpc.credentials.createInsecure(), {
     // Leave ample room for large clusters: a response that lists a thousand nodes takes about 0.5 MB.
     'grpc.max_receive_message_length': 64 * 1_048_576,

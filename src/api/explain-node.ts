@@ -5,7 +5,7 @@ import { overlaps, type Prefix } from '../core/ip/prefix.ts'
 import { allNodeRecords } from '../core/paths/explain/owner.ts'
 import { shortenNodeName } from '../core/records/node-name.ts'
 import type { NodeRecord } from '../core/records/record.ts'
-import type { AgentView, ClaimView, NodeView } from '../core/view.ts'
+import type { AgentView, NodeView, SubnetClaimView } from '../core/view.ts'
 import type * as api from '../wire/proto/starling.ts'
 import { CallRefusedError } from './grpc-handlers.ts'
 import { formatTimestamp } from './lease-views.ts'
@@ -118,6 +118,6 @@ function differences({ record, self, digestEqual }: NodeView, { own }: AgentView
 const poolText = ({ prefix, subnetLength }: NodeRecord['pools'][number]): string =>
   `${prefix.text} in subnets of /${subnetLength}`
 
-export const compareClaimsWinnerFirst = (a: ClaimView, b: ClaimView): number =>
+export const compareClaimsWinnerFirst = (a: SubnetClaimView, b: SubnetClaimView): number =>
   Number(b.standing === 'winner') - Number(a.standing === 'winner') ||
   b.claim.prefix.length - a.claim.prefix.length

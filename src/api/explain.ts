@@ -10,7 +10,7 @@ import {
   longestMatchingRoute,
 } from '../core/paths/explain/owner.ts'
 import type { NodeId, NodeRecord } from '../core/records/record.ts'
-import type { AgentView, ClaimView } from '../core/view.ts'
+import type { AgentView, SubnetClaimView } from '../core/view.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 import { errorMessageOf } from '../ports/errors.ts'
 import type { HostInspector } from '../ports/inspection.ts'
@@ -25,7 +25,7 @@ import { toClaimInfo, toPeerInfo, toRouteInfo } from './views.ts'
  * Asks another node which container has leased one of that node's addresses. Rejects with a message that can be shown
  * to the user.
  */
-export type LeaseFetcher = (node: NodeRecord, address: Address) => Promise<ExplainResponse>
+export type RemoteLeaseLookup = (node: NodeRecord, address: Address) => Promise<ExplainResponse>
 
 type Holding = Pick<ExplainResponse, 'state' | 'lease' | 'last' | 'released' | 'unanswered'>
 
@@ -36,7 +36,7 @@ export async function explainAddress(
    * Used to query peers and the kernel. Undefined if the call was forwarded by another agent, in which case neither is
    * queried.
    */
-  asks: { readonly askLease: LeaseFetcher; readonly inspection: HostInspector } | undefined,
+  asks: { readonly askLease: RemoteLeaseLookup; readonly inspection: HostInspector } | undefined,
 ): Promise<ExplainResponse> {
   const links = await readLinkNames()
   const view = { ...operator.view() }
@@ -85,9 +85,9 @@ export async function explainAddress(
 
 interface HoldingRequest {
   readonly address: Address
-  readonly winner: ClaimView | undefined
+  readonly winner: SubnetClaimView | undefined
   readonly keeper: NodeId | undefined
-  readonly askLease: LeaseFetcher | undefined
+  readonly askLease: RemoteLeaseLookup | undefined
 }
 
 async function findLeaseState(

@@ -10,13 +10,13 @@ import { type HostInspector, type InspectedFlow, transportProtocols } from '../p
 import type { PeerRpc } from '../ports/peer-rpc.ts'
 import type * as api from '../wire/proto/starling.ts'
 import { createRateLimiter } from './call-limits.ts'
-import { explainAddress, type LeaseFetcher } from './explain.ts'
+import { explainAddress, type RemoteLeaseLookup } from './explain.ts'
 import { type FlowInspector, sanitizeTraceSteps } from './explain-path.ts'
 import { CallRefusedError, toCallRefusedError } from './grpc-handlers.ts'
 import { traceFlowOnThisHost } from './inspect.ts'
-import { parseRequestAddress } from './leases.ts'
+import { parseAddressFromRequest } from './leases.ts'
 import {
-  buildOperatorService,
+  buildOperatorGrpcService,
   type FeatureGrpcService,
   findGrpcMethodOrThrow,
   type UnaryHandler,
@@ -25,10 +25,10 @@ import {
 // A request consists of the call's name, a line feed and the gRPC message. A successful response is `+` followed by the
 // gRPC message. A failure is `-` followed by the JSON array [status, code, text].
 
-const operatorService = buildOperatorService([])
+const operatorService = buildOperatorGrpcService([])
 
-export const createLeaseFetcher =
-  (remote: PeerRpc): LeaseFetcher =>
+export const createRemoteLeaseLookup =
+  (remote: PeerRpc): RemoteLeaseLookup =>
   async (node, { text: address }) => {
     const call = { service: operatorService, method: 'Explain', request: { address } }
     return (await forwardCall(remote, node, call)) as api.ExplainResponse
@@ -73,7 +73,7 @@ export function serveForwardedCalls(
 ): void {
   const turn = createRateLimiter(inspections, clock)
   const explain = ({ address }: api.ExplainRequest) =>
-    explainAddress(operator, parseRequestAddress(address), undefined)
+    explainAddress(operator, parseAddressFromRequest(address), undefined)
   const inspect = async (request: api.ExplainPathRequest) => {
     await turn()
     return traceFlowOnThisHost(operator.view(), inspection, parseFlow(request))
@@ -108,8 +108,8 @@ export function serveForwardedCalls(
 const inspections = { burst: 4, perSecond: 2, waiting: 3 } as const
 
 export function parseFlow(request: api.ExplainPathRequest): InspectedFlow {
-  const from = parseRequestAddress(request.from)
-  const to = parseRequestAddress(request.to)
+  const from = parseAddressFromRequest(request.from)
+  const to = parseAddressFromRequest(request.to)
   const protocol = transportProtocols.find((each) => each === (request.protocol || 'tcp'))
   if (request.port && (!protocol || request.port > 65_535))
     throw new CallRefusedError('invalid-port', 'give a port from 1 to 65535, and tcp, udp or sctp')

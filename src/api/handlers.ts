@@ -2,15 +2,15 @@
 
 import grpc, { type ServerWritableStream, type UntypedServiceImplementation } from '@grpc/grpc-js'
 import type { Keyring } from '../core/admission/keyring.ts'
-import type { Command } from '../core/event.ts'
+import type { AgentCommand } from '../core/event.ts'
 import { type Prefix, parseInterfaceAddress, parsePrefix } from '../core/ip/prefix.ts'
-import type { NoteFormatter } from '../messages/catalogue.ts'
+import type { LogNoteFormatter } from '../messages/catalogue.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 import type { Clock } from '../ports/clock.ts'
 import type { HostInspector } from '../ports/inspection.ts'
 import type { ApisOfferedByFeatures } from '../ports/offers.ts'
 import type { PeerRpc } from '../ports/peer-rpc.ts'
-import type { TimestampedNote } from '../ports/telemetry.ts'
+import type { TimestampedLogNote } from '../ports/telemetry.ts'
 import type * as api from '../wire/proto/starling.ts'
 import { createRateLimiter, type LongRunningCalls } from './call-limits.ts'
 import { queryClusterHealth } from './cluster-health.ts'
@@ -18,7 +18,7 @@ import { explainAddress } from './explain.ts'
 import { explainNode, explainPrefix } from './explain-node.ts'
 import { explainPath, type FlowInspector } from './explain-path.ts'
 import type { FeatureApi } from './feature.ts'
-import { createFlowInspector, createLeaseFetcher, parseFlow } from './forward.ts'
+import { createFlowInspector, createRemoteLeaseLookup, parseFlow } from './forward.ts'
 import {
   type CallHandlers,
   CallRefusedError,
@@ -26,7 +26,7 @@ import {
   unwrapCommandResult,
 } from './grpc-handlers.ts'
 import { traceFlowOnThisHost } from './inspect.ts'
-import { leaseHandlers, parseRequestAddress } from './leases.ts'
+import { leaseHandlers, parseAddressFromRequest } from './leases.ts'
 import { readLinkNames } from './link-names.ts'
 import {
   type LinkNamesByIndex,
@@ -38,7 +38,7 @@ import {
   toStatusResponse,
 } from './views.ts'
 import { createConvergenceWaiter } from './wait.ts'
-import { streamNotes } from './watchers.ts'
+import { streamLogNotes } from './watchers.ts'
 
 export interface HandlerDeps {
   readonly operator: AgentControl
@@ -49,10 +49,10 @@ export interface HandlerDeps {
   /** The agent's settings, with secrets masked. */
   readonly settings: readonly api.SettingInfo[]
   /** Returns up to `count` of the agent's latest log events ("notes"), oldest first. */
-  readonly recent: (count: number) => readonly TimestampedNote[]
+  readonly recent: (count: number) => readonly TimestampedLogNote[]
   /** Reloads the cluster key file. Returns an error message on failure. */
   readonly readKeyring: () => Keyring | string
-  readonly describe: NoteFormatter
+  readonly describe: LogNoteFormatter
   readonly features: readonly FeatureApi[]
   readonly offers: ApisOfferedByFeatures
 }
@@ -83,7 +83,7 @@ export function operatorServiceHandlers(
     }
     return Object.assign(base, ...features.map((feature) => feature.statusFields(view)))
   }
-  const command = async (wanted: Command): Promise<api.CommandResponse> => {
+  const command = async (wanted: AgentCommand): Promise<api.CommandResponse> => {
     const { message, isUnconfirmed = false } = unwrapCommandResult(await operator.command(wanted))
     return { message, unconfirmed: isUnconfirmed }
   }
@@ -92,7 +92,7 @@ export function operatorServiceHandlers(
     (call: ServerWritableStream<api.WatchRequest, api.EventInfo>, { signal }) => {
       // Send the headers immediately, so the caller knows that the subscription is active and no later event is missed.
       call.sendMetadata(new grpc.Metadata())
-      signal.addEventListener('abort', streamNotes(deps, call, recent(call.request.last)))
+      signal.addEventListener('abort', streamLogNotes(deps, call, recent(call.request.last)))
     },
   )
 
@@ -108,8 +108,10 @@ export function operatorServiceHandlers(
       return { routes: routes.map((route) => toRouteInfo(route, phase, links)) }
     },
     Peers: async () => ({ peers: operator.view().nodes.map(toPeerInfo) }),
-    Announce: async (request) => command({ type: 'announce', prefix: parseRequestPrefix(request) }),
-    Withdraw: async (request) => command({ type: 'withdraw', prefix: parseRequestPrefix(request) }),
+    Announce: async (request) =>
+      command({ type: 'announce', prefix: parsePrefixFromRequest(request) }),
+    Withdraw: async (request) =>
+      command({ type: 'withdraw', prefix: parsePrefixFromRequest(request) }),
     Leave: ({ force }) => command({ type: 'leave', force }),
     Evict: ({ node }) => command({ type: 'evict', node }),
     InstallCertificate: ({ papers: credentials }) =>
@@ -149,7 +151,7 @@ const credentialsMax = 64
 const explainRateLimit = { burst: 8, perSecond: 4, waiting: 8 } as const
 
 function explainHandlers({ operator, remote, inspection, clock }: HandlerDeps) {
-  const askLease = createLeaseFetcher(remote)
+  const askLease = createRemoteLeaseLookup(remote)
   const askHost = createFlowInspector(remote)
   const turn = createRateLimiter(explainRateLimit, clock)
   const ask: FlowInspector = (node, ends) => {
@@ -161,10 +163,10 @@ function explainHandlers({ operator, remote, inspection, clock }: HandlerDeps) {
   return {
     Explain: async ({ address }) => {
       await turn()
-      return explainAddress(operator, parseRequestAddress(address), { askLease, inspection })
+      return explainAddress(operator, parseAddressFromRequest(address), { askLease, inspection })
     },
     ExplainPrefix: async (request) =>
-      explainPrefix(operator.view(), parseRequestPrefix(request), await readLinkNames()),
+      explainPrefix(operator.view(), parsePrefixFromRequest(request), await readLinkNames()),
     ExplainNode: async ({ node }) => explainNode(operator.view(), node, await readLinkNames()),
     ExplainPath: async (request) => {
       await turn()
@@ -191,7 +193,7 @@ async function refuse(): Promise<never> {
   throw new CallRefusedError('read-only', message)
 }
 
-export function parseRequestPrefix({ prefix }: { readonly prefix: string }): Prefix {
+export function parsePrefixFromRequest({ prefix }: { readonly prefix: string }): Prefix {
   const parsed = parsePrefix(prefix)
   if (parsed) return parsed
   const canonical = parseInterfaceAddress(prefix)?.prefix.text

@@ -23,7 +23,7 @@ import {
 } from '../core/paths/explain/trace-host.ts'
 import type { NodeId } from '../core/records/record.ts'
 import type { AgentView } from '../core/view.ts'
-import { describeBaseNote } from '../messages/catalogue.ts'
+import { describeBuiltInLogNote } from '../messages/catalogue.ts'
 import type { HostInspector, InspectedFlow } from '../ports/inspection.ts'
 import { readLinkNames } from './link-names.ts'
 import { toRouteInfo } from './views.ts'
@@ -187,7 +187,7 @@ async function routingOf(view: AgentView, to: Address): Promise<PacketTraceConte
     route.wanted?.type === 'unreachable' &&
     view.problems.find((problem) => blocksRouteTo(problem, route.origin))
   if (cause) {
-    const { message: reason, fix } = describeBaseNote(cause)
+    const { message: reason, fix } = describeBuiltInLogNote(cause)
     return { reason, mend: fix }
   }
   const { reason, mend: fix } = toRouteInfo(route, view.phase, await readLinkNames())

@@ -33,7 +33,7 @@ export function leaseHandlers(operator: AgentControl) {
             attachment: manual(id),
             name,
             naming: toDnsNames([name]),
-            addresses: addresses.map(parseRequestAddress),
+            addresses: addresses.map(parseAddressFromRequest),
             families: families.length === 0 ? 'served' : families.map(familyOf),
             ...unwitnessed,
           },
@@ -64,7 +64,7 @@ function released(
   operator: AgentControl,
 ): { attachment: ContainerAttachment; address: Address | undefined } {
   if (address === '') return { attachment: manual(id), address: undefined }
-  const requested = parseRequestAddress(address)
+  const requested = parseAddressFromRequest(address)
   const lease = operator.view().ipam.at(requested)
   // If the address is not leased, use a placeholder for the container (`attachment`). Releasing an unused address must
   // succeed.
@@ -80,7 +80,7 @@ function heldOf(lease: LeaseInfo): AddressInUse {
     )
   return {
     attachment: { door, network: lease.network, id: lease.id, ifname: lease.interface },
-    address: parseRequestAddress(lease.address),
+    address: parseAddressFromRequest(lease.address),
     name: lease.name,
     witness: unwitnessed.witness,
     mac: lease.mac,
@@ -88,7 +88,7 @@ function heldOf(lease: LeaseInfo): AddressInUse {
 }
 
 /** Parses an IP address from a request. Throws a `CallRefusedError` if it is invalid. */
-export function parseRequestAddress(text: string): Address {
+export function parseAddressFromRequest(text: string): Address {
   const address = parseAddress(text)
   if (address) return address
   throw new CallRefusedError(

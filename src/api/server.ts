@@ -8,7 +8,7 @@ import baseFiles from '../wire/proto/files.json' with { type: 'json' }
 import type { ExplainResponse } from '../wire/proto/starling.ts'
 import { LongRunningCalls } from './call-limits.ts'
 import { explainAddress } from './explain.ts'
-import { createLeaseFetcher, serveForwardedCalls } from './forward.ts'
+import { createRemoteLeaseLookup, serveForwardedCalls } from './forward.ts'
 import { toGrpcHandlers } from './grpc-handlers.ts'
 import { type HandlerDeps, operatorServiceHandlers } from './handlers.ts'
 import { healthHandlers } from './health.ts'
@@ -16,7 +16,7 @@ import { readProto } from './read-proto.ts'
 import { reflectionHandlers } from './reflection.ts'
 import {
   buildGrpcServiceDefinition,
-  buildOperatorService,
+  buildOperatorGrpcService,
   type FeatureGrpcService,
   grpcServiceNames,
   type ProtoFile,
@@ -59,7 +59,7 @@ type Offer = readonly [
 export async function serveApi(options: ApiOptions): Promise<AgentApiServer> {
   const { operator, remote, inspection, clock, socket, services = [] } = options
   serveForwardedCalls(remote, services, options)
-  const askLease = createLeaseFetcher(remote)
+  const askLease = createRemoteLeaseLookup(remote)
   const lasting = new LongRunningCalls()
   // The read-only socket gets its own limit on long-running calls, so that its clients cannot use up the main socket's
   // limit.
@@ -67,7 +67,7 @@ export async function serveApi(options: ApiOptions): Promise<AgentApiServer> {
   const protos = options.features.map(({ proto }) => proto)
   const operatorOffer = (calls: LongRunningCalls, access: 'all' | 'read-only'): Offer => [
     grpcServiceNames.operator,
-    buildOperatorService(protos),
+    buildOperatorGrpcService(protos),
     operatorServiceHandlers(options, calls, access),
   ]
   const files = [

@@ -21,13 +21,13 @@ export interface FeatureGrpcService {
    * If set, the service is also served on TCP, with the credentials and listen function that this returns. May throw a
    * SocketError.
    */
-  readonly tcp?: (() => TcpServiceBinding) | undefined
+  readonly tcp?: (() => GrpcTcpListener) | undefined
 }
 
 /** Handles a unary call. Rejects with a `CallRefusedError` on failure. */
 export type UnaryHandler = (request: never) => Promise<object>
 
-export interface TcpServiceBinding {
+export interface GrpcTcpListener {
   readonly credentials: ServerCredentials
   listen(listener: Server): Promise<void>
 }
@@ -124,10 +124,12 @@ export const grpcServiceNames = {
   reflectionAlpha: 'grpc.reflection.v1alpha.ServerReflection',
 } as const
 
-export const buildOperatorService = (parts: readonly FeatureProtoDefinition[]): ServiceDefinition =>
-  buildGrpcServiceDefinition(mergeDescriptors(parts), grpcServiceNames.operator)
+export const buildOperatorGrpcService = (
+  parts: readonly FeatureProtoDefinition[],
+): ServiceDefinition =>
+  buildGrpcServiceDefinition(mergeProtoDescriptors(parts), grpcServiceNames.operator)
 
-export const mergeDescriptors = (parts: readonly FeatureProtoDefinition[]): unknown =>
+export const mergeProtoDescriptors = (parts: readonly FeatureProtoDefinition[]): unknown =>
   parts.map((part) => part.descriptor).reduce<unknown>(merged, descriptor)
 
 function merged(base: unknown, added: unknown): unknown {

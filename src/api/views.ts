@@ -9,9 +9,9 @@ import { isEncapsulating, type KernelRoute, type RouteTarget } from '../core/ker
 import type { PathView } from '../core/paths/findings.ts'
 import type { NodeRecord } from '../core/records/record.ts'
 import { unreachable } from '../core/step/invariant.ts'
-import type { AgentView, ClaimView, NodeView, RouteState, RouteView } from '../core/view.ts'
-import { describeBaseNote, type NoteFormatter } from '../messages/catalogue.ts'
-import type { TimestampedNote } from '../ports/telemetry.ts'
+import type { AgentView, NodeView, RouteState, RouteView, SubnetClaimView } from '../core/view.ts'
+import { describeBuiltInLogNote, type LogNoteFormatter } from '../messages/catalogue.ts'
+import type { TimestampedLogNote } from '../ports/telemetry.ts'
 import type * as api from '../wire/proto/starling.ts'
 import { toArrayWithoutBlocking } from './collect-in-batches.ts'
 import { formatTimestamp, summarizeAddressesInLostSubnets, toSubnetUseInfo } from './lease-views.ts'
@@ -42,7 +42,7 @@ export function toStatusResponse(
   view: AgentView,
   uptimeMs: number,
   links: LinkNamesByIndex,
-  describe: NoteFormatter,
+  describe: LogNoteFormatter,
 ): Omit<api.StatusResponse, 'inabilities'> {
   // Read these properties only once. Each is recomputed on every access, and there may be thousands of nodes.
   const { own, nodes, problems, routes, convergence } = view
@@ -155,7 +155,7 @@ function countUnresponsiveNodes(nodes: readonly NodeView[]): api.UnresponsiveNod
   }
 }
 
-export const toClaimInfo = ({ claim, origin, lost, ...view }: ClaimView): api.ClaimInfo => ({
+export const toClaimInfo = ({ claim, origin, lost, ...view }: SubnetClaimView): api.ClaimInfo => ({
   prefix: claim.prefix.text,
   name: view.name,
   node: origin,
@@ -234,8 +234,8 @@ export const toPeerInfo = ({ record, self, liveness, ...view }: NodeView): api.P
 })
 
 export function toEventInfo(
-  { note, timeMs }: TimestampedNote,
-  describe: NoteFormatter,
+  { note, timeMs }: TimestampedLogNote,
+  describe: LogNoteFormatter,
   dropped = 0,
 ): api.EventInfo {
   const { code, ...facts } = note
@@ -257,7 +257,7 @@ export function toEventInfo(
  */
 function toProblemInfoList(
   { problems: unordered, nodes }: Pick<AgentView, 'problems' | 'nodes'>,
-  describe: NoteFormatter,
+  describe: LogNoteFormatter,
 ): api.ProblemInfo[] {
   const problems = unordered
     .map((problem) => ({ problem, text: describe(problem) }))
@@ -313,16 +313,16 @@ function explain(route: RouteView, phase: AgentView['phase']): Explanation {
         fix: '',
       }
     case 'alien':
-      return origin ? describeBaseNote({ code: 'route-alien', prefix, origin }) : nothingWrong
+      return origin ? describeBuiltInLogNote({ code: 'route-alien', prefix, origin }) : nothingWrong
     case 'not-on-link': {
       const { offLink } = route
       return origin && offLink
-        ? describeBaseNote({ code: 'route-off-link', prefix, origin, ...offLink })
+        ? describeBuiltInLogNote({ code: 'route-off-link', prefix, origin, ...offLink })
         : nothingWrong
     }
     case 'refused':
       return origin && refusal && kind !== 'leftover'
-        ? describeBaseNote({
+        ? describeBuiltInLogNote({
             code: 'route-refused',
             prefix,
             origin,
@@ -335,7 +335,7 @@ function explain(route: RouteView, phase: AgentView['phase']): Explanation {
     case 'dead':
       return bypassText(route)
     case 'failed':
-      return describeBaseNote({ code: 'route-failed', prefix, error: route.error })
+      return describeBuiltInLogNote({ code: 'route-failed', prefix, error: route.error })
     default:
       return unreachable(route.state)
   }
@@ -343,9 +343,9 @@ function explain(route: RouteView, phase: AgentView['phase']): Explanation {
 
 function bypassText({ prefix, shadow }: RouteView): Explanation {
   if (shadow?.type !== 'shadowed')
-    return describeBaseNote({ code: 'route-dead', prefix: prefix.text })
+    return describeBuiltInLogNote({ code: 'route-dead', prefix: prefix.text })
   const { type: _, ...facts } = shadow
-  return describeBaseNote({ code: 'route-shadowed', prefix: prefix.text, ...facts })
+  return describeBuiltInLogNote({ code: 'route-shadowed', prefix: prefix.text, ...facts })
 }
 
 const toKernelRouteInfo = (route: KernelRoute, links: LinkNamesByIndex): api.KernelRouteInfo => ({

@@ -1,9 +1,9 @@
 /** Streams the agent's log events ("notes") to API clients. Each client has its own bounded queue. */
 
 import type { EventEmitter } from 'node:events'
-import type { NoteFormatter } from '../messages/catalogue.ts'
+import type { LogNoteFormatter } from '../messages/catalogue.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
-import type { TimestampedNote } from '../ports/telemetry.ts'
+import type { TimestampedLogNote } from '../ports/telemetry.ts'
 import type { EventInfo } from '../wire/proto/starling.ts'
 import { toEventInfo } from './views.ts'
 
@@ -15,10 +15,10 @@ export interface EventStream extends EventEmitter {
 /**
  * Writes the past events in `earlier` to the stream, and then every new event, until the returned function is called.
  */
-export function streamNotes(
-  { operator, describe }: { readonly operator: AgentControl; readonly describe: NoteFormatter },
+export function streamLogNotes(
+  { operator, describe }: { readonly operator: AgentControl; readonly describe: LogNoteFormatter },
   stream: EventStream,
-  earlier: readonly TimestampedNote[] = [],
+  earlier: readonly TimestampedLogNote[] = [],
 ): () => void {
   // Events waiting to be sent. When the queue is full, the oldest is dropped, and the next message reports how many
   // were lost.

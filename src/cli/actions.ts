@@ -5,21 +5,21 @@ import {
   type CommonOptions,
   callAndPrint,
   exitCode,
-  formatMessageInResponse,
+  printableMessageOf,
   reportFailure,
 } from './session.ts'
 
-export const announceCommand = changing('Announce')
-export const withdrawCommand = changing('Withdraw')
+export const announcePrefixCommand = changing('Announce')
+export const withdrawPrefixCommand = changing('Withdraw')
 
 export const leaveCommand = (options: CommonOptions & { readonly force?: true }): Promise<number> =>
-  callAndPrint(options, 'Leave', { force: options.force === true }, formatMessageInResponse)
+  callAndPrint(options, 'Leave', { force: options.force === true }, printableMessageOf)
 
 export const evictCommand = (node: string, shared: CommonOptions): Promise<number> =>
-  callAndPrint(shared, 'Evict', { node }, formatMessageInResponse)
+  callAndPrint(shared, 'Evict', { node }, printableMessageOf)
 
 export async function purgeCommand(shared: CommonOptions): Promise<number> {
-  const code = await callAndPrint(shared, 'Purge', {}, formatMessageInResponse)
+  const code = await callAndPrint(shared, 'Purge', {}, printableMessageOf)
   if (code === exitCode.unreachable) {
     // No agent is reachable, so show how to remove its routes with `ip`.
     console.error('without an agent, remove its routes by hand:')
@@ -33,11 +33,11 @@ export async function purgeCommand(shared: CommonOptions): Promise<number> {
 }
 
 export const resyncCommand = (shared: CommonOptions): Promise<number> =>
-  callAndPrint(shared, 'Resync', {}, formatMessageInResponse)
+  callAndPrint(shared, 'Resync', {}, printableMessageOf)
 
 function changing(name: 'Announce' | 'Withdraw') {
   return async (prefix: string, shared: CommonOptions): Promise<number> => {
-    if (parsePrefix(prefix)) return callAndPrint(shared, name, { prefix }, formatMessageInResponse)
+    if (parsePrefix(prefix)) return callAndPrint(shared, name, { prefix }, printableMessageOf)
     const canonical = parseInterfaceAddress(prefix)?.prefix.text
     const message = canonical
       ? `${prefix} has host bits set: write ${canonical}`

@@ -31,7 +31,7 @@ import {
   type CommonOptions,
   callAndPrint,
   exitCode,
-  formatMessageInResponse,
+  printableMessageOf,
   printJson,
   reportFailure,
 } from './session.ts'
@@ -227,12 +227,7 @@ export async function installCredentials(file: string, shared: CommonOptions): P
     throw usage(
       `${file} holds neither a certificate nor a revocation: give it what starling admin admit or revoke printed`,
     )
-  return callAndPrint(
-    shared,
-    'InstallCertificate',
-    { papers: credentials },
-    formatMessageInResponse,
-  )
+  return callAndPrint(shared, 'InstallCertificate', { papers: credentials }, printableMessageOf)
 }
 
 interface Shown {

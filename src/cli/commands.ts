@@ -88,10 +88,10 @@ export function addMutatingCommands({ program, run }: CommandRegistrationContext
   addKey({ program, run })
   change('announce', 'Tell the cluster to route another prefix to this host.')
     .argument('<prefix>')
-    .action(run(actions, 'announceCommand'))
+    .action(run(actions, 'announcePrefixCommand'))
   change('withdraw', 'Stop announcing a prefix.')
     .argument('<prefix>')
-    .action(run(actions, 'withdrawCommand'))
+    .action(run(actions, 'withdrawPrefixCommand'))
   change('evict', 'Remove a node that is gone for good, and free its subnet.')
     .argument('<node>', 'name or id')
     .action(run(actions, 'evictCommand'))
@@ -135,7 +135,7 @@ function addKey({ program, run }: Pick<CommandRegistrationContext, 'program' | '
   )
     .argument('<key>', 'what starling key rotate printed, or - for standard input')
     .option('--dry-run', dryRunText)
-    .action(run(keys, 'switchKey'))
+    .action(run(keys, 'switchToNewClusterKey'))
   withSocketAndJsonOptions(
     key.command('show'),
     'Print the line of the last rotation again.',

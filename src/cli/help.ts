@@ -2,11 +2,11 @@
 
 import type { Command } from 'commander'
 import { findMostSimilarName } from '../config/names.ts'
-import type { EventDefinition, SeverityLevel } from '../core/codes/code.ts'
+import type { LogEventDefinition, SeverityLevel } from '../core/codes/code.ts'
 import { toPrintable } from '../core/text/printable.ts'
 import {
   buildMessageCatalogue,
-  fieldNamesOf,
+  fieldNamesOfLogEvent,
   isProblem,
   logLevelsOf,
   type MessageCatalogue,
@@ -65,10 +65,10 @@ function unknown(program: Command, topic: readonly string[], catalogue: MessageC
   return exitCode.usage
 }
 
-function eventText(name: string, message: EventDefinition): string[] {
+function eventText(name: string, message: LogEventDefinition): string[] {
   const levels = logLevelsOf(message).map((level) => words[level])
   const standing = isProblem(message) ? '; stays in starling status until it ends' : ''
-  const facts = fieldNamesOf(message)
+  const facts = fieldNamesOfLogEvent(message)
   return [
     `${colourize('bold', name)}: ${levels.join(' or ')}${standing}`,
     '',

@@ -6,12 +6,7 @@ import type { LeaseInfo } from '../wire/proto/starling.ts'
 import { readCniResults } from './adopt.ts'
 import { formatTable, type TableColumn } from './layout.ts'
 import { formatSubnetUsage } from './lease-text.ts'
-import {
-  type CommonOptions,
-  callAndPrint,
-  formatMessageInResponse,
-  reportFailure,
-} from './session.ts'
+import { type CommonOptions, callAndPrint, printableMessageOf, reportFailure } from './session.ts'
 
 export interface AllocateLeaseOptions extends CommonOptions {
   readonly address?: readonly string[]
@@ -43,7 +38,7 @@ export async function allocateLease(id: string, options: AllocateLeaseOptions): 
 
 export function releaseLease(what: string, shared: CommonOptions): Promise<number> {
   const request = parseAddress(what) ? { id: '', address: what } : { id: what, address: '' }
-  return callAndPrint(shared, 'ReleaseLease', request, formatMessageInResponse)
+  return callAndPrint(shared, 'ReleaseLease', request, printableMessageOf)
 }
 
 /** Reads the CNI results that container runtimes have cached, and tells the agent which addresses are in use. */
@@ -51,7 +46,7 @@ export async function adoptCniLeases(options: AdoptCniLeasesOptions): Promise<nu
   const found = await readCniResults(options.from)
   if (typeof found === 'string') return reportFailure(options, 'unreadable', found)
   const leases = found.map((each) => ({ ...unknownFields, ...each }))
-  return callAndPrint(options, 'AdoptLeases', { leases }, formatMessageInResponse)
+  return callAndPrint(options, 'AdoptLeases', { leases }, printableMessageOf)
 }
 
 /** Empty values for the lease fields that the CNI cache lacks. The agent does not need them to adopt a lease. */

@@ -16,7 +16,7 @@ import { settingsSchemaOf } from '../config/schema.ts'
 import { sourcePrefixesOfClusterTraffic } from '../core/host/transit.ts'
 import { contains } from '../core/ip/prefix.ts'
 import type { DesiredForwardPolicy } from '../core/kernel/resources.ts'
-import { recordOfEntry } from '../core/records/record.ts'
+import { recordUnlessTombstone } from '../core/records/record.ts'
 import { firewallTableName, wireguardDeviceNameFor } from '../core/text/device-names.ts'
 import type { CliFeatures } from './feature.ts'
 import { CommandError, exitCode } from './session.ts'
@@ -62,9 +62,9 @@ async function storedTransit(config: Config): Promise<DesiredForwardPolicy> {
     .then((identity) => identity && readStoredState(stateDir, identity.id))
     // Ignore damaged state here. The agent reports it.
     .catch(() => undefined)
-  const record = recordOfEntry(stored?.own.entry)
+  const record = recordUnlessTombstone(stored?.own.entry)
   const pools = (record ?? config).pools.map(({ prefix }) => prefix)
-  const others = (stored?.known ?? []).flatMap(({ entry }) => recordOfEntry(entry) ?? [])
+  const others = (stored?.known ?? []).flatMap(({ entry }) => recordUnlessTombstone(entry) ?? [])
   const accepted = others
     .flatMap(({ extras }) => extras)
     .filter((prefix) => config.accept.some((range) => contains(range, prefix)))

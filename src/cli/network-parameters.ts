@@ -11,7 +11,7 @@ import {
   withAgentClient,
 } from './session.ts'
 
-export interface NetworkParameters {
+export interface ContainerNetworkParameters {
   readonly name: string
   readonly bridge: string
   readonly subnets: readonly string[]
@@ -23,10 +23,10 @@ export interface NetworkParameters {
  * Calls `use` with the network's parameters, or prints why the network cannot be created on this host. Returns the exit
  * code.
  */
-export async function withNetworkParameters(
+export async function withContainerNetworkParameters(
   name: string,
   options: CommonOptions,
-  use: (place: NetworkParameters) => Promise<number>,
+  use: (place: ContainerNetworkParameters) => Promise<number>,
 ): Promise<number> {
   if (!/^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}$/.test(name)) {
     const message = `${JSON.stringify(name)} is not a network name: write letters, digits, dots, dashes, underscores`
@@ -56,9 +56,9 @@ export type ActualAndWantedProperty = readonly [
 ]
 
 /** Validates an existing network. Throws a CommandError that names the first property with a wrong value. */
-export function assertNetworkMatches(
+export function assertNetworkHasWantedSettings(
   runtime: string,
-  { name }: NetworkParameters,
+  { name }: ContainerNetworkParameters,
   properties: readonly ActualAndWantedProperty[],
 ): void {
   const [what, has, wanted] = properties.find(([, has = '', wanted]) => has !== wanted) ?? []
@@ -71,7 +71,7 @@ export function assertNetworkMatches(
 /** Prints the outcome. `command` is the equivalent Docker or podman command. */
 export function printOutcomeOfCreatingNetwork(
   options: CommonOptions,
-  { name, subnets }: NetworkParameters,
+  { name, subnets }: ContainerNetworkParameters,
   command: string,
   outcome: 'printed' | 'existed' | 'created',
 ): number {

@@ -122,7 +122,7 @@ export function printResult<Answer>(
 }
 
 /** Formats a response that consists of a single message. */
-export const formatMessageInResponse = ({ message }: { readonly message: string }): string =>
+export const printableMessageOf = ({ message }: { readonly message: string }): string =>
   toPrintable(message)
 
 export const printJson = (value: unknown): void => console.log(JSON.stringify(value, null, 2))

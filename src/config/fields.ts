@@ -14,7 +14,6 @@ import {
 } from './field.ts'
 import {
   absolutePathParser,
-  boundedPrefixParser,
   hexKeyParser,
   integerParser,
   interfaceNameParser,
@@ -24,11 +23,12 @@ import {
   nodeNameParser,
   oneOf,
   operatorKeyParser,
-  parserAllowingNone,
   prefixParser,
+  prefixParserWithLengthLimits,
   reservedRangeParser,
-  safeNameParser,
   seedParser,
+  simpleNameParser,
+  withNoneKeyword,
 } from './parsers.ts'
 import { defaultSocket } from './socket-path.ts'
 
@@ -36,7 +36,7 @@ const hour = 3_600_000
 const day = 24 * hour
 
 const cluster = assignSettingsToGroup('Cluster', {
-  cluster: defineScalarSetting(safeNameParser(64), {
+  cluster: defineScalarSetting(simpleNameParser(64), {
     value: 'name',
     default: ['starling'],
     about: 'Name of the cluster. Nodes ignore other clusters.',
@@ -121,7 +121,7 @@ const cluster = assignSettingsToGroup('Cluster', {
 })
 
 const subnets = assignSettingsToGroup('Subnets', {
-  pool: defineListSetting(boundedPrefixParser({ 4: [8, 29], 6: [16, 125] }), 2, {
+  pool: defineListSetting(prefixParserWithLengthLimits({ 4: [8, 29], 6: [16, 125] }), 2, {
     value: 'prefix',
     default: ['172.16.0.0/12'],
     about: 'Prefix that hosts take their subnets from, the same everywhere.',
@@ -138,7 +138,7 @@ const subnets = assignSettingsToGroup('Subnets', {
     shared: 'essential',
   }),
   announce: defineListSetting(
-    boundedPrefixParser({ 4: [8, 32], 6: [16, 128] }),
+    prefixParserWithLengthLimits({ 4: [8, 32], 6: [16, 128] }),
     recordLimits.extras,
     {
       value: 'prefix',
@@ -160,7 +160,7 @@ const subnets = assignSettingsToGroup('Subnets', {
 })
 
 const hostNetwork = assignSettingsToGroup('Host network', {
-  bridge: defineScalarSetting(parserAllowingNone(interfaceNameParser), {
+  bridge: defineScalarSetting(withNoneKeyword(interfaceNameParser), {
     value: 'name',
     default: ['starling0'],
     about:
@@ -213,7 +213,7 @@ const hostNetwork = assignSettingsToGroup('Host network', {
     stagedValue: 'required',
     shared: 'optional',
   }),
-  staged: defineListSetting(safeNameParser(64), recordLimits.staged, {
+  staged: defineListSetting(simpleNameParser(64), recordLimits.staged, {
     value: 'setting',
     about:
       'Settings whose full effect waits until all hosts can follow: encrypt for required, and isolate for projects. `starling set` writes this list.',
@@ -305,21 +305,21 @@ const processes = assignSettingsToGroup('Process', {
     about: 'Unix socket of the operator API.',
     bounds: 'absolute path of at most 107 bytes',
   }),
-  socketGroup: defineOptionalSetting(safeNameParser(32), {
+  socketGroup: defineOptionalSetting(simpleNameParser(32), {
     value: 'group',
     about: 'Group that may use the unix socket.',
     defaultText: 'the group that the agent runs as',
     trade: 'Its members can do all that starling can do.',
     bounds: 'a group of /etc/group, or a number',
   }),
-  socketReadGroup: defineOptionalSetting(safeNameParser(32), {
+  socketReadGroup: defineOptionalSetting(simpleNameParser(32), {
     value: 'group',
     about: 'Group that may only read, through a second socket, such as starling-read.sock.',
     defaultText: 'no second socket',
     trade: 'Its members see names, addresses and leases of the whole cluster.',
     bounds: 'as socketGroup, but another group',
   }),
-  webName: defineListSetting(safeNameParser(253), 16, {
+  webName: defineListSetting(simpleNameParser(253), 16, {
     value: 'name',
     about:
       'Host names in URLs that metricsListen and uiListen answer to, besides localhost and addresses.',

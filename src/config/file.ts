@@ -10,8 +10,8 @@ import type { SettingsSchema } from './schema.ts'
 import type {
   ConfigProblem,
   RawSetting,
+  RawSettingValue,
   RawSettingValues,
-  RawValue,
   SettingsSource,
 } from './source.ts'
 
@@ -160,12 +160,12 @@ function valuesOf(
   { key, list }: { readonly key: string; readonly list: boolean },
   node: Node | null,
   at: (offset: number) => string,
-): RawValue[] | { message: string; mend: string } {
+): RawSettingValue[] | { message: string; mend: string } {
   if (node === null || (isScalar(node) && node.value === '')) {
     return { message: 'has no value', mend: 'write one or remove the line' }
   }
   const nodes = list && isSeq(node) ? node.items : [node]
-  const values: RawValue[] = []
+  const values: RawSettingValue[] = []
   for (const item of nodes) {
     if (!isScalar(item)) {
       return list

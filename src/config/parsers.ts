@@ -69,7 +69,7 @@ export function oneOf<const T extends string>(...words: readonly T[]): SettingPa
 }
 
 /** Extends `parser` to accept the word `none` in any letter case. The word is returned in lower case. */
-export const parserAllowingNone =
+export const withNoneKeyword =
   <T>(parser: SettingParser<T>): SettingParser<T | 'none'> =>
   (written) =>
     written.toLowerCase() === 'none' ? { value: 'none' } : parser(written)
@@ -87,7 +87,7 @@ const matching =
     pattern.test(written) ? { value: written } : makeParseError(message, fix)
 
 /** Accepts names that are safe in logs, tables and file names. */
-export const safeNameParser = (lengthMax: number): SettingParser<string> =>
+export const simpleNameParser = (lengthMax: number): SettingParser<string> =>
   matching(
     new RegExp(`^[A-Za-z0-9][A-Za-z0-9._-]{0,${lengthMax - 1}}$`),
     'is not a usable name',
@@ -95,7 +95,7 @@ export const safeNameParser = (lengthMax: number): SettingParser<string> =>
   )
 
 export const nodeNameParser: SettingParser<string> = (written) => {
-  const result = safeNameParser(253)(written)
+  const result = simpleNameParser(253)(written)
   return 'value' in result ? { value: shortenNodeName(result.value) } : result
 }
 
@@ -150,7 +150,7 @@ export const prefixParser: SettingParser<Prefix> = accepting({ value: 'prefix' }
   )
 })
 
-export const boundedPrefixParser =
+export const prefixParserWithLengthLimits =
   (bounds: Readonly<Record<Family, readonly [number, number]>>): SettingParser<Prefix> =>
   (written) => {
     const result = prefixParser(written)

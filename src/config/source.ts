@@ -7,7 +7,7 @@ import type { SettingsSchema } from './schema.ts'
 
 export type SettingOrigin = 'flag' | 'environment' | 'file' | 'default'
 
-export interface RawValue {
+export interface RawSettingValue {
   readonly text: string
   /** The flag, environment variable or `file:line` that gave this value. */
   readonly where: string
@@ -17,7 +17,7 @@ export interface RawSetting {
   readonly from: SettingOrigin
   /** The flag, environment variable or `file:line` that set the setting. Empty for a default. */
   readonly where: string
-  readonly values: readonly RawValue[]
+  readonly values: readonly RawSettingValue[]
 }
 
 export interface LoadedConfig {
@@ -49,7 +49,7 @@ export interface SettingsSource {
 }
 
 /** Splits the value of a flag or variable into its items. Lists are comma-separated, such as `a, b,c`. */
-export function splitRawValues(text: string, isList: boolean, where: string): RawValue[] {
+export function splitRawValues(text: string, isList: boolean, where: string): RawSettingValue[] {
   const plain = unquote(text)
   const texts = isList ? plain.split(',').map(unquote) : [plain]
   return texts.filter((part) => part !== '' || !isList).map((part) => ({ text: part, where }))

@@ -7,8 +7,8 @@ import type { Problem } from './note.ts'
 import type { AgentComponents } from './parts.ts'
 import { toPathView } from './paths/diagnosis.ts'
 import type { NodeId } from './records/record.ts'
-import { type Context, flattenProblems, type ProblemsByTopic } from './step/context.ts'
-import type { AgentView, ClaimView, ConvergenceStatus, NodeView } from './view.ts'
+import { type AgentContext, flattenProblems, type ProblemsByTopic } from './step/context.ts'
+import type { AgentView, ConvergenceStatus, NodeView, SubnetClaimView } from './view.ts'
 
 /**
  * Creates the agent's read-only view, once per agent. Properties are computed on access, so each API call pays only for
@@ -84,7 +84,7 @@ export function createAgentView(deps: AgentComponents, reported: ProblemsByTopic
   }
 }
 
-function claims({ config }: Context, { ownership, records }: ClusterState): ClaimView[] {
+function claims({ config }: AgentContext, { ownership, records }: ClusterState): SubnetClaimView[] {
   const nameOf = (node: NodeId) => records.record(node)?.name
   return [...ownership.all()].map(({ claim, origin, standing, lostBy }) => {
     const winner = lostBy && ownership.holder(claim.prefix)?.origin
@@ -100,7 +100,7 @@ function claims({ config }: Context, { ownership, records }: ClusterState): Clai
 }
 
 function* nodes(
-  { config, now, wallMs }: Context,
+  { config, now, wallMs }: AgentContext,
   { cluster, peers, comparison, liveness, finder }: AgentComponents,
 ): Generator<NodeView> {
   const { records } = cluster
@@ -125,7 +125,7 @@ function* nodes(
   }
 }
 
-function problems(context: Context, deps: AgentComponents): Problem[] {
+function problems(context: AgentContext, deps: AgentComponents): Problem[] {
   const { admission, kernel, leaks } = deps
   return [
     ...ownClock(context),
@@ -140,13 +140,13 @@ function problems(context: Context, deps: AgentComponents): Problem[] {
   ]
 }
 
-function ownClock({ config, startedAt }: Context): Problem[] {
+function ownClock({ config, startedAt }: AgentContext): Problem[] {
   const isSet = startedAt + config.wallOffsetMs >= earliestValidTimestampMs
   return isSet ? [] : [{ code: 'clock-unset', node: undefined, name: config.name }]
 }
 
 function refusedAnnouncements(
-  { config }: Context,
+  { config }: AgentContext,
   { cluster, publisher }: AgentComponents,
 ): Problem[] {
   return publisher.own.extras.flatMap((extra) => {
@@ -158,7 +158,7 @@ function refusedAnnouncements(
 }
 
 function convergence(
-  { isReady }: Context,
+  { isReady }: AgentContext,
   { peers, comparison, claimant, kernel, finder, features, lists }: AgentComponents,
 ): ConvergenceStatus {
   const claimed = isReady && claimant.complete

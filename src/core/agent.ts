@@ -2,7 +2,7 @@
 
 import { createAgentView } from './agent-view.ts'
 import type { Effect, StoredState } from './effect.ts'
-import type { Event } from './event.ts'
+import type { AgentEvent } from './event.ts'
 import type { JoinProgress } from './gossip/joining.ts'
 import { buildOwnHealthReport } from './health.ts'
 import { overlaps } from './ip/prefix.ts'
@@ -12,13 +12,13 @@ import {
   hasUnderlayChanged,
   haveOnlyContainerListsChanged,
   type NodeId,
-  recordOfEntry,
+  recordUnlessTombstone,
 } from './records/record.ts'
 import { canAffectSubnetChoice, type RecordChange } from './records/record-map.ts'
 import {
+  AgentContext,
   type AgentPartName,
   agentPartsInRunOrder,
-  Context,
   type ProblemsByTopic,
 } from './step/context.ts'
 import { invariant, unreachable } from './step/invariant.ts'
@@ -38,13 +38,13 @@ const flushesMax = 100
  */
 export class Agent {
   readonly forTransport: AgentViewForTransport
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #parts: AgentComponents
   readonly #view: AgentView
 
   constructor(config: AgentConfig, restored: StoredState, rng: Rng, now: Millis) {
     const problems: ProblemsByTopic = new Map()
-    this.#context = new Context(config, rng, now, problems)
+    this.#context = new AgentContext(config, rng, now, problems)
     this.#parts = createAgentComponents(this.#context, config, restored, {
       changed: (change) => this.#changed(change),
       entered: () => this.#enteredSync(),
@@ -65,7 +65,7 @@ export class Agent {
    * Handles one event, and returns the effects that the caller must perform, in order. Never throws, whatever the
    * event.
    */
-  step(event: Event, now: Millis): Effect[] {
+  step(event: AgentEvent, now: Millis): Effect[] {
     this.#context.now = now
     this.#dispatch(event)
     this.#flush()
@@ -86,7 +86,7 @@ export class Agent {
 
   // Dispatching events to components
 
-  #dispatch(event: Event): void {
+  #dispatch(event: AgentEvent): void {
     const context = this.#context
     const { liveness, comparison, joining, identity, finder, kernel, addresses } = this.#parts
     context.from = undefined
@@ -203,7 +203,10 @@ export class Agent {
     liveness.changed(change)
     for (const part of features) part.changed(change)
     sponsor.changed(change)
-    if (canAffectSubnetChoice(recordOfEntry(before)) || canAffectSubnetChoice(recordOfEntry(after)))
+    if (
+      canAffectSubnetChoice(recordUnlessTombstone(before)) ||
+      canAffectSubnetChoice(recordUnlessTombstone(after))
+    )
       this.#context.wake('claims')
     finder.changed(change)
     kernel.changed(change)
@@ -213,8 +216,8 @@ export class Agent {
     const isRestarted = before?.body.version.incarnation !== after?.body.version.incarnation
     if (isRestarted || hasUnderlayChanged(change)) finder.nat.changed(change)
     receiver.changed(change)
-    if (!recordOfEntry(after)) peers.forget(node)
-    else if (!recordOfEntry(before) && peers.has(node)) comparison.reportClocks()
+    if (!recordUnlessTombstone(after)) peers.forget(node)
+    else if (!recordUnlessTombstone(before) && peers.has(node)) comparison.reportClocks()
     overlay.changed(change)
   }
 
@@ -235,7 +238,7 @@ export class Agent {
     else kernel.removeRoutes()
   }
 
-  #peerConnected(event: Extract<Event, { type: 'peer-connected' }>): void {
+  #peerConnected(event: Extract<AgentEvent, { type: 'peer-connected' }>): void {
     const { peer, address, certificate, keyId } = event
     const {
       liveness,
@@ -288,7 +291,7 @@ export class Agent {
     admission.checkOpenAdmission()
   }
 
-  #kernelDumped(event: Extract<Event, { type: 'kernel-dumped' }>): void {
+  #kernelDumped(event: Extract<AgentEvent, { type: 'kernel-dumped' }>): void {
     const { kernel, unleased } = this.#parts
     const isFirst = !this.#context.isMet('kernel')
     kernel.handle(event)
@@ -390,7 +393,7 @@ export class Agent {
   /** Restores the state that the agent stored before it restarted, without publishing it. */
   #restore(restored: StoredState): void {
     const { cache, admission, rotation, cluster, liveness } = this.#parts
-    const { witnessed = [], observed = [] } = recordOfEntry(restored.own.entry) ?? {}
+    const { witnessed = [], observed = [] } = recordUnlessTombstone(restored.own.entry) ?? {}
     cache.restore(
       restored,
       ({ entry: { body }, remainMs }) =>

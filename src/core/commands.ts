@@ -14,7 +14,7 @@ import {
 } from './claims/extras.ts'
 import { describeRouteRefusal } from './codes/refusal.ts'
 import { type CommandResult, refusalResult, successResult } from './effect.ts'
-import type { Command } from './event.ts'
+import type { AgentCommand } from './event.ts'
 import type { AntiEntropy } from './gossip/anti-entropy.ts'
 import type { ClusterHealthCollector } from './gossip/health-survey.ts'
 import type { ClusterJoiner } from './gossip/joining.ts'
@@ -29,7 +29,7 @@ import { shortenNodeName } from './records/node-name.ts'
 import type { OwnStateStore } from './records/own-state.ts'
 import type { ConnectedPeers } from './records/peers.ts'
 import { createTombstoneFor, isRecord, type NodeRecord } from './records/record.ts'
-import type { Context } from './step/context.ts'
+import type { AgentContext } from './step/context.ts'
 import { unreachable } from './step/invariant.ts'
 import type { Timer } from './step/timer.ts'
 import { formatShortList } from './text/listed.ts'
@@ -64,12 +64,12 @@ interface Pending {
 }
 
 export class CommandHandler {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: CommandHandlerDeps
   readonly #leaveTimer: Timer
   #pending: readonly Pending[] = []
 
-  constructor(context: Context, deps: CommandHandlerDeps) {
+  constructor(context: AgentContext, deps: CommandHandlerDeps) {
     this.#context = context
     this.#deps = deps
     this.#leaveTimer = context.timer('leave', () => this.#stopAnyway())
@@ -110,7 +110,7 @@ export class CommandHandler {
     this.#context.emit({ type: 'stop', exitCode: 0 })
   }
 
-  perform(id: number, command: Command): void {
+  perform(id: number, command: AgentCommand): void {
     const { joining, ipam, kernel, comparison, claimant, unleased } = this.#deps
     if (this.#context.phase === 'left') return this.#reply(id, hasLeft)
     switch (command.type) {

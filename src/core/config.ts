@@ -3,7 +3,7 @@
 import type { ReservedRange } from './addresses/reserve.ts'
 import type { AdmissionMode, CredentialVerifier } from './admission/credential.ts'
 import type { Keyring } from './admission/keyring.ts'
-import type { HealthCodec } from './health.ts'
+import type { HealthReportCodec } from './health.ts'
 import type { Address } from './ip/address.ts'
 import type { Pool } from './ip/pool.ts'
 import type { Prefix } from './ip/prefix.ts'
@@ -78,7 +78,7 @@ export interface CoreConfig {
   readonly keyring?: Keyring
   /** The settings that take full effect only once all nodes are ready for them. */
   readonly staged?: readonly string[]
-  readonly health: HealthCodec
+  readonly health: HealthReportCodec
 }
 
 export interface AdmissionConfig {

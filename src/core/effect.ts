@@ -12,17 +12,17 @@ import type { Prefix } from './ip/prefix.ts'
 import type { ResourceReconcileRequest } from './kernel/resources.ts'
 import type {
   EffectiveRouteQuery,
-  LinkAddress,
+  IpAddressOnInterface,
   NeighbourQuery,
   NextHopQuery,
   RouteChange,
 } from './kernel/route.ts'
 import type { PagedList } from './lists/pages.ts'
-import type { FailureCode, Note } from './note.ts'
+import type { FailureCode, LogNote } from './note.ts'
 import type { StoredRelayChoice } from './paths/path.ts'
 import type { ProbeBatch } from './paths/probe.ts'
-import type { Entry, NodeId } from './records/record.ts'
-import type { EntryWithTtl, SyncMessage } from './sync-message.ts'
+import type { NodeId, SignedEntry } from './records/record.ts'
+import type { SignedEntryWithTtl, SyncMessage } from './sync-message.ts'
 
 /**
  * The result of gossipsub's validation. Only accepted messages are forwarded, and rejected ones lower the sender's
@@ -33,12 +33,12 @@ export type GossipVerdict = 'accept' | 'ignore' | 'reject'
 /** The part of a node's state that must survive a restart. */
 export interface OwnNodeState {
   /** The last record or tombstone that the node wrote, if any. */
-  readonly entry: Entry | undefined
+  readonly entry: SignedEntry | undefined
   readonly incarnation: number
   /** The extra prefixes that the operator announced by command. Prefixes from the configuration are not included. */
   readonly announced: readonly Prefix[]
   /** The addresses that this agent added to the host's interfaces. Containers use them as their gateways. */
-  readonly gateways: readonly LinkAddress[]
+  readonly gateways: readonly IpAddressOnInterface[]
   readonly detours?: readonly StoredRelayChoice[]
   readonly certificate?: Uint8Array
   /** The operator's revocations, and the uses of join tokens. */
@@ -58,7 +58,7 @@ export interface StoredContainerLists {
 
 export interface StoredState {
   readonly own: OwnNodeState
-  readonly known: readonly EntryWithTtl[]
+  readonly known: readonly SignedEntryWithTtl[]
   readonly lists?: readonly StoredContainerLists[]
   /** The stored leases, or an error message that explains why they cannot be read and what to do. */
   readonly leases: StoredLeases | string
@@ -119,7 +119,7 @@ export type Effect =
    */
   | { readonly type: 'persist-own'; readonly own: OwnNodeState }
   /** Writes the cache of known records. The write may be lost, but must be atomic. Nothing waits for it. */
-  | { readonly type: 'persist-known'; readonly known: readonly EntryWithTtl[] }
+  | { readonly type: 'persist-known'; readonly known: readonly SignedEntryWithTtl[] }
   /** Replaces the stored container lists of one node. The next write is issued only after `lists-persisted`. */
   | ({ readonly type: 'persist-lists' } & StoredContainerLists)
   /**
@@ -142,7 +142,7 @@ export type Effect =
   | { readonly type: 'forget-neighbours'; readonly addresses: readonly Address[] }
   /** Enables or disables connections to other nodes. The transport starts offline, but always listens on its port. */
   | { readonly type: 'go-online'; readonly isOnline: boolean }
-  | { readonly type: 'publish'; readonly entry: Entry }
+  | { readonly type: 'publish'; readonly entry: SignedEntry }
   | { readonly type: 'verdict'; readonly id: number; readonly verdict: GossipVerdict }
   | { readonly type: 'send'; readonly peer: NodeId; readonly message: SyncMessage }
   /** Closes all connections to a peer that is not admitted to the cluster, or that this node no longer needs. */
@@ -198,7 +198,7 @@ export type Effect =
   | { readonly type: 'read-activity'; readonly families: readonly Family[] }
   | { readonly type: 'reply'; readonly id: number; readonly result: CommandResult }
   | { readonly type: 'feature'; readonly effect: FeatureEffect }
-  | { readonly type: 'note'; readonly note: Note }
+  | { readonly type: 'note'; readonly note: LogNote }
   /**
    * Exits the process once all earlier effects have run. The exit code is 0 if the node has left the cluster. In any
    * other case, a log message gives the reason.

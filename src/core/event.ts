@@ -25,11 +25,11 @@ import type { Uplink } from './kernel/uplink.ts'
 import type { PeerProbeResult } from './liveness/watch.ts'
 import type { Problem } from './note.ts'
 import type { ProbeBatch, ProbeReply } from './paths/probe.ts'
-import type { Entry, NodeId } from './records/record.ts'
+import type { NodeId, SignedEntry } from './records/record.ts'
 import type { SyncMessage } from './sync-message.ts'
 
 /** An operator's command. The answer is one `reply` effect with the same id. */
-export type Command =
+export type AgentCommand =
   | { readonly type: 'announce'; readonly prefix: Prefix }
   | { readonly type: 'withdraw'; readonly prefix: Prefix }
   /** Leaves the cluster. With `force`, the node leaves even if its containers lose their addresses. */
@@ -84,12 +84,12 @@ export interface FeatureEvents {}
 
 export type FeatureEvent = FeatureEvents[keyof FeatureEvents]
 
-export type Event =
+export type AgentEvent =
   | FeatureEvent
   | { readonly type: 'started' }
   /** The deadline from `nextDeadline` is due. */
   | { readonly type: 'deadline' }
-  | { readonly type: 'command'; readonly id: number; readonly command: Command }
+  | { readonly type: 'command'; readonly id: number; readonly command: AgentCommand }
   | {
       readonly type: 'peer-connected'
       readonly peer: NodeId
@@ -143,7 +143,7 @@ export type Event =
       readonly type: 'gossip-received'
       readonly id: number
       readonly from: NodeId
-      readonly entry: Entry
+      readonly entry: SignedEntry
     }
   | { readonly type: 'sync-received'; readonly peer: NodeId; readonly message: SyncMessage }
   | { readonly type: 'digest-received'; readonly peer: NodeId; readonly root: string }

@@ -16,10 +16,10 @@ import type { OwnRecord } from './records/own-record.ts'
 import type { NodeId } from './records/record.ts'
 import type { RecordChange, RecordMap } from './records/record-map.ts'
 import type { StagedSettings } from './records/staged-settings.ts'
-import type { Context } from './step/context.ts'
+import type { AgentContext } from './step/context.ts'
 import type { AgentView } from './view.ts'
 
-export type FeaturePartFactory = (context: Context, base: Base) => FeaturePart
+export type FeaturePartFactory = (context: AgentContext, base: Base) => FeaturePart
 
 /** Returns the problems caused by a feature being disabled. Runs only when the problems are queried. */
 export type ProblemCheckWhileFeatureIsOff = (base: Base) => Problem[]

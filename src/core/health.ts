@@ -34,7 +34,7 @@ export interface NodeHealth {
   readonly report: HealthReport | ReasonForMissingHealthReport
 }
 
-export interface HealthCodec {
+export interface HealthReportCodec {
   describe(problem: Problem): DiagnosticMessage
   /** Signs this node's report, so that the nodes that pass it on cannot change it. */
   seal(report: HealthReport): Uint8Array
@@ -54,7 +54,7 @@ export const healthReportLimits = { problems: 3, textLength: 400, reportBytes: 8
  */
 export function buildOwnHealthReport(
   view: AgentView,
-  describe: HealthCodec['describe'],
+  describe: HealthReportCodec['describe'],
   addressesOf: (node: NodeId) => readonly string[],
 ): Omit<HealthReport, 'node' | 'query'> {
   const all = view.problems

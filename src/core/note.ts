@@ -5,10 +5,10 @@ import type { eventDefinitionsByTopic } from './codes/topics.ts'
 
 /** Each feature's `codes.ts` extends this interface with its own table of message codes. */
 // biome-ignore lint/suspicious/noEmptyInterface: only an interface can be extended from another file
-export interface FeatureEventDefinitions {}
+export interface FeatureLogEventDefinitions {}
 
 /** An event that the agent reports to its operator, for example in the log. */
-export type Note = NotesOf<Table, unknown>
+export type LogNote = NotesOf<Table, unknown>
 
 /** An ongoing problem, which `starling status` shows until it is resolved. */
 export type Problem = NotesOf<Table, { readonly check: string }>
@@ -16,11 +16,11 @@ export type Problem = NotesOf<Table, { readonly check: string }>
 export type ProblemCode = Problem['code']
 
 /** A code that says why a command, an API call or the agent's startup failed. */
-export type FailureCode = keyof typeof failureDefinitions | Exclude<CodesOf<Table>, Note['code']>
+export type FailureCode = keyof typeof failureDefinitions | Exclude<CodesOf<Table>, LogNote['code']>
 
-type Table = (typeof eventDefinitionsByTopic & FeatureEventDefinitions)[
+type Table = (typeof eventDefinitionsByTopic & FeatureLogEventDefinitions)[
   | keyof typeof eventDefinitionsByTopic
-  | keyof FeatureEventDefinitions]
+  | keyof FeatureLogEventDefinitions]
 
 type CodesOf<T> = T extends unknown ? keyof T : never
 

@@ -21,7 +21,7 @@ import { ClusterJoiner } from './gossip/joining.ts'
 import { LeaveAnnouncer } from './gossip/leave-announcer.ts'
 import { PeerOverlay } from './gossip/overlay.ts'
 import { RecordPublisher } from './gossip/publisher.ts'
-import { EntryReceiver } from './gossip/receiver.ts'
+import { GossipEntryReceiver } from './gossip/receiver.ts'
 import { SponsorOfJoiningNodes } from './gossip/sponsor.ts'
 import { KernelAccessForFeatures } from './host/feature-kernel.ts'
 import { HostKernel } from './host/kernel.ts'
@@ -37,11 +37,11 @@ import { PathFinder } from './paths/path-finder.ts'
 import { OwnRecord, type OwnRecordFields } from './records/own-record.ts'
 import { OwnStateStore } from './records/own-state.ts'
 import { ConnectedPeers } from './records/peers.ts'
-import { recordOfEntry } from './records/record.ts'
+import { recordUnlessTombstone } from './records/record.ts'
 import { RecordCache } from './records/record-cache.ts'
 import { type RecordChange, RecordMap, type RecordMapLimits } from './records/record-map.ts'
 import { StagedSettings } from './records/staged-settings.ts'
-import type { Context } from './step/context.ts'
+import type { AgentContext } from './step/context.ts'
 import { ReportedProblems } from './step/reported-problems.ts'
 
 export interface AgentConfig extends CoreConfig {
@@ -68,12 +68,12 @@ const spreadMs = 1_000
 export type AgentComponents = ReturnType<typeof createAgentComponents>
 
 export function createAgentComponents(
-  context: Context,
+  context: AgentContext,
   config: AgentConfig,
   restored: StoredState,
   order: AgentCallbacks,
 ) {
-  const former = recordOfEntry(restored.own.entry)
+  const former = recordUnlessTombstone(restored.own.entry)
   const peers = new ConnectedPeers()
   const host = new HostInterfaces()
   const trust = new TrustStore(config, restored.own)
@@ -183,7 +183,7 @@ export function createAgentComponents(
     sponsor,
     overlay,
   }
-  const receiver = new EntryReceiver(context, { ...gossip, spreadSoon })
+  const receiver = new GossipEntryReceiver(context, { ...gossip, spreadSoon })
   const comparison: AntiEntropy = new AntiEntropy(context, { ...gossip, receiver })
   const survey = new ClusterHealthCollector(context, { ...membership, ownHealth: order.ownHealth })
 

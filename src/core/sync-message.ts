@@ -4,7 +4,7 @@ import type { Address } from './ip/address.ts'
 import type { Prefix } from './ip/prefix.ts'
 import type { ListPage } from './lists/pages.ts'
 import type { PathTestMessage } from './paths/probe.ts'
-import type { Entry, NodeId } from './records/record.ts'
+import type { NodeId, SignedEntry } from './records/record.ts'
 
 /**
  * Identifies the version of one replicated item. An item is a node's record or tombstone, or the counter of how often
@@ -22,8 +22,8 @@ export interface VersionStamp {
 }
 
 /** A node's record or tombstone as it is sent to peers, together with its remaining lifetime. */
-export interface EntryWithTtl {
-  readonly entry: Entry
+export interface SignedEntryWithTtl {
+  readonly entry: SignedEntry
   /**
    * A tombstone's remaining lifetime. It is 0 for an expired tombstone, which is still sent as proof that its prefixes
    * were freed. For a record it is Infinity.
@@ -59,7 +59,7 @@ export type SyncMessage =
    */
   | {
       readonly type: 'delta'
-      readonly carried: readonly EntryWithTtl[]
+      readonly carried: readonly SignedEntryWithTtl[]
       readonly want: readonly string[]
       readonly last: boolean
       /**

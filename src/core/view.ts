@@ -4,13 +4,13 @@ import type { ContainerAttachment, Lease, ReleasedAddress } from './addresses/le
 import type { AdmissionMode } from './admission/credential.ts'
 import type { ClaimPrecedenceRule } from './claims/ownership.ts'
 import type { RouteRefusalReason } from './codes/refusal.ts'
-import type { RouteBypassReason } from './host/usage.ts'
+import type { WhyRouteIsUnused } from './host/usage.ts'
 import type { Address } from './ip/address.ts'
 import type { Prefix } from './ip/prefix.ts'
 import type { EncapsulationReason, KernelRoute, RouteTarget } from './kernel/route.ts'
 import type { Liveness } from './liveness/failure-reports.ts'
 import type { Problem } from './note.ts'
-import type { OffLinkNextHop, PathView } from './paths/findings.ts'
+import type { OffLinkNextHopDiagnosis, PathView } from './paths/findings.ts'
 import type { NodeId, NodeRecord, SubnetClaim } from './records/record.ts'
 
 /** A read-only view of the agent's state. Each property is computed when it is read. */
@@ -35,7 +35,7 @@ export interface AgentView {
   readonly phase: 'joining' | 'in-sync' | 'purged' | 'left'
   readonly incarnation: number
   readonly own: NodeRecord
-  readonly claims: readonly ClaimView[]
+  readonly claims: readonly SubnetClaimView[]
   readonly routes: readonly RouteView[]
   readonly nodes: readonly NodeView[]
   /** Lazy versions of `routes` and `nodes`, which compute each item when it is read. */
@@ -52,10 +52,10 @@ export interface AgentView {
   /** If a feature is preventing containers from starting, returns the reason. Otherwise returns undefined. */
   readonly unready?: () => string | undefined
   /** Returns where a feature redirects packets for this address, or undefined if none does. */
-  readonly translationOf?: (address: Address) => AddressTranslation | undefined
+  readonly translationOf?: (address: Address) => DnatExplanation | undefined
 }
 
-export interface AddressTranslation {
+export interface DnatExplanation {
   /** Describes the address. The text completes the sentence "<address> is ...". */
   readonly text: string
   /** The addresses to which packets are redirected. Empty if they are rejected. */
@@ -122,7 +122,7 @@ export interface ConvergenceStatus {
   readonly converged: boolean
 }
 
-export interface ClaimView {
+export interface SubnetClaimView {
   readonly claim: SubnetClaim
   readonly origin: NodeId
   readonly name: string
@@ -159,12 +159,12 @@ export interface RouteView {
   /** Why the route uses a tunnel. Undefined if it uses none. */
   readonly wrapped?: EncapsulationReason | undefined
   readonly path?: PathView | undefined
-  readonly offLink?: OffLinkNextHop | undefined
+  readonly offLink?: OffLinkNextHopDiagnosis | undefined
   /**
    * Why packets bypass the route. Set if another route takes them (`shadowed`), or if the route's link is down
    * (`dead`).
    */
-  readonly shadow: RouteBypassReason | undefined
+  readonly shadow: WhyRouteIsUnused | undefined
   /** The kernel's error, if writing the route failed. */
   readonly error: string
 }

@@ -21,10 +21,10 @@ import { openStore } from '../adapters/store/store.ts'
 import { loadOrCreateWireguardSecret } from '../adapters/store/wireguard-secret.ts'
 import { createLogger, type Log } from '../adapters/telemetry/log.ts'
 import {
-  createNoteFanOut,
-  createNoteHistory,
-  type NoteFanOut,
-  type NoteHistory,
+  createBufferOfRecentLogNotes,
+  createLogNoteBroadcaster,
+  type LogNoteBroadcaster,
+  type RecentLogNotes,
 } from '../adapters/telemetry/notes.ts'
 import { serveApi } from '../api/server.ts'
 import { listenOnSocket, removeStaleSocket } from '../api/socket.ts'
@@ -33,7 +33,7 @@ import { poolsWithUndersizedSubnets } from '../config/derived.ts'
 import type { EffectiveSetting, LoadedConfig } from '../config/source.ts'
 import { Agent } from '../core/agent.ts'
 import type { OwnNodeState } from '../core/effect.ts'
-import type { Event, ProblemReport } from '../core/event.ts'
+import type { AgentEvent, ProblemReport } from '../core/event.ts'
 import { firewallTableName } from '../core/text/device-names.ts'
 import type { Discovery } from '../ports/discovery.ts'
 import { addDurationToHistogram, emptyHistogram } from '../ports/durations.ts'
@@ -133,8 +133,8 @@ interface DaemonDeps extends CoreDeps {
 
 class Daemon {
   readonly #deps: DaemonDeps
-  readonly #history: NoteHistory = createNoteHistory(Date.now)
-  readonly #telemetry: NoteFanOut
+  readonly #history: RecentLogNotes = createBufferOfRecentLogNotes(Date.now)
+  readonly #telemetry: LogNoteBroadcaster
   readonly #kernel: NetlinkKernel
   readonly #inspection: KernelInspector
   readonly #firewall: Firewall
@@ -147,7 +147,7 @@ class Daemon {
   readonly #operator: AgentCommandChannel
   readonly #traffic = emptyTrafficCounters()
   readonly #applied = emptyHistogram([0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1_000, 2_500])
-  readonly #deliver = (event: Event): void => this.#loop.push(event)
+  readonly #deliver = (event: AgentEvent): void => this.#loop.push(event)
   readonly #reportProblem = (report: ProblemReport): void =>
     this.#deliver({ type: 'problem-reported', report })
   #end: (outcome: AgentExit) => void = () => undefined
@@ -155,7 +155,7 @@ class Daemon {
   constructor(deps: DaemonDeps) {
     this.#deps = deps
     const { config, keys, store, leases, snapshot, log } = deps
-    this.#telemetry = createNoteFanOut([log, this.#history], (thrown) =>
+    this.#telemetry = createLogNoteBroadcaster([log, this.#history], (thrown) =>
       log.warn(`a watcher failed: ${String(thrown)}`),
     )
     const netlink = netlinkOptions(config, keys.id)

@@ -7,7 +7,7 @@ import type { SettingFields, SettingValuesOf } from '../config/field.ts'
 import type { FeatureSettings } from '../config/schema.ts'
 import type { FeaturePartFactory, ProblemCheckWhileFeatureIsOff } from '../core/feature-part.ts'
 import type { NftTableDefinition } from '../core/kernel/tables/table.ts'
-import type { FeatureMessageCodes, NoteFormatter } from '../messages/catalogue.ts'
+import type { FeatureMessageCodes, LogNoteFormatter } from '../messages/catalogue.ts'
 import { buildMessageCatalogue } from '../messages/catalogue.ts'
 import type { AgentHooks } from './hooks.ts'
 
@@ -40,7 +40,7 @@ export interface LoadedFeatures {
   readonly hooks: readonly AgentHooks[]
   readonly apis: readonly FeatureApi[]
   readonly ownTables: readonly NftTableDefinition[]
-  readonly describe: NoteFormatter
+  readonly describe: LogNoteFormatter
 }
 
 export async function loadFeatures(

@@ -6,9 +6,9 @@ import type { Config } from '../config/derived.ts'
 import type { SettingFields, SettingValuesOf } from '../config/field.ts'
 import type { EffectiveSetting, LoadedConfig } from '../config/source.ts'
 import type { CoreConfig } from '../core/config.ts'
-import type { Event, ProblemReport } from '../core/event.ts'
+import type { AgentEvent, ProblemReport } from '../core/event.ts'
 import type { Address } from '../core/ip/address.ts'
-import type { NoteFormatter } from '../messages/catalogue.ts'
+import type { LogNoteFormatter } from '../messages/catalogue.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 import type { Clock } from '../ports/clock.ts'
 import type { Discovery, DiscoveryOptions } from '../ports/discovery.ts'
@@ -20,7 +20,7 @@ import type { LinkCache } from '../ports/links.ts'
 import type { ClosableListener } from '../ports/listener.ts'
 import type { ApisOfferedByFeatures } from '../ports/offers.ts'
 import type { PeerRpc } from '../ports/peer-rpc.ts'
-import type { TimestampedNote } from '../ports/telemetry.ts'
+import type { TimestampedLogNote } from '../ports/telemetry.ts'
 import type { TrafficCounters } from '../ports/traffic.ts'
 import type * as api from '../wire/proto/starling.ts'
 
@@ -84,14 +84,14 @@ export interface DaemonContext<FeatureFields extends SettingFields = Record<neve
   readonly offers: ApisOfferedByFeatures
   /** The metrics of all features that are on. */
   readonly metrics: readonly FeatureMetric[]
-  readonly describe: NoteFormatter
-  deliver(event: Event): void
+  readonly describe: LogNoteFormatter
+  deliver(event: AgentEvent): void
   reportProblem(report: ProblemReport): void
   /** The wall-clock time, as used for lease timestamps. */
   wallMs(): number
   /** How long the current request to the kernel has been waiting for a reply. Undefined once the agent has stopped. */
   kernelWaitMs(): number | undefined
-  recent(count: number): readonly TimestampedNote[]
+  recent(count: number): readonly TimestampedLogNote[]
   inabilities(): Promise<readonly api.MissingPrivilegeInfo[]>
   explain(address: Address): Promise<api.ExplainResponse>
 }

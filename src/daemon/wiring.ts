@@ -15,10 +15,10 @@ import { wireguardDeviceNameFor } from '../core/text/device-names.ts'
 import type { Discovery, DiscoveryOptions } from '../ports/discovery.ts'
 import { systemClock } from '../ports/system-clock.ts'
 import type { TrafficCounters } from '../ports/traffic.ts'
-import { createHealthCodec } from '../wire/health.ts'
+import { createHealthReportCodec } from '../wire/health.ts'
 import { hashText } from '../wire/lists.ts'
 import { createEntrySigner, type KeyPair } from '../wire/signature.ts'
-import { verifyKeyProof, type WireguardKey } from '../wire/wireguard-key.ts'
+import { verifyWireguardKeyOwnership, type WireguardKey } from '../wire/wireguard-key.ts'
 import type { ClusterKeys } from './cluster-keys.ts'
 import type { LoadedFeatures } from './feature.ts'
 
@@ -102,14 +102,17 @@ export function coreConfig(deps: CoreDeps): AgentConfig {
     software: version,
     seal: createEntrySigner(keys),
     hash: hashText,
-    health: createHealthCodec(keys, features.describe),
+    health: createHealthReportCodec(keys, features.describe),
     ...(keyring && { keyring }),
     ...(table !== mainRoutingTableId && { table }),
     ...(firewall && { firewall }),
     ...(tunnel && { tunnel }),
     ...(encryption &&
       wireguardKey && {
-        encryption: { offer: { ...encryption, ...wireguardKey.proven }, isProven: verifyKeyProof },
+        encryption: {
+          offer: { ...encryption, ...wireguardKey.proven },
+          isProven: verifyWireguardKeyOwnership,
+        },
       }),
     seeded: config.seeds.length > 0 || snapshot.known.some(({ remainMs }) => remainMs > 0),
     parts: features.parts,

@@ -2,15 +2,15 @@
 
 import type {
   DiagnosticMessage,
-  EventDefinition,
   FailureDefinition,
+  LogEventDefinition,
   MessageCodeTable,
   ProblemDefinition,
   SeverityLevel,
 } from '../core/codes/code.ts'
 import { failureDefinitions as baseFailures } from '../core/codes/failures.ts'
 import { eventDefinitionsByTopic } from '../core/codes/topics.ts'
-import type { Note } from '../core/note.ts'
+import type { LogNote } from '../core/note.ts'
 import { invariant } from '../core/step/invariant.ts'
 
 export interface FeatureMessageCodes {
@@ -19,14 +19,14 @@ export interface FeatureMessageCodes {
   readonly codes?: MessageCodeTable
 }
 
-export type NoteFormatter = (note: Note) => DiagnosticMessage
+export type LogNoteFormatter = (note: LogNote) => DiagnosticMessage
 
 export interface MessageCatalogue {
   /** The messages grouped by heading, in the order of the manual. */
-  readonly topics: ReadonlyMap<string, ReadonlyMap<string, EventDefinition>>
-  readonly messages: ReadonlyMap<string, EventDefinition>
+  readonly topics: ReadonlyMap<string, ReadonlyMap<string, LogEventDefinition>>
+  readonly messages: ReadonlyMap<string, LogEventDefinition>
   readonly failures: ReadonlyMap<string, FailureDefinition>
-  readonly describe: NoteFormatter
+  readonly describe: LogNoteFormatter
 }
 
 export function buildMessageCatalogue(features: readonly FeatureMessageCodes[]): MessageCatalogue {
@@ -42,10 +42,10 @@ export function buildMessageCatalogue(features: readonly FeatureMessageCodes[]):
   const messages = new Map([...topics.values()].flatMap((table) => [...table]))
   const failures = new Map(
     [baseFailures, ...tables.map(([, table]) => table)]
-      .flatMap((table): [string, EventDefinition | FailureDefinition][] => Object.entries(table))
+      .flatMap((table): [string, LogEventDefinition | FailureDefinition][] => Object.entries(table))
       .filter((entry): entry is [string, FailureDefinition] => !isMessage(entry)),
   )
-  const describe: NoteFormatter = (note) => {
+  const describe: LogNoteFormatter = (note) => {
     const message = messages.get(note.code)
     invariant(message !== undefined, 'every code is declared')
     return message.describe(note)
@@ -54,21 +54,21 @@ export function buildMessageCatalogue(features: readonly FeatureMessageCodes[]):
 }
 
 const isMessage = (
-  entry: [string, EventDefinition | FailureDefinition],
-): entry is [string, EventDefinition] => 'describe' in entry[1]
+  entry: [string, LogEventDefinition | FailureDefinition],
+): entry is [string, LogEventDefinition] => 'describe' in entry[1]
 
 /** Returns the message for a log event. Knows only the base codes, not those that features add. */
-export const describeBaseNote: NoteFormatter = buildMessageCatalogue([]).describe
+export const describeBuiltInLogNote: LogNoteFormatter = buildMessageCatalogue([]).describe
 
-export const isProblem = (message: EventDefinition): message is ProblemDefinition =>
+export const isProblem = (message: LogEventDefinition): message is ProblemDefinition =>
   'check' in message
 
 /** Returns the log levels that a message can have. Most messages have only one. */
-export const logLevelsOf = (message: EventDefinition): readonly SeverityLevel[] => [
+export const logLevelsOf = (message: LogEventDefinition): readonly SeverityLevel[] => [
   ...new Set(message.examples.map((note) => message.describe(note).level)),
 ]
 
 /** Returns the names of the fields that a message has in JSON output, besides its code. */
-export const fieldNamesOf = ({ examples }: EventDefinition): readonly string[] => [
+export const fieldNamesOfLogEvent = ({ examples }: LogEventDefinition): readonly string[] => [
   ...new Set(examples.flatMap((facts) => Object.keys(facts))),
 ]

@@ -1,11 +1,11 @@
 /** Finds other nodes on the LAN. The results are only hints about whom to dial. */
 
-import type { Event } from '../core/event.ts'
+import type { AgentEvent } from '../core/event.ts'
 import type { Address } from '../core/ip/address.ts'
 import type { Rng } from '../core/step/rng.ts'
 import type { Clock } from './clock.ts'
 
-export type DiscoveryEvent = Extract<Event, { type: 'neighbours-found' | 'problem-reported' }>
+export type DiscoveryEvent = Extract<AgentEvent, { type: 'neighbours-found' | 'problem-reported' }>
 
 export interface DiscoveryOptions {
   readonly cluster: string

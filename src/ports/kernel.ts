@@ -2,7 +2,7 @@
  * The interface to the host's network stack. Implementations read, write and watch kernel state, but make no decisions.
  */
 
-import type { Event } from '../core/event.ts'
+import type { AgentEvent } from '../core/event.ts'
 import type { Address } from '../core/ip/address.ts'
 import type { Prefix } from '../core/ip/prefix.ts'
 import type {
@@ -29,11 +29,11 @@ import type { Uplink } from '../core/kernel/uplink.ts'
 import type { AsyncResult } from './async-result.ts'
 
 export type KernelEvent = Extract<
-  Event,
+  AgentEvent,
   { type: 'kernel-changed' | 'kernel-overrun' | 'problem-reported' }
 >
 
-export interface KernelRouteScope {
+export interface RoutesOfInterest {
   /** The routing table that holds starling's routes. 254 is the main table. */
   readonly table: number
   /** The route protocol number that marks our routes. No other route is ever changed. */
@@ -52,7 +52,7 @@ export interface Kernel {
    * taken then misses nothing.
    *
    * If another program's route makes `apply` fail with `exists`, that route is reported until it is removed, even if it
-   * is outside `KernelRouteScope.interest`.
+   * is outside `RoutesOfInterest.interest`.
    */
   start(deliver: (event: KernelEvent) => void): Promise<void>
   dump(): AsyncResult<KernelDump>

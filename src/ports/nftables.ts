@@ -9,7 +9,7 @@ export interface NftChange {
 }
 
 /** Every transaction after the listener starts is reported exactly once, through either `committed` or `missed`. */
-export interface NftHandlers {
+export interface NftChangeHandlers {
   committed(changes: readonly NftChange[]): void
   /** Reports how many transactions' notifications were lost. The count is Infinity if it is unknown. */
   missed(transactions: number): void
@@ -24,4 +24,4 @@ export interface NftListener {
   stop(): Promise<void>
 }
 
-export type NftListenerFactory = (handlers: NftHandlers) => NftListener
+export type NftListenerFactory = (handlers: NftChangeHandlers) => NftListener

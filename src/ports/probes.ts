@@ -1,10 +1,10 @@
 /** Sends and echoes the probe datagrams that test the network paths to other hosts. */
 
-import type { Event } from '../core/event.ts'
+import type { AgentEvent } from '../core/event.ts'
 import type { ProbeBatch } from '../core/paths/probe.ts'
 
 export type ProbeEvent = Extract<
-  Event,
+  AgentEvent,
   { type: 'probe-echoed' | 'probes-blocked' | 'probes-overrun' }
 >
 

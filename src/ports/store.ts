@@ -2,7 +2,7 @@
 
 import type { LeaseChange } from '../core/addresses/lease.ts'
 import type { OwnNodeState, StoredContainerLists, StoredState } from '../core/effect.ts'
-import type { EntryWithTtl } from '../core/sync-message.ts'
+import type { SignedEntryWithTtl } from '../core/sync-message.ts'
 import type { AsyncResult } from './async-result.ts'
 
 export interface Store {
@@ -17,7 +17,7 @@ export interface Store {
    * Caches the signed records and tombstones of other nodes. A crash may lose the latest write, but never leaves a
    * partial write.
    */
-  persistKnown(known: readonly EntryWithTtl[]): AsyncResult<void>
+  persistKnown(known: readonly SignedEntryWithTtl[]): AsyncResult<void>
   /**
    * Replaces the stored copy of the lists that one node publishes, such as its container list. Removes the copy if the
    * node has no lists. Calls must not overlap.

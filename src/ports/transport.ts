@@ -4,12 +4,12 @@
  */
 
 import type { GossipVerdict, WantedPeer } from '../core/effect.ts'
-import type { DiscoveredHost, Event } from '../core/event.ts'
-import type { Entry, NodeId } from '../core/records/record.ts'
+import type { AgentEvent, DiscoveredHost } from '../core/event.ts'
+import type { NodeId, SignedEntry } from '../core/records/record.ts'
 import type { SyncMessage } from '../core/sync-message.ts'
 
 export type TransportEvent = Extract<
-  Event,
+  AgentEvent,
   {
     type:
       | 'peer-connected'
@@ -43,7 +43,7 @@ export interface Transport {
    * Gossips a signed record or tombstone to all peers. A record is also sent directly to new peers that gossip does not
    * reach yet. Failures are ignored, because anti-entropy repairs them.
    */
-  publish(entry: Entry): void
+  publish(entry: SignedEntry): void
   /** Reports the result of validating a gossip message. Only accepted messages are forwarded. */
   reportVerdict(id: number, verdict: GossipVerdict): void
   /** Sends a message, preserving the order per peer. Drops it if the peer has disconnected or its queue is full. */

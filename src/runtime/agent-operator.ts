@@ -1,24 +1,24 @@
 /** Sends operators' commands to the core state machine as events, and returns its replies as promises. */
 
 import type { CommandResult } from '../core/effect.ts'
-import type { Command, Event } from '../core/event.ts'
+import type { AgentCommand, AgentEvent } from '../core/event.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 
 export class AgentCommandChannel implements AgentControl {
   readonly view: AgentControl['view']
   readonly watch: AgentControl['watch']
-  readonly #push: (event: Event) => void
+  readonly #push: (event: AgentEvent) => void
   readonly #waiting = new Map<number, (result: CommandResult) => void>()
   #nextId = 1
   #isClosed = false
 
-  constructor(ports: Pick<AgentControl, 'view' | 'watch'> & { push: (event: Event) => void }) {
+  constructor(ports: Pick<AgentControl, 'view' | 'watch'> & { push: (event: AgentEvent) => void }) {
     this.view = ports.view
     this.watch = ports.watch
     this.#push = ports.push
   }
 
-  command(command: Command): Promise<CommandResult> {
+  command(command: AgentCommand): Promise<CommandResult> {
     if (this.#isClosed) return Promise.resolve(stopping)
     const id = this.#nextId
     this.#nextId += 1

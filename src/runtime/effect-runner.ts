@@ -1,7 +1,7 @@
 /** Performs the I/O that the core state machine requests ("effects"), and feeds the results back to it as events. */
 
 import type { CommandResult, Effect } from '../core/effect.ts'
-import type { Event } from '../core/event.ts'
+import type { AgentEvent } from '../core/event.ts'
 import type { ResourceReconcileRequest, ResourceReconcileResult } from '../core/kernel/resources.ts'
 import type { RouteChange } from '../core/kernel/route.ts'
 import { unreachable } from '../core/step/invariant.ts'
@@ -33,7 +33,7 @@ export interface EffectRunnerDeps {
   /** Absent if no feature adapters run, as in a dry run. */
   readonly features?: Pick<FeatureEffectDispatcher, 'dispatch'>
   readonly telemetry: Telemetry
-  readonly deliver: (event: Event) => void
+  readonly deliver: (event: AgentEvent) => void
   readonly reply: (id: number, result: CommandResult) => void
   readonly stop: (exitCode: number) => void
   readonly applied?: ((tookMs: Millis) => void) | undefined
@@ -181,12 +181,12 @@ export class EffectRunner {
   #reconcile(request: ResourceReconcileRequest): void {
     const { kernel, firewall } = this.#options
     const { resource } = request
-    const answered = (outcome: ResourceReconcileResult): Event => ({
+    const answered = (outcome: ResourceReconcileResult): AgentEvent => ({
       type: 'reconciled',
       resource,
       outcome,
     })
-    const ended = (error: string | undefined): Event => answered({ error })
+    const ended = (error: string | undefined): AgentEvent => answered({ error })
     // nft is slow. Run it outside the queue of kernel requests, so that it does not delay them.
     if (request.table) return this.#deliverResult(firewall.reconcile(request), answered, ended)
     switch (request.resource) {
@@ -239,8 +239,8 @@ export class EffectRunner {
 
   #deliverResult<T>(
     answer: AsyncResult<T>,
-    answered: (value: T) => Event,
-    failed: (reason: string) => Event,
+    answered: (value: T) => AgentEvent,
+    failed: (reason: string) => AgentEvent,
   ): void {
     const { deliver } = this.#options
     answer.then(
@@ -259,11 +259,11 @@ export class EffectRunner {
 
   #enqueueKernelRequest<T>(
     ask: () => AsyncResult<T>,
-    answered: (value: T) => Event,
-    failed: (reason: string) => Event,
+    answered: (value: T) => AgentEvent,
+    failed: (reason: string) => AgentEvent,
   ): void {
     this.#kernelWork.push(() => {
-      const end = (event: Event): Event => {
+      const end = (event: AgentEvent): AgentEvent => {
         this.#kernelSince = undefined
         this.#nextKernelWork()
         return event
@@ -286,9 +286,9 @@ export class EffectRunner {
   }
 }
 
-const unreadable = (reason: string): Event => ({ type: 'kernel-unreadable', reason })
+const unreadable = (reason: string): AgentEvent => ({ type: 'kernel-unreadable', reason })
 
-const unwritable = (reason: string | undefined): Event => ({
+const unwritable = (reason: string | undefined): AgentEvent => ({
   type: 'problem-reported',
   report: {
     code: 'store-unwritable',

@@ -3,14 +3,14 @@
  */
 
 import type { Effect } from '../core/effect.ts'
-import type { Event } from '../core/event.ts'
+import type { AgentEvent } from '../core/event.ts'
 import { invariant } from '../core/step/invariant.ts'
 import type { Millis } from '../core/step/rng.ts'
 import type { Clock } from '../ports/clock.ts'
 
 /** The agent, or a stand-in with the same contract in tests. */
 export interface StateMachine {
-  step(event: Event, now: Millis): Effect[]
+  step(event: AgentEvent, now: Millis): Effect[]
   nextDeadline(): { readonly at: Millis; readonly reason: string }
 }
 
@@ -34,7 +34,7 @@ const deadlineStepsMax = 100
 export class EventLoop {
   readonly #options: EventLoopOptions
   /** The event queue. It needs no limit, because each source limits or coalesces its own events. */
-  #waiting: Event[] = []
+  #waiting: AgentEvent[] = []
   #state: 'idle' | 'busy' | 'closed' = 'idle'
   #cancelTimer: () => void = () => undefined
   #armedFor: Millis = Number.POSITIVE_INFINITY
@@ -47,7 +47,7 @@ export class EventLoop {
     return this.#state === 'closed'
   }
 
-  push(event: Event): void {
+  push(event: AgentEvent): void {
     if (this.#state === 'closed') return
     this.#waiting.push(event)
     // Process the queue a moment later, so that events that arrive together form one batch. The deadline timer is then

@@ -7,12 +7,10 @@ import { credentialLimits } from '../core/admission/credential.ts'
 import { addressBits } from '../core/ip/address.ts'
 import { isAddressListWellFormed, type PackedAddressList } from '../core/ip/address-list.ts'
 import type { Pool } from '../core/ip/pool.ts'
-import { listLimits } from '../core/lists/pages.ts'
+import { replicatedListLimits } from '../core/lists/pages.ts'
 import {
   type AddressOwnershipDecision,
   createTombstoneFor,
-  type Entry,
-  type EntryBody,
   type FailureReport,
   type ListVersionHeader,
   type NodeFailureState,
@@ -20,8 +18,10 @@ import {
   type NodeRecord,
   type PrefixWitnessReport,
   type ProofsOfKeyPossession,
+  type RecordOrTombstone,
   type RecordVersion,
   recordLimits,
+  type SignedEntry,
   type StagedSetting,
   type SubnetClaim,
   type Tombstone,
@@ -74,7 +74,7 @@ export function decodeEnvelope(packed: Uint8Array): Envelope {
   }
 }
 
-export function encodeEntryBody(body: EntryBody): Uint8Array {
+export function encodeEntryBody(body: RecordOrTombstone): Uint8Array {
   return pack(body.kind === 'record' ? packedRecord(body) : packedTombstone(body))
 }
 
@@ -84,7 +84,7 @@ export interface EntryDecodingContext {
    * Decodes the signed node record inside a tombstone. This is the record that the tombstone revokes. Throws on
    * malformed input.
    */
-  ended(envelope: Uint8Array): Entry<NodeRecord>
+  ended(envelope: Uint8Array): SignedEntry<NodeRecord>
 }
 
 /**
@@ -95,7 +95,7 @@ export function decodeEntryBody(
   payload: Uint8Array,
   author: NodeId,
   reader: EntryDecodingContext,
-): EntryBody | undefined {
+): RecordOrTombstone | undefined {
   const fields = expectMap(unpack(payload), 'the body')
   expectNonNegativeInteger(fields.protocol, 'protocol')
   switch (fields.kind) {
@@ -245,13 +245,13 @@ function stagedFrom(value: unknown): StagedSetting {
 }
 
 function headsFrom(value: unknown): ListVersionHeader[] {
-  const heads = expectList(value, listLimits.lists, 'lists', (each) => {
+  const heads = expectList(value, replicatedListLimits.lists, 'lists', (each) => {
     const [name, root, added, removed] = expectTuple(each, 16, 'a list')
     return {
       name: expectString(name, recordLimits.nameLength, 'the name of a list'),
       root: expectString(root, 64, 'a root'),
-      added: expectString(added, listLimits.changeBytes, 'added lines'),
-      removed: expectString(removed, listLimits.changeBytes, 'removed keys'),
+      added: expectString(added, replicatedListLimits.changeBytes, 'added lines'),
+      removed: expectString(removed, replicatedListLimits.changeBytes, 'removed keys'),
     }
   })
   const names = new Set(heads.map(({ name }) => name))

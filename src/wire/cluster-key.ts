@@ -7,13 +7,13 @@ import { createHmac } from 'node:crypto'
 import {
   type ClusterKey,
   type Keyring,
-  keyedHashLength,
   keyedHashOfNodeId,
+  nodeIdHashLength,
 } from '../core/admission/keyring.ts'
 import type { NodeId } from '../core/records/record.ts'
 
 /** A key rotation, as encoded in the argument of `starling key switch`. Keys are in lower-case hex. */
-export interface KeyChange {
+export interface ClusterKeyChange {
   readonly key: string
   readonly serial: number
   /** The ids of the keys that the new key replaces. */
@@ -24,7 +24,7 @@ export interface KeyChange {
 }
 
 /** A key change that this host has applied, together with the previous key. */
-export interface AppliedKeyChange extends KeyChange {
+export interface AppliedKeyChange extends ClusterKeyChange {
   readonly former: string
 }
 
@@ -56,7 +56,13 @@ export function hashNodeIdsWithKey(key: string, nodes: readonly NodeId[]): strin
 export const encodedKeyChangePrefix = 'starling-key:'
 
 /** Encodes a key change as dot-separated fields, ending in a checksum. The result needs no shell quoting. */
-export function encodeKeyChange({ key, serial, replaces, roster, lockedOut }: KeyChange): string {
+export function encodeKeyChange({
+  key,
+  serial,
+  replaces,
+  roster,
+  lockedOut,
+}: ClusterKeyChange): string {
   const body = [1, key, serial, replaces.join(), roster.join(''), lockedOut.join()].join('.')
   return `${encodedKeyChangePrefix}${body}.${checksumOf(body)}`
 }
@@ -65,7 +71,7 @@ export function encodeKeyChange({ key, serial, replaces, roster, lockedOut }: Ke
  * Parses a key change, or returns an error message. Also accepts the whole `starling key switch` line, and ignores line
  * breaks added by email.
  */
-export function parseKeyChange(written: string): KeyChange | string {
+export function parseKeyChange(written: string): ClusterKeyChange | string {
   const [, word] = written.replace(/[\s'"]/g, '').split(encodedKeyChangePrefix)
   if (word === undefined) return `does not start with "${encodedKeyChangePrefix}"`
   const body = word.slice(0, -9)
@@ -78,7 +84,7 @@ export function parseKeyChange(written: string): KeyChange | string {
     key,
     serial: Number(serial),
     replaces: replaces.split(','),
-    roster: roster.match(new RegExp(`.{${keyedHashLength}}`, 'g')) ?? [],
+    roster: roster.match(new RegExp(`.{${nodeIdHashLength}}`, 'g')) ?? [],
     lockedOut: lockedOut.split(',').filter((node) => node !== '') as NodeId[],
   }
 }

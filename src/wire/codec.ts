@@ -4,10 +4,10 @@ import { credentialLimits } from '../core/admission/credential.ts'
 import { healthReportLimits } from '../core/health.ts'
 import type { Address } from '../core/ip/address.ts'
 import { type PathTestMessage, pathTestMessageKinds } from '../core/paths/probe.ts'
-import { type Entry, isRecord, type NodeId, recordLimits } from '../core/records/record.ts'
+import { isRecord, type NodeId, recordLimits, type SignedEntry } from '../core/records/record.ts'
 import { unreachable } from '../core/step/invariant.ts'
 import {
-  type EntryWithTtl,
+  type SignedEntryWithTtl,
   type SyncMessage,
   syncLimits,
   type VersionStamp,
@@ -50,7 +50,7 @@ export function decodeEntry(
   packed: Uint8Array,
   verified = new VerifiedEntryCache(),
   limit?: RateLimitOnSignatureChecks,
-): DecodeResult<Entry> {
+): DecodeResult<SignedEntry> {
   if (packed.length > recordLimits.envelopeBytes) return malformed('the envelope is too long')
   try {
     const read = readEntry(packed, verified)
@@ -74,7 +74,7 @@ export function decodeEntry(
 
 /** A decoded record or tombstone whose signature has not been checked yet. */
 interface Unchecked {
-  readonly entry: Entry
+  readonly entry: SignedEntry
   readonly payload: Uint8Array
   readonly signature: Uint8Array
   readonly author: SignerIdentity
@@ -87,7 +87,7 @@ interface Unchecked {
 function readEntry(
   packed: Uint8Array,
   verified: VerifiedEntryCache,
-): { readonly entry: Entry; readonly unchecked: readonly Unchecked[] } | undefined {
+): { readonly entry: SignedEntry; readonly unchecked: readonly Unchecked[] } | undefined {
   const envelope = new Uint8Array(packed)
   const hash = hashEnvelope(envelope)
   const known = verified.entry(hash)
@@ -136,7 +136,13 @@ export function encodeMessage(message: SyncMessage): Uint8Array {
       ])
     case 'delta': {
       const { type, carried, want, last, isSponsored } = message
-      return pack([type, carried.map(packEntryWithTtl), want, last, ...(isSponsored ? [true] : [])])
+      return pack([
+        type,
+        carried.map(packSignedEntryWithTtl),
+        want,
+        last,
+        ...(isSponsored ? [true] : []),
+      ])
     }
     case 'welcome':
       return pack([message.type, message.subnets.map(({ text }) => text)])
@@ -231,7 +237,7 @@ function messageFrom(
     }
     case 'delta': {
       const carried = expectList(fields[1], syncLimits.stamps, 'entries', (value) =>
-        decodeEntryWithTtl(value, verified, limit),
+        decodeSignedEntryWithTtl(value, verified, limit),
       )
       const want = expectList(fields[2], syncLimits.wants, 'wants', (value) =>
         expectString(value, 64, 'an id'),
@@ -329,20 +335,20 @@ function stampFrom(value: unknown): VersionStamp {
  * Encodes a record or tombstone with its remaining lifetime. Records never expire, so their lifetime is encoded as
  * null.
  */
-export const packEntryWithTtl = ({ entry, remainMs }: EntryWithTtl): unknown => [
+export const packSignedEntryWithTtl = ({ entry, remainMs }: SignedEntryWithTtl): unknown => [
   entry.envelope,
   Number.isFinite(remainMs) ? Math.ceil(remainMs) : null,
 ]
 
 /**
- * The inverse of `packEntryWithTtl`. Throws MalformedError if `value` is not an [envelope, lifetime] pair. Returns
+ * The inverse of `packSignedEntryWithTtl`. Throws MalformedError if `value` is not an [envelope, lifetime] pair. Returns
  * undefined if the pair is well formed but the record or tombstone in it cannot be decoded.
  */
-export function decodeEntryWithTtl(
+export function decodeSignedEntryWithTtl(
   value: unknown,
   verified = new VerifiedEntryCache(),
   limit?: RateLimitOnSignatureChecks,
-): EntryWithTtl | undefined {
+): SignedEntryWithTtl | undefined {
   const [envelope, remainMs] = expectTuple(value, 2, 'a carried entry')
   const packed = expectBytes(envelope, recordLimits.envelopeBytes, 'an envelope')
   const decoded = decodeEntry(packed, verified, limit)

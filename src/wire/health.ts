@@ -3,8 +3,8 @@
 import { sign } from 'node:crypto'
 import { levelsBySeverity } from '../core/codes/code.ts'
 import {
-  type HealthCodec,
   type HealthReport,
+  type HealthReportCodec,
   healthReportLimits,
   type ProblemWithMessage,
 } from '../core/health.ts'
@@ -21,10 +21,10 @@ import {
 } from './shape.ts'
 import { type KeyPair, SignerIdentity, verifySignature } from './signature.ts'
 
-export const createHealthCodec = (
+export const createHealthReportCodec = (
   keys: KeyPair,
-  describe: HealthCodec['describe'],
-): HealthCodec => ({
+  describe: HealthReportCodec['describe'],
+): HealthReportCodec => ({
   describe,
   seal(report) {
     const payload = pack(packedReport(report))

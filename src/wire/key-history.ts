@@ -3,9 +3,9 @@
 import type { NodeId } from '../core/records/record.ts'
 import {
   type AppliedKeyChange,
+  type ClusterKeyChange,
   createClusterKey,
   hashNodeIdsWithKey,
-  type KeyChange,
 } from './cluster-key.ts'
 
 /** A host's cluster key, with the changes that led to it, oldest first. */
@@ -34,7 +34,10 @@ export interface KeyRotationRequest {
   readonly leaving: readonly NodeId[]
 }
 
-export function createKeyChange({ changes }: KeyHistory, request: KeyRotationRequest): KeyChange {
+export function createKeyChange(
+  { changes }: KeyHistory,
+  request: KeyRotationRequest,
+): ClusterKeyChange {
   const { key, wallMs, keyIds, staying, leaving } = request
   // Also list the nodes locked out by earlier rotations that are still in progress. A host that missed one of those
   // rotations then locks out the same nodes.
@@ -66,7 +69,7 @@ export type KeyChangeClassification =
   | 'foreign'
 
 export function classifyKeyChange(
-  change: KeyChange,
+  change: ClusterKeyChange,
   { key, changes }: KeyHistory,
 ): KeyChangeClassification {
   const formerKeys = changes.map(({ former }) => former)
@@ -84,7 +87,7 @@ export function classifyKeyChange(
  */
 export function applyKeyChange(
   { key, changes }: KeyHistory,
-  change: KeyChange,
+  change: ClusterKeyChange,
   keyIds: readonly string[] | undefined,
 ): KeyHistory {
   const kept = keyIds ? unfinishedKeyChanges(changes, keyIds) : changes

@@ -6,8 +6,8 @@
 import { hash } from 'node:crypto'
 import {
   type ListPage,
-  listLimits,
   type PagedList,
+  replicatedListLimits,
   type StringHasher,
   splitPageIntoLines,
   utf8LengthUpperBound,
@@ -44,12 +44,12 @@ export function decodeListSyncMessage(
 ): ListSyncMessage {
   const id = expectNonNegativeInteger(packedId, 'the id of a request')
   if (type === 'pages') {
-    const lists = expectList(packedLists, listLimits.wants, 'lists', (pages) =>
-      expectList(pages, listLimits.pages, 'pages', pageFrom),
+    const lists = expectList(packedLists, replicatedListLimits.wants, 'lists', (pages) =>
+      expectList(pages, replicatedListLimits.pages, 'pages', pageFrom),
     )
     return { type, id, lists, isCut: expectBoolean(isCut, 'isCut') }
   }
-  const lists = expectList(packedLists, listLimits.wants, 'lists', (each) => {
+  const lists = expectList(packedLists, replicatedListLimits.wants, 'lists', (each) => {
     const [node, name, hashes] = expectTuple(each, 16, 'a wanted list')
     return {
       node: expectString(node, 64, 'a node') as NodeId,
@@ -75,10 +75,10 @@ export const packPagedList = ([name, { root, hashes, pages }]: readonly [string,
 export function decodePagedList(value: unknown): [name: string, list: PagedList] {
   const [name, root, packedHashes, packedPages] = expectTuple(value, 16, 'a list')
   const hashes = hashesFrom(packedHashes)
-  const pages = expectList(packedPages, listLimits.pages, 'pages', (page) =>
-    expectString(page, listLimits.pageBytes, 'a page'),
+  const pages = expectList(packedPages, replicatedListLimits.pages, 'pages', (page) =>
+    expectString(page, replicatedListLimits.pageBytes, 'a page'),
   )
-  if (pages.length + hashes.length < 2 * listLimits.pages)
+  if (pages.length + hashes.length < 2 * replicatedListLimits.pages)
     return throwMalformed('a list lacks pages')
   const size = pages.reduce((sum, { length }) => sum + length, 0)
   return [nameFrom(name), { root: expectString(root, 64, 'a root'), hashes, pages, size }]
@@ -88,15 +88,17 @@ const nameFrom = (value: unknown): string =>
   expectString(value, recordLimits.nameLength, 'the name of a list')
 
 const hashesFrom = (value: unknown): string[] =>
-  expectList(value, listLimits.pages, 'hashes', (each) => expectString(each, 64, 'a hash'))
+  expectList(value, replicatedListLimits.pages, 'hashes', (each) =>
+    expectString(each, 64, 'a hash'),
+  )
 
 function pageFrom(value: unknown): ListPage {
   const [index, packed] = expectTuple(value, 2, 'a page')
-  const lines = expectString(packed, listLimits.pageBytes, 'a page')
+  const lines = expectString(packed, replicatedListLimits.pageBytes, 'a page')
   if (
-    utf8LengthUpperBound(lines) > listLimits.pageBytes ||
-    splitPageIntoLines(lines).length > listLimits.pageLines
+    utf8LengthUpperBound(lines) > replicatedListLimits.pageBytes ||
+    splitPageIntoLines(lines).length > replicatedListLimits.pageLines
   )
     return throwMalformed('a page is too long')
-  return [expectIntegerAtMost(index, listLimits.pages - 1, 'the index of a page'), lines]
+  return [expectIntegerAtMost(index, replicatedListLimits.pages - 1, 'the index of a page'), lines]
 }

@@ -1,7 +1,7 @@
 /** Encodes and decodes the record fields that tell peers how to reach a host. */
 
 import {
-  type AdvertisedPathInfo,
+  type AdvertisedProbeSettings,
   type AdvertisedTunnelSettings,
   type AdvertisedWireguardSettings,
   type LocationBehindNat,
@@ -47,7 +47,7 @@ const packedTunnel = ({ port, isAlways, hasGateway }: AdvertisedTunnelSettings) 
   hasGateway,
 ]
 
-const packedPaths = ({ probePort, mtu, publicAddresses, alternates }: AdvertisedPathInfo) => [
+const packedPaths = ({ probePort, mtu, publicAddresses, alternates }: AdvertisedProbeSettings) => [
   probePort,
   mtu,
   ...[publicAddresses, alternates].map((all) => all.map((one) => one.text)),
@@ -73,7 +73,7 @@ function tunnelFrom(value: unknown): AdvertisedTunnelSettings {
   }
 }
 
-function pathsFrom(value: unknown, parsed: AddressParseCache): AdvertisedPathInfo {
+function pathsFrom(value: unknown, parsed: AddressParseCache): AdvertisedProbeSettings {
   const [probePort, mtu, publicAddresses, alternates] = expectTuple(value, 16, 'paths')
   const endpoint = (each: unknown) => parsed.address(each, 'an endpoint')
   return {

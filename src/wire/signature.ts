@@ -5,7 +5,7 @@
 
 import { createPrivateKey, createPublicKey, hash, type KeyObject, sign, verify } from 'node:crypto'
 import { base58btc } from 'multiformats/bases/base58'
-import type { Entry, EntryBody, EntrySigner, NodeId } from '../core/records/record.ts'
+import type { EntrySigner, NodeId, RecordOrTombstone, SignedEntry } from '../core/records/record.ts'
 import { encodeEntryBody, encodeEnvelope } from './body.ts'
 
 export interface KeyPair {
@@ -46,7 +46,7 @@ export function isNodeId(written: string): written is NodeId {
 }
 
 export function createEntrySigner(keys: KeyPair): EntrySigner {
-  return <B extends EntryBody>(body: B): Entry<B> => {
+  return <B extends RecordOrTombstone>(body: B): SignedEntry<B> => {
     const payload = encodeEntryBody(body)
     const signature = sign(null, payload, keys.privateKey)
     const envelope = encodeEnvelope({ payload, publicKey: keys.publicKey, signature })

@@ -4,7 +4,7 @@
  */
 
 import QuickLRU from 'quick-lru'
-import type { Entry, EntryBody } from '../core/records/record.ts'
+import type { RecordOrTombstone, SignedEntry } from '../core/records/record.ts'
 import { AddressParseCache } from './shape.ts'
 import { SignerIdentity } from './signature.ts'
 
@@ -15,17 +15,17 @@ const authorsMax = 512
 /** The rate limit on signature checks for the peer that sent an entry. */
 export interface RateLimitOnSignatureChecks {
   /** Called before verifying `signatures` signatures. Returns false if the peer has exceeded its limit. */
-  mayCheck(body: EntryBody, signatures: number): boolean
+  mayCheck(body: RecordOrTombstone, signatures: number): boolean
   noteForgery(): void
 }
 
 export class VerifiedEntryCache {
   readonly parsed = new AddressParseCache()
-  readonly #entries = new QuickLRU<string, Entry>({ maxSize: entriesMax })
+  readonly #entries = new QuickLRU<string, SignedEntry>({ maxSize: entriesMax })
   readonly #authors = new QuickLRU<string, SignerIdentity>({ maxSize: authorsMax })
 
   /** Looks up a verified entry by the hash of its whole envelope, including the signature. */
-  entry(hash: string): Entry | undefined {
+  entry(hash: string): SignedEntry | undefined {
     return this.#entries.get(hash)
   }
 
@@ -33,7 +33,7 @@ export class VerifiedEntryCache {
    * Caches an entry and its signer. Call it only after verifying the signature, or forged entries could displace valid
    * ones.
    */
-  add(entry: Entry, author: SignerIdentity): void {
+  add(entry: SignedEntry, author: SignerIdentity): void {
     this.#entries.set(entry.hash, entry)
     this.#authors.set(nameOf(author.publicKey), author)
   }

@@ -39,7 +39,7 @@ export function deriveWireguardKey(secret: Uint8Array, node: NodeId): WireguardK
 /** Caches verified proofs by object identity, because each record's key is checked again after every kernel dump. */
 const provenFor = new WeakMap<PublicKeyWithProof, NodeId>()
 
-export function verifyKeyProof(key: PublicKeyWithProof, node: NodeId): boolean {
+export function verifyWireguardKeyOwnership(key: PublicKeyWithProof, node: NodeId): boolean {
   if (provenFor.get(key) === node) return true
   const proof = Buffer.from(key.proof, 'base64')
   const signer = proof.subarray(0, 32)

@@ -7,13 +7,13 @@ import grpc from '@grpc/grpc-js'
 import { until } from '../../simulations/lab/poll.ts'
 import { type ApiClient, type ApiError, connectApi } from '../../src/api/client.ts'
 import {
-  buildOperatorService,
+  buildOperatorGrpcService,
   findGrpcMethodOrThrow,
   grpcServiceNames,
 } from '../../src/api/service.ts'
-import { type EventStream, streamNotes } from '../../src/api/watchers.ts'
-import type { Note } from '../../src/core/note.ts'
-import { describeBaseNote } from '../../src/messages/catalogue.ts'
+import { type EventStream, streamLogNotes } from '../../src/api/watchers.ts'
+import type { LogNote } from '../../src/core/note.ts'
+import { describeBuiltInLogNote } from '../../src/messages/catalogue.ts'
 import type { EventInfo } from '../../src/wire/proto/starling.ts'
 import { type FakeAgent, healthyView, startFakeAgent, viewWithProblems } from '../cli/fake-agent.ts'
 
@@ -80,7 +80,7 @@ describe('a waiting status', () => {
     agent.view = viewWithProblems()
     const impatient = new grpc.Client(`unix:${agent.socket}`, grpc.credentials.createInsecure())
     const { requestSerialize, responseDeserialize } = findGrpcMethodOrThrow(
-      buildOperatorService([]),
+      buildOperatorGrpcService([]),
       'Status',
     )
     const request = { wait: true, timeoutMs: 60_000 }
@@ -201,10 +201,10 @@ describe('watching', () => {
       },
       end: () => {},
     })
-    let listener: (note: Note) => void = () => {}
-    const stop = streamNotes(
+    let listener: (note: LogNote) => void = () => {}
+    const stop = streamLogNotes(
       {
-        describe: describeBaseNote,
+        describe: describeBuiltInLogNote,
         operator: {
           view: healthyView,
           command: async () => ({ ok: true, message: '' }),

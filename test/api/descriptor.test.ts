@@ -14,7 +14,7 @@ import descriptors from 'protobufjs/ext/descriptor/index.js'
 import { joinedProto } from '../../packaging/proto.ts'
 import { parseProto } from '../../src/api/read-proto.ts'
 import { mergeProtoFiles } from '../../src/api/reflection.ts'
-import { mergeDescriptors, type ProtoFile } from '../../src/api/service.ts'
+import { mergeProtoDescriptors, type ProtoFile } from '../../src/api/service.ts'
 import { loadFeatureProtos } from '../../src/cli/feature.ts'
 import { features } from '../../src/features/features.ts'
 import baseFiles from '../../src/wire/proto/files.json' with { type: 'json' }
@@ -53,7 +53,7 @@ for (const [folder, paths] of Map.groupBy(
 test('the parts that the agent joins equal the starling.proto that it ships', async () => {
   const text = joinedProto(projectRoot)
   const parts = await loadFeatureProtos(features)
-  assert.deepEqual(mergeDescriptors(parts), parseProto(text))
+  assert.deepEqual(mergeProtoDescriptors(parts), parseProto(text))
 
   const own = baseFiles.filter(({ name }) => name === 'starling.proto')
   const reflected = mergeProtoFiles([...own, ...parts.flatMap(({ files }) => files)])

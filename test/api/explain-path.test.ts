@@ -7,7 +7,7 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { explainPath } from '../../src/api/explain-path.ts'
 import { createFlowInspector, serveForwardedCalls } from '../../src/api/forward.ts'
-import { buildOperatorService, findGrpcMethodOrThrow } from '../../src/api/service.ts'
+import { buildOperatorGrpcService, findGrpcMethodOrThrow } from '../../src/api/service.ts'
 import type { AgentControl } from '../../src/ports/agent-control.ts'
 import type { Clock } from '../../src/ports/clock.ts'
 import type { PeerRpc } from '../../src/ports/peer-rpc.ts'
@@ -88,7 +88,7 @@ describe('the path between two addresses', () => {
   })
 
   test('accepts only a limited number of steps from a peer, and only known verdicts', async () => {
-    const { responseSerialize } = findGrpcMethodOrThrow(buildOperatorService([]), 'Inspect')
+    const { responseSerialize } = findGrpcMethodOrThrow(buildOperatorGrpcService([]), 'Inspect')
     const step = { code: 'x'.repeat(100), verdict: 'fine', message: 'm'.repeat(9_000), mend: '' }
     const steps = Array.from({ length: 100 }, () => step)
     const bytes = responseSerialize({ there: steps, back: [] })

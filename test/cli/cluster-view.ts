@@ -7,7 +7,7 @@ import { version } from '../../src/config/version.ts'
 import { type Pool, subnetAt } from '../../src/core/ip/pool.ts'
 import type { Liveness } from '../../src/core/liveness/failure-reports.ts'
 import type { NodeId, NodeRecord, SubnetClaim } from '../../src/core/records/record.ts'
-import type { AgentView, ClaimView, NodeView, RouteView } from '../../src/core/view.ts'
+import type { AgentView, NodeView, RouteView, SubnetClaimView } from '../../src/core/view.ts'
 import { addressOf, fakePathTo, healthyView, nodeA, nodeB, prefixOf } from './fake-agent.ts'
 
 export interface ClusterOptions {
@@ -35,7 +35,7 @@ export function makeClusterView(options: ClusterOptions): AgentView {
   const nodes = Array.from({ length: count }, (_, index) => nodeView(index, options, pool))
   const [self] = nodes
   if (!self) throw new Error('a cluster has a node')
-  const claims = nodes.flatMap(({ record, self: own }): ClaimView[] =>
+  const claims = nodes.flatMap(({ record, self: own }): SubnetClaimView[] =>
     record.claims.map((claim) => ({
       claim,
       origin: record.origin,
@@ -45,7 +45,7 @@ export function makeClusterView(options: ClusterOptions): AgentView {
       lost: undefined,
     })),
   )
-  const rivals = contested.flatMap((index): ClaimView[] => {
+  const rivals = contested.flatMap((index): SubnetClaimView[] => {
     const claim = claims[index]
     return claim
       ? [

@@ -6,10 +6,10 @@ import { join } from 'node:path'
 import { type AgentApiServer, serveApi } from '../../src/api/server.ts'
 import type { FeatureGrpcService } from '../../src/api/service.ts'
 import type { CommandResult } from '../../src/core/effect.ts'
-import type { Command } from '../../src/core/event.ts'
+import type { AgentCommand } from '../../src/core/event.ts'
 import { type Address, parseAddress } from '../../src/core/ip/address.ts'
 import { containsAddress, type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
-import type { Note, Problem } from '../../src/core/note.ts'
+import type { LogNote, Problem } from '../../src/core/note.ts'
 import type { PathView } from '../../src/core/paths/findings.ts'
 import type { NodeId, NodeRecord } from '../../src/core/records/record.ts'
 import type { AgentView, RouteView } from '../../src/core/view.ts'
@@ -20,7 +20,7 @@ import type { Clock } from '../../src/ports/clock.ts'
 import type { HostInspector } from '../../src/ports/inspection.ts'
 import type { ApisOfferedByFeatures } from '../../src/ports/offers.ts'
 import type { PeerRpc } from '../../src/ports/peer-rpc.ts'
-import type { TimestampedNote } from '../../src/ports/telemetry.ts'
+import type { TimestampedLogNote } from '../../src/ports/telemetry.ts'
 import type { SettingInfo } from '../../src/wire/proto/starling.ts'
 import { messageCatalogue } from '../product.ts'
 
@@ -51,12 +51,12 @@ export const realClock: Clock = {
 /** A handle that records the fake agent's commands and lets a test change its responses. */
 export interface FakeAgent {
   readonly socket: string
-  readonly commands: Command[]
+  readonly commands: AgentCommand[]
   view: AgentView
-  result: (command: Command) => CommandResult
-  note(note: Note): void
+  result: (command: AgentCommand) => CommandResult
+  note(note: LogNote): void
   /** The past events that the API returns to clients. */
-  recent: TimestampedNote[]
+  recent: TimestampedLogNote[]
   /** How many clients are watching. */
   readonly watching: () => number
   readonly server: AgentApiServer
@@ -84,8 +84,8 @@ export async function startFakeAgent(
   settings: readonly SettingInfo[] = fakeSettings,
 ): Promise<FakeAgent> {
   const socket = join(directory, 'starling.sock')
-  const listeners = new Set<(note: Note) => void>()
-  const commands: Command[] = []
+  const listeners = new Set<(note: LogNote) => void>()
+  const commands: AgentCommand[] = []
   const operator: AgentControl = {
     view: () => agent.view,
     command: async (command) => {

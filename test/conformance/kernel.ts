@@ -5,9 +5,9 @@ import { afterEach, beforeEach, describe, test } from 'node:test'
 import { type Address, parseAddress } from '../../src/core/ip/address.ts'
 import { type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
 import type {
+  IpAddressOnInterface,
   KernelChange,
   KernelRoute,
-  LinkAddress,
   RouteChange,
   RouteKey,
   RouteTarget,
@@ -405,7 +405,7 @@ export function testKernelConformance(name: string, make: () => Promise<KernelFi
     })
 
     test('a new bridge is up, and has the wanted addresses beside those of others', async () => {
-      const configure = (addresses: string[], former: LinkAddress[] = []) =>
+      const configure = (addresses: string[], former: IpAddressOnInterface[] = []) =>
         host.kernel.configureBridge({
           name: 'starling0',
           addresses: addresses.map((text) => ({ address: addressOf(text), length: 22 })),

@@ -6,9 +6,9 @@ import type { OwnNodeState, StoredContainerLists } from '../../src/core/effect.t
 import { parseAddress } from '../../src/core/ip/address.ts'
 import { type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
 import { emptyList, replaceAllLinesOfList } from '../../src/core/lists/pages.ts'
-import type { Entry, NodeRecord, Tombstone } from '../../src/core/records/record.ts'
+import type { NodeRecord, SignedEntry, Tombstone } from '../../src/core/records/record.ts'
 import { createTombstoneFor } from '../../src/core/records/record.ts'
-import type { EntryWithTtl } from '../../src/core/sync-message.ts'
+import type { SignedEntryWithTtl } from '../../src/core/sync-message.ts'
 import type { Store } from '../../src/ports/store.ts'
 import { hashText } from '../../src/wire/lists.ts'
 import { createEntrySigner, type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
@@ -163,16 +163,20 @@ const ownAfter = async (crash: StoreFixture['crash']): Promise<OwnNodeState> =>
 const plainOwn = (own: OwnNodeState): OwnNodeState =>
   own.entry ? { ...own, entry: plainEntry(own.entry) } : own
 
-const plain = ({ entry, remainMs }: EntryWithTtl): EntryWithTtl => ({
+const plain = ({ entry, remainMs }: SignedEntryWithTtl): SignedEntryWithTtl => ({
   entry: plainEntry(entry),
   remainMs,
 })
 
 // Copies a signed entry for `deepEqual`. The codec attaches an extra property to bytes that it has decoded, and copying
 // the bytes drops it.
-const plainEntry = (entry: Entry): Entry => ({ ...entry, envelope: new Uint8Array(entry.envelope) })
+const plainEntry = (entry: SignedEntry): SignedEntry => ({
+  ...entry,
+  envelope: new Uint8Array(entry.envelope),
+})
 
-const hashes = (known: readonly EntryWithTtl[]): string[] => known.map(({ entry }) => entry.hash)
+const hashes = (known: readonly SignedEntryWithTtl[]): string[] =>
+  known.map(({ entry }) => entry.hash)
 
 export function sampleOwnState(incarnation: number): OwnNodeState {
   const gateway = parseAddress('172.16.4.1')
@@ -185,7 +189,7 @@ export function sampleOwnState(incarnation: number): OwnNodeState {
   }
 }
 
-export function makeSignedRecord(keys: KeyPair, incarnation: number): Entry<NodeRecord> {
+export function makeSignedRecord(keys: KeyPair, incarnation: number): SignedEntry<NodeRecord> {
   const hop = parseAddress('10.0.1.70')
   const pool = { prefix: prefix('172.16.0.0/12'), subnetLength: 22 }
   return createEntrySigner(keys)({
@@ -218,13 +222,13 @@ export function makeSignedRecord(keys: KeyPair, incarnation: number): Entry<Node
   })
 }
 
-function tombstone(keys: KeyPair): Entry<Tombstone> {
+function tombstone(keys: KeyPair): SignedEntry<Tombstone> {
   return createEntrySigner(keys)(
     createTombstoneFor(makeSignedRecord(keys, 5), { reason: 'left', author: keys.id }),
   )
 }
 
-const knownEntries: readonly EntryWithTtl[] = [
+const knownEntries: readonly SignedEntryWithTtl[] = [
   { entry: makeSignedRecord(testKeyPair(2), 1), remainMs: Number.POSITIVE_INFINITY },
   { entry: tombstone(testKeyPair(3)), remainMs: 86_400_000 },
   { entry: tombstone(testKeyPair(4)), remainMs: 0 },

@@ -2,7 +2,12 @@
 
 import { type Address, address, addressBits, type Family } from '../../src/core/ip/address.ts'
 import { type Prefix, prefix } from '../../src/core/ip/prefix.ts'
-import type { Entry, NodeRecord, SubnetClaim, Tombstone } from '../../src/core/records/record.ts'
+import type {
+  NodeRecord,
+  SignedEntry,
+  SubnetClaim,
+  Tombstone,
+} from '../../src/core/records/record.ts'
 import { createTombstoneFor } from '../../src/core/records/record.ts'
 import { fc } from '../seed.ts'
 import { defaultPool, findNodeFixture, makeRecord, prefixOf, testNode } from './fixtures.ts'
@@ -71,7 +76,7 @@ const version = plainObjectArbitrary({
  * Generates signed records from a set of eight nodes. The name varies, so that two records can have the same version
  * but different contents.
  */
-export const anyRecordEntry: fc.Arbitrary<Entry<NodeRecord>> = plainObjectArbitrary({
+export const anyRecordEntry: fc.Arbitrary<SignedEntry<NodeRecord>> = plainObjectArbitrary({
   node: origin,
   version,
   claim: anyClaim,
@@ -87,7 +92,7 @@ export const anyRecordEntry: fc.Arbitrary<Entry<NodeRecord>> = plainObjectArbitr
   ),
 )
 
-export const anyTombstoneEntry: fc.Arbitrary<Entry<Tombstone>> = plainObjectArbitrary({
+export const anyTombstoneEntry: fc.Arbitrary<SignedEntry<Tombstone>> = plainObjectArbitrary({
   ended: anyRecordEntry,
   author: origin,
   isLeave: fc.boolean(),
@@ -97,7 +102,7 @@ export const anyTombstoneEntry: fc.Arbitrary<Entry<Tombstone>> = plainObjectArbi
   return writer.seal(createTombstoneFor(ended, { reason, author: writer.id }))
 })
 
-export const anyEntry: fc.Arbitrary<Entry> = fc.oneof(
+export const anyEntry: fc.Arbitrary<SignedEntry> = fc.oneof(
   { weight: 2, arbitrary: anyRecordEntry },
   { weight: 1, arbitrary: anyTombstoneEntry },
 )

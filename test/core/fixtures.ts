@@ -6,16 +6,16 @@ import { type Address, parseAddress } from '../../src/core/ip/address.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import { type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
 import type {
-  Entry,
-  EntryBody,
   NodeId,
   NodeRecord,
+  RecordOrTombstone,
+  SignedEntry,
   SubnetClaim,
   Tombstone,
 } from '../../src/core/records/record.ts'
 import { createTombstoneFor as endOf } from '../../src/core/records/record.ts'
-import { describeBaseNote } from '../../src/messages/catalogue.ts'
-import { createHealthCodec } from '../../src/wire/health.ts'
+import { describeBuiltInLogNote } from '../../src/messages/catalogue.ts'
+import { createHealthReportCodec } from '../../src/wire/health.ts'
 import { hashText } from '../../src/wire/lists.ts'
 import { createEntrySigner, type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
 
@@ -46,7 +46,7 @@ export interface NodeFixture {
   readonly id: NodeId
   readonly name: string
   readonly nextHop: Address
-  seal<B extends EntryBody>(body: B): Entry<B>
+  seal<B extends RecordOrTombstone>(body: B): SignedEntry<B>
 }
 
 const fixtures = new Map<number, NodeFixture>()
@@ -81,7 +81,7 @@ export const makeCoreConfig = (node: NodeFixture): CoreConfig => ({
   software: 'test',
   seal: node.seal,
   hash: hashText,
-  health: createHealthCodec(node.keys, describeBaseNote),
+  health: createHealthReportCodec(node.keys, describeBuiltInLogNote),
   wallOffsetMs: 1_700_000_000_000,
   pools: [defaultPool],
   accept: ['172.16.0.0/12', '10.0.0.0/8', '192.168.0.0/16', 'fd00::/8'].map(prefixOf),

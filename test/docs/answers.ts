@@ -20,7 +20,7 @@ export const jsonOutputShapes = {
   config: shapeOfJsonPrintedBy('src/cli/config.ts', 'showConfig'),
   set: shapeOfJsonPrintedBy('src/cli/set/set.ts', 'changeSettings'),
   'key rotate': shapeOfJsonPrintedBy('src/cli/key/key.ts', 'rotateKey'),
-  'key switch': shapeOfJsonPrintedBy('src/cli/key/key.ts', 'switchKey'),
+  'key switch': shapeOfJsonPrintedBy('src/cli/key/key.ts', 'switchToNewClusterKey'),
   'key show': shapeOfJsonPrintedBy('src/cli/key/key.ts', 'printCommandToSwitchKey'),
   status: jsonShapeOfProtoMessage('StatusResponse'),
   'status --cluster': jsonShapeOfProtoMessage('ClusterHealthResponse'),

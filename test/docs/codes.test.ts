@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { EventDefinition, ProblemDefinition } from '../../src/core/codes/code.ts'
-import { fieldNamesOf, isProblem, logLevelsOf } from '../../src/messages/catalogue.ts'
+import type { LogEventDefinition, ProblemDefinition } from '../../src/core/codes/code.ts'
+import { fieldNamesOfLogEvent, isProblem, logLevelsOf } from '../../src/messages/catalogue.ts'
 import { failures, topics } from '../product.ts'
 import { assertGeneratedSectionIsCurrent } from './generated.ts'
 
@@ -19,7 +19,10 @@ const reference = (): string =>
     '\n\n',
   )
 
-function topic(title: string, messages: readonly (readonly [string, EventDefinition])[]): string {
+function topic(
+  title: string,
+  messages: readonly (readonly [string, LogEventDefinition])[],
+): string {
   const problems = messages.flatMap(([code, message]) =>
     isProblem(message) ? [problem(code, message)] : [],
   )
@@ -45,7 +48,7 @@ const problem = (code: string, message: ProblemDefinition): string =>
       ...(logLevelsOf(message).includes('error') ? ['- Level: error'] : []),
       `- Check: ${message.check}`,
       `- Fix: ${message.fix ?? fixOf(message)}`,
-      ...(fieldNamesOf(message).length > 0 ? [`- Facts: ${factsIn(message)}`] : []),
+      ...(fieldNamesOfLogEvent(message).length > 0 ? [`- Facts: ${factsIn(message)}`] : []),
     ].join('\n'),
   ].join('\n\n')
 
@@ -59,8 +62,8 @@ function fixOf(message: ProblemDefinition): string {
   return `${isCommand ? text : text.charAt(0).toUpperCase() + text.slice(1)}.`
 }
 
-const factsIn = (message: EventDefinition): string =>
-  fieldNamesOf(message)
+const factsIn = (message: LogEventDefinition): string =>
+  fieldNamesOfLogEvent(message)
     .map((fact) => `\`${fact}\``)
     .join(', ')
 

@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { readIdentity } from '../../src/adapters/store/identity.ts'
 import { readStoredState } from '../../src/adapters/store/store.ts'
-import { recordOfEntry } from '../../src/core/records/record.ts'
+import { recordUnlessTombstone } from '../../src/core/records/record.ts'
 import {
   fetchProblems,
   isHealthy,
@@ -149,7 +149,8 @@ test('a template that boots takes nothing from a clone that has long been the no
     assert.ok(keys)
     await until(
       'the clone has settled',
-      async () => recordOfEntry((await readStoredState(state, keys.id)).own.entry)?.moves === 1,
+      async () =>
+        recordUnlessTombstone((await readStoredState(state, keys.id)).own.entry)?.moves === 1,
     )
     await clone.stopAgent()
     await clone.startAgent(options)

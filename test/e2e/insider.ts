@@ -10,7 +10,7 @@ import { HostileMember } from '../../simulations/hostile/member.ts'
 import { badlySignedRecord, EntryForger } from '../../simulations/insider/forge.ts'
 import { prefixOf } from '../../simulations/literal.ts'
 import { earliestValidTimestampMs } from '../../src/core/claims/ownership.ts'
-import type { Entry, NodeRecord } from '../../src/core/records/record.ts'
+import type { NodeRecord, SignedEntry } from '../../src/core/records/record.ts'
 import { pack } from '../../src/wire/packing.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
 
@@ -30,7 +30,7 @@ export interface CommandForHostileMember {
   readonly of?: string
 }
 
-type Publication = (victim: NodeRecord | undefined) => Entry[]
+type Publication = (victim: NodeRecord | undefined) => SignedEntry[]
 
 const { address, pool, subnetLength } = JSON.parse(process.argv[2] ?? '') as HostileMemberSettings
 const ground = { prefix: prefixOf(pool), subnetLength }
@@ -53,7 +53,7 @@ const forge = new EntryForger({
 })
 const made = new Map<string, KeyPair>()
 
-function madeUp(more: Partial<NodeRecord> = {}, keys = forge.newKeys()): Entry<NodeRecord> {
+function madeUp(more: Partial<NodeRecord> = {}, keys = forge.newKeys()): SignedEntry<NodeRecord> {
   made.set(keys.id, keys)
   return forge.record(keys, more)
 }
@@ -117,7 +117,7 @@ async function obey({ publish, to, of }: CommandForHostileMember): Promise<void>
  * Returns the messages that make all fake nodes leave: a final record and a tombstone for each. The final records claim
  * no subnets, so that the tombstones affect no real host's subnet.
  */
-function farewells(): Entry[] {
+function farewells(): SignedEntry[] {
   const version = { incarnation: 9, seqno: 1 }
   const ends = [...made.values()].flatMap((keys) => {
     const last = forge.record(keys, { version })

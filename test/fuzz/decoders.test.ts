@@ -11,7 +11,7 @@ import {
   packOwnState,
 } from '../../src/adapters/store/frame.ts'
 import { leaseFromRow } from '../../src/adapters/store/lease-database.ts'
-import { type EntryBody, isRecord } from '../../src/core/records/record.ts'
+import { isRecord, type RecordOrTombstone } from '../../src/core/records/record.ts'
 import { decodeEntryBody, type EntryDecodingContext, encodeEntryBody } from '../../src/wire/body.ts'
 import { decodeEntry, decodeMessage, encodeMessage } from '../../src/wire/codec.ts'
 import {
@@ -42,7 +42,7 @@ import { callIgnoringAllowedErrors, fuzz } from './fuzz.ts'
 import { type FuzzRandom, mutateBytes, mutateValue } from './mutate.ts'
 
 const author = testNode(1)
-const bodies: readonly EntryBody[] = [
+const bodies: readonly RecordOrTombstone[] = [
   makeRecord(author, {
     claims: [makeClaim('172.16.4.0/22'), makeClaim('fd00:0:0:4::/64', { state: 'tentative' })],
     pools: [

@@ -2,14 +2,14 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { Event } from '../../src/core/event.ts'
+import type { AgentEvent } from '../../src/core/event.ts'
 import type { AgentView } from '../../src/core/view.ts'
 import { AgentCommandChannel } from '../../src/runtime/agent-operator.ts'
 
 const view = { name: 'a' } as AgentView
 
 function operated() {
-  const pushed: Event[] = []
+  const pushed: AgentEvent[] = []
   const operator = new AgentCommandChannel({
     view: () => view,
     watch: () => () => undefined,
@@ -18,7 +18,7 @@ function operated() {
   return { pushed, operator }
 }
 
-const idsOf = (events: readonly Event[]) =>
+const idsOf = (events: readonly AgentEvent[]) =>
   events.map((event) => (event.type === 'command' ? event.id : -1))
 
 describe('a command', () => {

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { Effect, OwnNodeState } from '../../src/core/effect.ts'
-import type { Event } from '../../src/core/event.ts'
+import type { AgentEvent } from '../../src/core/event.ts'
 import { disabledNeighbourProxyConfig, type RouteChange } from '../../src/core/kernel/route.ts'
 import { tunnelGuardTable } from '../../src/core/kernel/tables/guard.ts'
 import type { Firewall } from '../../src/ports/firewall.ts'
@@ -51,7 +51,7 @@ const locate: Effect = { type: 'locate-uplink', subnets: [] }
 /** Ports that record requests, and answer when the test lets them. */
 class Ports {
   readonly log: string[] = []
-  readonly events: Event[] = []
+  readonly events: AgentEvent[] = []
   /** How long route writes took. */
   readonly timed: number[] = []
   now = 0

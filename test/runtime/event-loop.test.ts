@@ -3,13 +3,13 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { Effect } from '../../src/core/effect.ts'
-import type { Event } from '../../src/core/event.ts'
+import type { AgentEvent } from '../../src/core/event.ts'
 import { InvariantError } from '../../src/core/step/invariant.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import { EventLoop, type StateMachine } from '../../src/runtime/event-loop.ts'
 import { ManualClock } from './manual-clock.ts'
 
-const overrun = (reason: string): Event => ({ type: 'kernel-overrun', reason })
+const overrun = (reason: string): AgentEvent => ({ type: 'kernel-overrun', reason })
 const noted = (reason: string): Effect => ({
   type: 'note',
   note: { code: 'kernel-resync', reason },
@@ -23,7 +23,7 @@ class FakeMachine implements StateMachine {
   next: Millis = Number.POSITIVE_INFINITY
   throws = false
 
-  step(event: Event): Effect[] {
+  step(event: AgentEvent): Effect[] {
     if (this.throws) throw new Error('a bug')
     this.steps.push(event.type === 'kernel-overrun' ? event.reason : event.type)
     if (event.type === 'deadline') this.deadline = this.next

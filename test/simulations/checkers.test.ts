@@ -18,7 +18,7 @@ import type { Scenario } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
 import { type ClaimWithOwner, resolveClaims } from '../../src/core/claims/ownership.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
-import type { Entry, NodeId, NodeRecord, SubnetClaim } from '../../src/core/records/record.ts'
+import type { NodeId, NodeRecord, SignedEntry, SubnetClaim } from '../../src/core/records/record.ts'
 import type { AgentView } from '../../src/core/view.ts'
 
 const pool = { prefix: prefixOf('172.16.0.0/21'), subnetLength: 22 }
@@ -120,7 +120,7 @@ const route = (text: string, to: 'a' | 'b', owned = true): KernelRoute => ({
   owned,
 })
 
-const entry = (body: NodeRecord): Entry => ({ body, envelope: new Uint8Array(), hash: '' })
+const entry = (body: NodeRecord): SignedEntry => ({ body, envelope: new Uint8Array(), hash: '' })
 
 const [first, second] = subnets
 const good = [

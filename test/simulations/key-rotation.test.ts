@@ -16,7 +16,7 @@ import {
   type Scenario,
 } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
-import { createClusterKey, type KeyChange } from '../../src/wire/cluster-key.ts'
+import { type ClusterKeyChange, createClusterKey } from '../../src/wire/cluster-key.ts'
 import { seed as first } from '../seed.ts'
 import { canReach, crashAndRestart, nodeAsSeenBy, problemCodesOf } from './stories.ts'
 
@@ -55,7 +55,7 @@ const problemsOf = (host: SimulatedHost) => host.agent?.view().problems
 const routesTo = (host: SimulatedHost, subnet: string | undefined): boolean =>
   host.kernel.routes.some(({ prefix }) => prefix.text === subnet)
 
-function assertFinished(swarm: SimulatedCluster, { key }: KeyChange): void {
+function assertFinished(swarm: SimulatedCluster, { key }: ClusterKeyChange): void {
   swarm.referee.rest(5_000)
   swarm.settle('rotated')
   for (const host of swarm.running) {

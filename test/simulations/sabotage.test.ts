@@ -20,7 +20,7 @@ import {
 import { loadOwnSignedRecord } from '../../simulations/sim/stored.ts'
 import type { Agent } from '../../src/core/agent.ts'
 import type { Effect } from '../../src/core/effect.ts'
-import type { Event } from '../../src/core/event.ts'
+import type { AgentEvent } from '../../src/core/event.ts'
 import type { AgentView } from '../../src/core/view.ts'
 
 interface Sabotage {
@@ -371,11 +371,11 @@ function routeRemoval(host: SimulatedHost): Effect {
   return { type: 'apply-routes', changes: [{ type: 'remove', key }] }
 }
 
-function ignore(host: SimulatedHost, ...types: readonly Event['type'][]): void {
+function ignore(host: SimulatedHost, ...types: readonly AgentEvent['type'][]): void {
   onStep(host, (event, step) => (types.includes(event.type) ? [] : step(event)))
 }
 
-function addEffect(host: SimulatedHost, after: Event['type'], effect: Effect): void {
+function addEffect(host: SimulatedHost, after: AgentEvent['type'], effect: Effect): void {
   onStep(host, (event, step) => [...step(event), ...(event.type === after ? [effect] : [])])
 }
 
@@ -385,7 +385,7 @@ function onEffect(host: SimulatedHost, change: (effect: Effect) => Effect[]): vo
 
 function onStep(
   host: SimulatedHost,
-  around: (event: Event, step: (event: Event) => Effect[]) => Effect[],
+  around: (event: AgentEvent, step: (event: AgentEvent) => Effect[]) => Effect[],
 ): void {
   onAgent(host, (agent) => {
     const step = agent.step.bind(agent)

@@ -7,9 +7,9 @@ import type { Pool } from '../../src/core/ip/pool.ts'
 import { pathTestMessageKinds } from '../../src/core/paths/probe.ts'
 import {
   createTombstoneFor,
-  type EntryBody,
   type NodeFailureState,
   type NodeRecord,
+  type RecordOrTombstone,
   recordLimits,
   type SubnetClaim,
   type Tombstone,
@@ -188,7 +188,9 @@ export const anyTombstoneAuthoredBy = (author: Tombstone['author']): fc.Arbitrar
     }),
   )
 
-export const anyEntryBodyAuthoredBy = (author: EntryBody['origin']): fc.Arbitrary<EntryBody> =>
+export const anyEntryBodyAuthoredBy = (
+  author: RecordOrTombstone['origin'],
+): fc.Arbitrary<RecordOrTombstone> =>
   fc.oneof(anyRecordAuthoredBy(author), anyTombstoneAuthoredBy(author))
 
 const digest = fc.bigInt(0n, 2n ** 64n - 1n).map((value) => value.toString(16).padStart(16, '0'))

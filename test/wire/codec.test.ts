@@ -5,20 +5,20 @@ import { describe, it } from 'node:test'
 import { Packr } from 'msgpackr'
 import { credentialLimits } from '../../src/core/admission/credential.ts'
 import {
-  type EntryBody,
+  type RecordOrTombstone,
   readListFromLegacyField,
   recordLimits,
-  recordOfEntry,
+  recordUnlessTombstone,
   versionNumberLimits,
 } from '../../src/core/records/record.ts'
 import { syncLimits } from '../../src/core/sync-message.ts'
 import { decodeEnvelope, encodeEntryBody, encodeEnvelope } from '../../src/wire/body.ts'
 import {
   decodeEntry,
-  decodeEntryWithTtl,
   decodeMessage,
+  decodeSignedEntryWithTtl,
   encodeMessage,
-  packEntryWithTtl,
+  packSignedEntryWithTtl,
 } from '../../src/wire/codec.ts'
 import { hashEnvelope } from '../../src/wire/signature.ts'
 import { VerifiedEntryCache } from '../../src/wire/verified.ts'
@@ -46,12 +46,15 @@ const codeOf = (packed: Uint8Array) => {
   return decoded.ok ? 'ok' : decoded.code
 }
 
-const fieldsOf = (body: EntryBody): Record<string, unknown> =>
+const fieldsOf = (body: RecordOrTombstone): Record<string, unknown> =>
   packr.unpack(encodeEntryBody(body)) as Record<string, unknown>
 
 /** Creates an envelope, signed by `writer`, whose payload was changed before signing. */
-const altered = (body: EntryBody, change: Record<string, unknown>, writer: NodeFixture = author) =>
-  signedEnvelope(writer, packr.pack({ ...fieldsOf(body), ...change }))
+const altered = (
+  body: RecordOrTombstone,
+  change: Record<string, unknown>,
+  writer: NodeFixture = author,
+) => signedEnvelope(writer, packr.pack({ ...fieldsOf(body), ...change }))
 
 describe('an entry', () => {
   it('decodes to the sealed body, whatever was decoded before', () => {
@@ -140,7 +143,9 @@ describe('an entry', () => {
     assert.ok(decoded.ok)
     assert.deepEqual(decoded.value.body, makeRecord(author))
     assert.deepEqual(decoded.value.envelope, envelope)
-    const carried = decodeEntryWithTtl(packEntryWithTtl({ entry: decoded.value, remainMs: 5 }))
+    const carried = decodeSignedEntryWithTtl(
+      packSignedEntryWithTtl({ entry: decoded.value, remainMs: 5 }),
+    )
     assert.deepEqual(carried?.entry.envelope, envelope)
   })
 
@@ -149,7 +154,7 @@ describe('an entry', () => {
     const read = (names: unknown) => {
       const decoded = decodeEntry(altered(makeRecord(author), { names }))
       assert.ok(decoded.ok)
-      return readListFromLegacyField(recordOfEntry(decoded.value), field)
+      return readListFromLegacyField(recordUnlessTombstone(decoded.value), field)
     }
     assert.equal(read('n'.repeat(100)), 'n'.repeat(100))
     for (const names of [7, ['db'], 'n'.repeat(101)]) assert.equal(read(names), undefined)
@@ -159,7 +164,7 @@ describe('an entry', () => {
     const many = Array.from({ length: 1_000 }, (_, at) => [`x${at}`, ''])
     const decoded = decodeEntry(altered(makeRecord(author), Object.fromEntries(many)))
     assert.deepEqual(
-      decoded.ok && recordOfEntry(decoded.value)?.extensions,
+      decoded.ok && recordUnlessTombstone(decoded.value)?.extensions,
       many.slice(0, recordLimits.extensions),
     )
   })

@@ -4,14 +4,14 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type HealthReport, healthReportLimits } from '../../src/core/health.ts'
 import { decodeEnvelope, encodeEnvelope } from '../../src/wire/body.ts'
-import { createHealthCodec } from '../../src/wire/health.ts'
+import { createHealthReportCodec } from '../../src/wire/health.ts'
 import { makeRecord, testNode } from '../core/fixtures.ts'
 import { messageCatalogue } from '../product.ts'
 
 const author = testNode(1)
 const relay = testNode(2)
-const written = createHealthCodec(author.keys, messageCatalogue.describe)
-const { open, seal } = createHealthCodec(relay.keys, messageCatalogue.describe)
+const written = createHealthReportCodec(author.keys, messageCatalogue.describe)
+const { open, seal } = createHealthReportCodec(relay.keys, messageCatalogue.describe)
 
 const longest = '€'.repeat(healthReportLimits.textLength)
 const report: HealthReport = {

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { sign } from 'node:crypto'
 import { describe, it } from 'node:test'
 import { keyPairFromSeed } from '../../src/wire/signature.ts'
-import { deriveWireguardKey, verifyKeyProof } from '../../src/wire/wireguard-key.ts'
+import { deriveWireguardKey, verifyWireguardKeyOwnership } from '../../src/wire/wireguard-key.ts'
 
 const bytes = (fill: number) => new Uint8Array(32).fill(fill)
 const owner = keyPairFromSeed(bytes(1))
@@ -12,7 +12,9 @@ const { proven } = deriveWireguardKey(bytes(3), owner.id)
 describe('a WireGuard key', () => {
   it('is proven for its own node, whatever the secret', () => {
     for (let fill = 0; fill < 50; fill += 1)
-      assert.ok(verifyKeyProof(deriveWireguardKey(bytes(fill), owner.id).proven, owner.id))
+      assert.ok(
+        verifyWireguardKeyOwnership(deriveWireguardKey(bytes(fill), owner.id).proven, owner.id),
+      )
   })
 
   it('differs between nodes with a cloned secret', () => {
@@ -20,8 +22,8 @@ describe('a WireGuard key', () => {
   })
 
   it("is not proven for another node by a copy, by that node's own proof, or by its signature", () => {
-    assert.ok(verifyKeyProof(proven, owner.id))
-    assert.ok(!verifyKeyProof(proven, thief.id))
+    assert.ok(verifyWireguardKeyOwnership(proven, owner.id))
+    assert.ok(!verifyWireguardKeyOwnership(proven, thief.id))
     const signature = sign(
       null,
       Buffer.from(`starling wireguard key of ${thief.id}`),
@@ -33,6 +35,6 @@ describe('a WireGuard key', () => {
       deriveWireguardKey(bytes(4), thief.id).proven.proof,
       ...[resigned, ...junk].map((one) => one.toString('base64')),
     ])
-      assert.ok(!verifyKeyProof({ ...proven, proof }, thief.id))
+      assert.ok(!verifyWireguardKeyOwnership({ ...proven, proof }, thief.id))
   })
 })

@@ -4,7 +4,7 @@ import { execFile } from 'node:child_process'
 import { readFile } from 'node:fs/promises'
 import { errorCodeOf } from '../../ports/errors.ts'
 import { decodeText } from '../../wire/files/text.ts'
-import { programEnvironment } from '../firewall/program.ts'
+import { environmentForChildPrograms } from '../firewall/program.ts'
 
 export type HostFact<T> =
   | { readonly isKnown: true; readonly value: T }
@@ -57,7 +57,7 @@ export function readProgramOutput(
     execFile(
       program,
       args,
-      { env: programEnvironment, timeout: 10_000, maxBuffer: bytesMax },
+      { env: environmentForChildPrograms, timeout: 10_000, maxBuffer: bytesMax },
       (error, out, complaint) =>
         resolve(error ? failure(program, error, complaint) : knownFact(out)),
     )

@@ -4,7 +4,7 @@ import { parseAddress } from '../../core/ip/address.ts'
 import { type Prefix, parsePrefix, prefix, singleAddressPrefix } from '../../core/ip/prefix.ts'
 import { readProgramOutput, tryReadText } from './fact.ts'
 
-export interface HostRoute {
+export interface RouteOnHost {
   readonly prefix: Prefix
   /** The name of the outgoing interface. Empty if the route rejects packets. */
   readonly link: string
@@ -15,13 +15,13 @@ export interface HostRoute {
   readonly metric: number
 }
 
-export interface HostRoutes {
-  readonly routes: readonly HostRoute[]
+export interface RoutesOnHost {
+  readonly routes: readonly RouteOnHost[]
   /** True if the routes include their protocol numbers, by which starling's routes are told apart from others. */
   readonly isWhole: boolean
 }
 
-export async function readRoutes(): Promise<HostRoutes> {
+export async function readRoutes(): Promise<RoutesOnHost> {
   // -N prints route protocols as numbers. Their names come from a configuration file, so they can differ between hosts.
   const show = (family: string) =>
     readProgramOutput('ip', '-N', '-j', family, 'route', 'show', 'table', 'all')
@@ -34,7 +34,7 @@ export async function readRoutes(): Promise<HostRoutes> {
 /** Types of routes for the host's own addresses, broadcast and multicast. */
 const local: ReadonlySet<string> = new Set(['local', 'broadcast', 'multicast', 'anycast'])
 
-export function parseIpRoutes(text: string, family: 4 | 6): HostRoute[] {
+export function parseIpRoutes(text: string, family: 4 | 6): RouteOnHost[] {
   // Rename a tunnel's `dst` key before parsing. iproute2 6.1 prints the tunnel's remote endpoint as a second `dst`,
   // which would overwrite the route's destination.
   const plain = text.replaceAll(/("encap":"ip6?"[^{}]*?)"dst":/g, '$1"far":')
@@ -75,7 +75,7 @@ const up = 0x1
 const viaGateway = 0x2
 const refuses = 0x200
 
-async function ofProc4(): Promise<HostRoute[]> {
+async function ofProc4(): Promise<RouteOnHost[]> {
   return (await rows('/proc/net/route')).slice(1).flatMap((fields) => {
     const [link = '', destination = '', , flagText = '', , , metric, mask = ''] = fields
     const flags = Number.parseInt(flagText, 16)
@@ -93,7 +93,7 @@ async function ofProc4(): Promise<HostRoute[]> {
   })
 }
 
-async function ofProc6(): Promise<HostRoute[]> {
+async function ofProc6(): Promise<RouteOnHost[]> {
   return (await rows('/proc/net/ipv6_route')).flatMap((fields) => {
     const [first = '', length = '', , , , metric = '', , , flagText = '', link = ''] = fields
     const flags = Number.parseInt(flagText, 16)

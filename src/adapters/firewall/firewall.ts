@@ -20,7 +20,7 @@ import type { Firewall } from '../../ports/firewall.ts'
 import type { NftChange, NftListener, NftListenerFactory } from '../../ports/nftables.ts'
 import { HostFirewallRulesCache } from './host-rules.ts'
 import { type FirewallLeftovers, findFirewallLeftovers } from './leftovers.ts'
-import { ManagedTables } from './managed-tables.ts'
+import { ManagedNftTables } from './managed-tables.ts'
 import { explainMissingModules } from './missing-modules.ts'
 import { AcceptRuleInstaller } from './opening.ts'
 import {
@@ -70,7 +70,7 @@ export function createFirewall({
     return (await listener?.catchUp()) ?? false
   }
   const rules = new HostFirewallRulesCache(clock, ownTables, () => changed())
-  const keptTables = new ManagedTables({
+  const keptTables = new ManagedNftTables({
     clock,
     write,
     catchUp,

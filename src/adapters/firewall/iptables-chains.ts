@@ -7,8 +7,8 @@ import {
   type FirewallChain,
   type FirewallFlow,
   type FirewallRule,
-  hasAddressType,
   isOnForwardingPath,
+  matchesAddrtype,
   matchesRuleAddress,
   type RuleAction,
   threeValuedAnd,
@@ -164,7 +164,7 @@ function conditionOf(word: string, rest: readonly string[]): Condition | undefin
           value
             .toLowerCase()
             .split(',')
-            .map((type) => hasAddressType(flow, word === '--src-type' ? 'from' : 'to', type)),
+            .map((type) => matchesAddrtype(flow, word === '--src-type' ? 'from' : 'to', type)),
         )
     case '--tcp-flags':
       // Evaluate the flags (`value` is the mask) against a connection's first packet, which has only SYN set. For a

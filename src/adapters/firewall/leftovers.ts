@@ -3,7 +3,7 @@
 import type { NftTableDefinition } from '../../core/kernel/tables/table.ts'
 import { iptablesChainOfAgent } from './filter.ts'
 import { readLegacyIptablesTableNames } from './iptables-variants.ts'
-import { acceptChainName } from './nft-opening.ts'
+import { nameOfAcceptChain } from './nft-opening.ts'
 import { AcceptRuleInstaller } from './opening.ts'
 import { ignoreMissingProgram, tryRunProgram } from './program.ts'
 import { kernelTableNames, removeTable } from './table.ts'
@@ -28,7 +28,7 @@ export async function findFirewallLeftovers(
   ownTables: readonly NftTableDefinition[],
 ): Promise<FirewallLeftovers> {
   const lines = await listChains()
-  const chains = [iptablesChainOfAgent(name).chain, acceptChainName(name)]
+  const chains = [iptablesChainOfAgent(name).chain, nameOfAcceptChain(name)]
   // Without nft, we cannot check whether our chain exists. Assume that it does, because it may have been added through
   // iptables.
   const isInNftables = !lines || chains.some((chain) => lines.has(`chain ${chain} {`))

@@ -9,9 +9,9 @@ import type { NftTableContents } from '../../core/kernel/tables/table.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { NftChange } from '../../ports/nftables.ts'
 import { type FirewallCommandRunner, ProgramError } from './program.ts'
-import { ManagedTable, type TableWriteOutcome } from './table.ts'
+import { ManagedNftTable, type TableWriteOutcome } from './table.ts'
 
-export interface ManagedTablesDeps {
+export interface ManagedNftTablesDeps {
   readonly clock: Clock
   readonly write: FirewallCommandRunner
   /**
@@ -27,7 +27,7 @@ export interface ManagedTablesDeps {
 
 interface Entry {
   readonly names: readonly string[]
-  readonly table: ManagedTable
+  readonly table: ManagedNftTable
   /** True while we are writing this table and the kernel's notification of that write has not arrived yet. */
   isExpecting: boolean
   /**
@@ -45,8 +45,8 @@ interface Entry {
  */
 const pacing = { repairsFree: 3, calmMs: 10_000, restMsMin: 1_000, restPerWork: 4 } as const
 
-export class ManagedTables {
-  readonly #deps: ManagedTablesDeps
+export class ManagedNftTables {
+  readonly #deps: ManagedNftTablesDeps
   /** The managed tables. One entry may cover several kernel tables, and is keyed by the first one's name. */
   readonly #entries = new Map<string | undefined, Entry>()
   /**
@@ -56,7 +56,7 @@ export class ManagedTables {
   #unexplained = 0
   readonly #rests = new Set<() => void>()
 
-  constructor(deps: ManagedTablesDeps) {
+  constructor(deps: ManagedNftTablesDeps) {
     this.#deps = deps
   }
 
@@ -129,7 +129,7 @@ export class ManagedTables {
   #entryOf(names: readonly string[]): Entry {
     const entry: Entry = this.#entries.get(names[0]) ?? {
       names,
-      table: new ManagedTable(names, (...words) => this.#write(entry, words)),
+      table: new ManagedNftTable(names, (...words) => this.#write(entry, words)),
       isExpecting: false,
       presumedOwn: [],
       repairs: { count: 0, endedAt: 0, tookMs: 0 },

@@ -11,8 +11,8 @@ import {
   type FirewallChain,
   type FirewallFlow,
   type FirewallRule,
-  hasAddressType,
   isOnForwardingPath,
+  matchesAddrtype,
   matchesRuleAddress,
   type NetfilterHook,
   netfilterHooks,
@@ -208,7 +208,7 @@ function isOfType(
 ): boolean | undefined {
   const field = String(flags)
   if (result !== 'type' || !/^[sd]addr$/.test(field) || !isLiteral(value)) return undefined
-  return hasAddressType(packet, field === 'saddr' ? 'from' : 'to', value)
+  return matchesAddrtype(packet, field === 'saddr' ? 'from' : 'to', value)
 }
 
 function isOne(

@@ -22,7 +22,7 @@ import { isStarlingTable } from './own-tables.ts'
 import { type FirewallCommandRunner, ProgramError, runProgram, tryRunProgram } from './program.ts'
 import type { TableWriteOutcome } from './table.ts'
 
-export const acceptChainName = (name: string): string => `${name}-opening`
+export const nameOfAcceptChain = (name: string): string => `${name}-opening`
 
 /**
  * We never add accept rules to these iptables tables. A drop in one of them is deliberate, whereas a drop in `filter`
@@ -55,7 +55,7 @@ export class NftAcceptRuleInstaller {
   ) {
     this.#ownTables = ownTables
     this.#name = name
-    this.#ours = acceptChainName(name)
+    this.#ours = nameOfAcceptChain(name)
     this.#write = write
   }
 

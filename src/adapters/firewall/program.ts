@@ -42,7 +42,7 @@ export async function tryRunProgram(
 function execute(words: CommandLine, input: string, charactersMax: number): Promise<ProgramResult> {
   const [program, ...args] = words
   return new Promise((resolve, reject) => {
-    const child = takeSpare(words) ?? spawn(program, args, { env: programEnvironment })
+    const child = takeSpare(words) ?? spawn(program, args, { env: environmentForChildPrograms })
     const timeout = setTimeout(() => {
       child.kill('SIGKILL')
       reject(
@@ -82,7 +82,7 @@ let spare: ChildProcessWithoutNullStreams | undefined
 export function prespawnNft(): void {
   const [program, ...args] = scriptReader
   if (spare) return
-  const child = spawn(program, args, { env: programEnvironment })
+  const child = spawn(program, args, { env: environmentForChildPrograms })
   const drop = (): void => {
     if (spare === child) spare = undefined
   }
@@ -121,7 +121,7 @@ export async function runProgram(
  * The environment for child programs. It adds the sbin directories to PATH, and sets the locale that the parsers
  * expect.
  */
-export const programEnvironment: NodeJS.ProcessEnv = {
+export const environmentForChildPrograms: NodeJS.ProcessEnv = {
   ...process.env,
   PATH: `${process.env.PATH ?? ''}:/usr/sbin:/sbin`,
   LC_ALL: 'C',

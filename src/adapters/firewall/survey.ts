@@ -9,7 +9,7 @@ import type {
   BlockingFirewallRule,
   FirewallSurveyFindings,
   FirewallSurveyRequest,
-  InboundTraffic,
+  InboundFlowToCheck,
   TunnelPortAndFamily,
 } from '../../core/kernel/resources.ts'
 import type { HostFirewallRulesCache } from './host-rules.ts'
@@ -53,7 +53,7 @@ export async function surveyHostFirewall(
 
 export function findRuleBlockingInbound(
   chains: readonly BaseChain[],
-  { bridge, from, to, port }: InboundTraffic,
+  { bridge, from, to, port }: InboundFlowToCheck,
 ): FirewallSurveyFindings['inboundBlockage'] {
   const { family } = to
   const arriving = chains.filter(({ hook }) => hook === 'prerouting' || hook === 'input')

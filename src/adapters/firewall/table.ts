@@ -34,7 +34,7 @@ export type TableWriteOutcome = 'as it was' | 'written' | 'restored'
  */
 export class TableMissingError extends Error {}
 
-export class ManagedTable {
+export class ManagedNftTable {
   /**
    * The table's family and name, such as `inet starling`. A second entry names its layer-2 companion table, if it has
    * one.

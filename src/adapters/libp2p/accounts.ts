@@ -5,7 +5,7 @@
 
 import QuickLRU from 'quick-lru'
 import type { ProblemReport } from '../../core/event.ts'
-import type { EntryBody, NodeId } from '../../core/records/record.ts'
+import type { NodeId, RecordOrTombstone } from '../../core/records/record.ts'
 import { TokenBucket, type TokenBucketRate } from '../../core/step/bucket.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
@@ -76,7 +76,7 @@ export class PeerRateLimiter implements RateLimitOnSignatureChecks {
     return this.#deps.clock.now() < this.#bannedUntil
   }
 
-  mayCheck({ origin }: EntryBody, signatures: number): boolean {
+  mayCheck({ origin }: RecordOrTombstone, signatures: number): boolean {
     const now = this.#deps.clock.now()
     if (now < this.#bannedUntil) return false
     if (!this.#deps.knows(origin) && !this.#identities.use(1, now)) {

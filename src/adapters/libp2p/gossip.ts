@@ -12,7 +12,7 @@ import {
 } from '@chainsafe/libp2p-gossipsub'
 import type { Connection } from '@libp2p/interface'
 import type { GossipVerdict } from '../../core/effect.ts'
-import { type Entry, type NodeId, recordLimits } from '../../core/records/record.ts'
+import { type NodeId, recordLimits, type SignedEntry } from '../../core/records/record.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { addToMessageCounts, type TrafficCounters } from '../../ports/traffic.ts'
@@ -175,7 +175,7 @@ export class GossipChannel {
     this.#pending.clear()
   }
 
-  publish(entry: Entry): void {
+  publish(entry: SignedEntry): void {
     if (entry.envelope.length > recordLimits.envelopeBytes) return
     const { sent } = this.#deps.traffic.gossip
     this.#router.publish(this.#deps.topic, entry.envelope).then(

@@ -3,7 +3,7 @@
  * lasting trace on other nodes.
  */
 
-import type { Entry, NodeId } from '../../core/records/record.ts'
+import type { NodeId, SignedEntry } from '../../core/records/record.ts'
 import type { SyncMessage } from '../../core/sync-message.ts'
 import type { Transport, TransportEvent } from '../../ports/transport.ts'
 
@@ -78,5 +78,5 @@ function answerTo(
  * True for a record with our own node id. In a dry run it comes from this host's running agent, and must not be
  * mistaken for a clone's record.
  */
-const isTwin = (self: NodeId, { body }: Entry): boolean =>
+const isTwin = (self: NodeId, { body }: SignedEntry): boolean =>
   body.kind === 'record' && body.origin === self

@@ -12,10 +12,10 @@ import { firewallTableName } from '../../core/text/device-names.ts'
 import { readAddressValue } from './interner.ts'
 import { netfilterSocketProtocol } from './rtnetlink.ts'
 import { dumpSetElements } from './set-elements.ts'
-import { RequestSocket } from './socket.ts'
+import { NetlinkRequestSocket } from './socket.ts'
 
 export class TrafficActivityReader {
-  readonly #socket = new RequestSocket(32_768, { protocol: netfilterSocketProtocol })
+  readonly #socket = new NetlinkRequestSocket(32_768, { protocol: netfilterSocketProtocol })
   readonly #table: string
 
   constructor(protocol: number) {

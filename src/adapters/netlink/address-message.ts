@@ -6,9 +6,9 @@ import {
   addressFlag,
   familyNumber,
   familyOf,
-  headerBytes,
   messageFlag,
   messageType,
+  netlinkHeaderLength,
   routeScope,
 } from './rtnetlink.ts'
 
@@ -33,7 +33,7 @@ export function decodeAddressMessage(message: NetlinkMessage): DecodedAddressMes
     return undefined
   }
   const { view } = message
-  const at = message.start + headerBytes
+  const at = message.start + netlinkHeaderLength
   if (at + addressHeaderBytes > message.end) return undefined
   const family = familyOf(view.getUint8(at))
   if (family === undefined) return undefined

@@ -3,8 +3,8 @@
 import type { Address, Family } from '../../core/ip/address.ts'
 import { dumpObjects } from './dump.ts'
 import { type MessageWriter, type NetlinkMessage, walkAttributes } from './message.ts'
-import { headerBytes, messageFlag } from './rtnetlink.ts'
-import type { RequestSocket } from './socket.ts'
+import { messageFlag, netlinkHeaderLength } from './rtnetlink.ts'
+import type { NetlinkRequestSocket } from './socket.ts'
 
 // From linux/netfilter/nfnetlink_conntrack.h.
 const messageType = { get: 0x101, delete: 0x102, statistics: 0x105 } as const
@@ -48,7 +48,7 @@ export interface ConntrackDumpFilter {
 type Key = (readonly [type: number, value: Uint8Array])[]
 
 export async function deleteConntrackEntries(
-  socket: RequestSocket,
+  socket: NetlinkRequestSocket,
   filter: ConntrackDumpFilter,
   isMeant: (connection: ConntrackEntry) => boolean,
 ): Promise<void> {
@@ -69,7 +69,7 @@ export async function deleteConntrackEntries(
 }
 
 /** Checks that the kernel supports conntrack over netlink. Rejects with EINVAL if it does not. */
-export const checkConntrackSupport = (socket: RequestSocket): Promise<void> =>
+export const checkConntrackSupport = (socket: NetlinkRequestSocket): Promise<void> =>
   socket.perform('cannot read the statistics', (writer) => {
     writer.begin(messageType.statistics)
     writer.header(4)
@@ -113,7 +113,7 @@ function readEntry(
         if (type === destination[family]) ends.to = value
       }),
     )
-  walkAttributes(view, { from: start + headerBytes + 4, end }, (type, at, until) => {
+  walkAttributes(view, { from: start + netlinkHeaderLength + 4, end }, (type, at, until) => {
     if (type === attribute.status) entry.isAnswered = (view.getUint32(at) & status.seenReply) !== 0
     if (type === attribute.zone) entry.key.push([type, Buffer.from(data.subarray(at, until))])
     if (type === attribute.reply) readTuple(reply, { from: at, end: until })

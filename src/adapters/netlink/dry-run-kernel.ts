@@ -22,8 +22,8 @@ import { ensureForwardingEnabled } from './forwarding.ts'
 import { AddressInterner, toLinkSummary } from './interner.ts'
 import { type NetlinkOptions, toHostAddress } from './kernel.ts'
 import { KernelReader } from './reader.ts'
-import { RouteScopeFilter, serializeKernelScope } from './scope.ts'
-import { RequestSocket } from './socket.ts'
+import { RelevantRouteFilter, serializeRoutesOfInterest } from './scope.ts'
+import { NetlinkRequestSocket } from './socket.ts'
 import { bringUpTunnelDevice, configureTunnel } from './tunnel.ts'
 import { locateUplink, possibleUplinkNames } from './uplink.ts'
 import { formatEndpoint } from './wireguard/control.ts'
@@ -40,7 +40,7 @@ const usualMetric = { 4: 0, 6: 1_024 } as const
 export class DryRunKernel implements Kernel {
   readonly #options: NetlinkOptions
   readonly #record: (command: string, isUndone?: 'undone') => void
-  readonly #socket = new RequestSocket(dumpPartBytes)
+  readonly #socket = new NetlinkRequestSocket(dumpPartBytes)
   readonly #reader: KernelReader
   readonly #editor: DryRunLinkEditor
   readonly #bridges: BridgeConfigurator
@@ -57,7 +57,7 @@ export class DryRunKernel implements Kernel {
     const { scope } = options
     this.#options = options
     this.#record = record
-    const filter = new RouteScopeFilter(serializeKernelScope(scope))
+    const filter = new RelevantRouteFilter(serializeRoutesOfInterest(scope))
     const { protocol } = scope
     this.#reader = new KernelReader(this.#socket, {
       filter,

@@ -2,7 +2,7 @@
 
 import { errnoOf, type NetlinkMessage, type NetlinkRequestEncoder } from './message.ts'
 import * as rt from './rtnetlink.ts'
-import { errorName, NetlinkError, type RequestSocket } from './socket.ts'
+import { errorName, NetlinkError, type NetlinkRequestSocket } from './socket.ts'
 
 /**
  * How many times to try a dump. The kernel marks a dump as interrupted if its objects change while they are being
@@ -11,7 +11,7 @@ import { errorName, NetlinkError, type RequestSocket } from './socket.ts'
 const dumpTries = 3
 
 export async function dumpObjects<T>(
-  socket: RequestSocket,
+  socket: NetlinkRequestSocket,
   write: NetlinkRequestEncoder,
   read: (message: NetlinkMessage) => T | undefined,
 ): Promise<T[]> {
@@ -22,7 +22,7 @@ export async function dumpObjects<T>(
     await socket.request(write, (message) => {
       interrupted ||= (message.flags & rt.messageFlag.dumpInterrupted) !== 0
       if (message.type === rt.messageType.error || message.type === rt.messageType.done) {
-        if (message.end >= message.start + rt.headerBytes + 4) failure = errnoOf(message)
+        if (message.end >= message.start + rt.netlinkHeaderLength + 4) failure = errnoOf(message)
         return
       }
       const thing = read(message)

@@ -15,7 +15,7 @@ import type {
 } from '../../core/paths/explain/lookup.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
 import type { HostInspector } from '../../ports/inspection.ts'
-import type { KernelRouteScope } from '../../ports/kernel.ts'
+import type { RoutesOfInterest } from '../../ports/kernel.ts'
 import { AddressInterner } from './interner.ts'
 import { decodeLinkMessage, encodeLinkQuery } from './link-message.ts'
 import type { NetlinkMessage, NetlinkRequestEncoder } from './message.ts'
@@ -23,8 +23,8 @@ import { decodeNeighbourMessage, encodeNeighbourRequest } from './neighbour-mess
 import { solicitNeighbours } from './neighbours.ts'
 import { decodeRouteLookupReply, encodeRouteLookup } from './route-message.ts'
 import { neighbourState, nextHopFlag, routeType } from './rtnetlink.ts'
-import { RouteScopeFilter, serializeKernelScope } from './scope.ts'
-import { kernelErrorOf, RequestSocket } from './socket.ts'
+import { RelevantRouteFilter, serializeRoutesOfInterest } from './scope.ts'
+import { kernelErrorOf, NetlinkRequestSocket } from './socket.ts'
 
 export interface KernelInspector extends Omit<HostInspector, 'firewall' | 'answers'> {
   stop(): Promise<void>
@@ -36,7 +36,7 @@ const answerBytes = 16_384
 const neighbourTimeoutMs = 3_500
 const everyMs = 50
 
-export function createKernelInspector(scope: KernelRouteScope): KernelInspector {
+export function createKernelInspector(scope: RoutesOfInterest): KernelInspector {
   // The netlink socket is opened on first use, because most agents never serve `starling explain`.
   let opened: Inspector | undefined
   const inspector = () => {
@@ -55,12 +55,12 @@ export function createKernelInspector(scope: KernelRouteScope): KernelInspector 
 type Incoming = Parameters<HostInspector['lookUpIncoming']>[0]
 
 class Inspector {
-  readonly #socket = new RequestSocket(answerBytes)
+  readonly #socket = new NetlinkRequestSocket(answerBytes)
   readonly #interner = new AddressInterner()
-  readonly #filter: RouteScopeFilter
+  readonly #filter: RelevantRouteFilter
 
-  constructor(scope: KernelRouteScope) {
-    this.#filter = new RouteScopeFilter(serializeKernelScope(scope))
+  constructor(scope: RoutesOfInterest) {
+    this.#filter = new RelevantRouteFilter(serializeRoutesOfInterest(scope))
   }
 
   async lookUp(to: Address): Promise<RouteLookup> {

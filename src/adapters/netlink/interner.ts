@@ -11,7 +11,7 @@ import type { DecodedAddressMessage } from './address-message.ts'
 import { walkAttributes } from './message.ts'
 import { type DecodedRouteMessage, offsetsOfMultipathGateways } from './route-message.ts'
 import { encapsulationAttribute, routeType } from './rtnetlink.ts'
-import type { RouteScopeFilter } from './scope.ts'
+import type { RelevantRouteFilter } from './scope.ts'
 
 /** The maximum size of an interning cache. A full cache is cleared. */
 const cachedMax = 65_536
@@ -20,7 +20,7 @@ export class AddressInterner {
   readonly #prefixes = new Map<string, Prefix>()
   readonly #addresses = new Map<string, Address>()
 
-  route(facts: DecodedRouteMessage, filter: RouteScopeFilter): KernelRoute {
+  route(facts: DecodedRouteMessage, filter: RelevantRouteFilter): KernelRoute {
     const owned = filter.isOwned(facts)
     const otherTable = filter.otherTable(facts)
     const route = {

@@ -11,7 +11,7 @@ import type {
   RouteKey,
 } from '../../core/kernel/route.ts'
 import { coalesceRuns } from '../../ports/coalesce-runs.ts'
-import type { Kernel, KernelEvent, KernelRouteScope } from '../../ports/kernel.ts'
+import type { Kernel, KernelEvent, RoutesOfInterest } from '../../ports/kernel.ts'
 import { TrafficActivityReader } from './activity.ts'
 import { BridgeConfigurator } from './bridge.ts'
 import { BridgePortTracker } from './bridge-ports.ts'
@@ -27,14 +27,14 @@ import { decodeNotifications } from './notification.ts'
 import { LogOfOwnRouteWrites } from './own-write-log.ts'
 import { type KernelAddress, KernelReader } from './reader.ts'
 import { NetlinkRouteWriter, type RouteWriteOutcome } from './route-writer.ts'
-import { prefixToMapKey, RouteScopeFilter, serializeKernelScope } from './scope.ts'
-import { RequestSocket } from './socket.ts'
+import { prefixToMapKey, RelevantRouteFilter, serializeRoutesOfInterest } from './scope.ts'
+import { NetlinkRequestSocket } from './socket.ts'
 import { configureTunnel } from './tunnel.ts'
 import { locateUplink, possibleUplinkNames, type UplinkOptions } from './uplink.ts'
 import type { WireguardDevice } from './wireguard/device.ts'
 
 export interface NetlinkOptions {
-  readonly scope: KernelRouteScope
+  readonly scope: RoutesOfInterest
   readonly uplink: UplinkOptions
   /** The id of this node, from which the bridge's MAC address is derived. */
   readonly node: string
@@ -53,12 +53,12 @@ const writeAnswerBytes = 512
 const dumpPartBytes = 32_768
 
 export class NetlinkKernel implements Kernel {
-  readonly #scope: KernelRouteScope
+  readonly #scope: RoutesOfInterest
   readonly #uplink: UplinkOptions
-  readonly #filter: RouteScopeFilter
+  readonly #filter: RelevantRouteFilter
   readonly #interner = new AddressInterner()
-  readonly #routeSocket = new RequestSocket(writeAnswerBytes)
-  readonly #socket = new RequestSocket(dumpPartBytes)
+  readonly #routeSocket = new NetlinkRequestSocket(writeAnswerBytes)
+  readonly #socket = new NetlinkRequestSocket(dumpPartBytes)
   readonly #writer: NetlinkRouteWriter
   readonly #reader: KernelReader
   readonly #editor: LinkEditor
@@ -92,7 +92,7 @@ export class NetlinkKernel implements Kernel {
       return seeds
     }
     this.#uplink = { ...uplink, seedAddresses }
-    this.#filter = new RouteScopeFilter(serializeKernelScope(scope))
+    this.#filter = new RelevantRouteFilter(serializeRoutesOfInterest(scope))
     this.#writer = new NetlinkRouteWriter(this.#routeSocket, scope)
     const { protocol } = scope
     this.#reader = new KernelReader(this.#socket, {
@@ -107,7 +107,7 @@ export class NetlinkKernel implements Kernel {
       setup: () => ({
         order: {
           ownPort: this.#routeSocket.port,
-          scope: serializeKernelScope(scope),
+          scope: serializeRoutesOfInterest(scope),
           watched: this.#filter.watched,
         },
         seq: this.#routeSocket.seq,

@@ -22,8 +22,8 @@ import {
   encodeProxyNeighbourChange,
 } from './neighbour-message.ts'
 import type { KernelReader } from './reader.ts'
-import { encodeBroadcastRouteRemoval, encodeDeleteRouterAdvertisedRoute } from './route-message.ts'
-import type { RequestSocket } from './socket.ts'
+import { encodeBroadcastRouteRemoval, encodeRemovalOfAdvertisedRoute } from './route-message.ts'
+import type { NetlinkRequestSocket } from './socket.ts'
 
 export interface LinkEditor
   extends Pick<KernelReader, 'links' | 'addresses' | 'proxied' | 'learned'> {
@@ -50,7 +50,7 @@ export type LinkEdit =
       ))
   | {
       readonly type: 'forget-route'
-      readonly route: Parameters<typeof encodeDeleteRouterAdvertisedRoute>[1]
+      readonly route: Parameters<typeof encodeRemovalOfAdvertisedRoute>[1]
     }
   /** Removes the broadcast route for an address. Errors are ignored, because most kernels have no such route. */
   | { readonly type: 'forget-broadcast'; readonly address: Address }
@@ -65,7 +65,7 @@ export class MissingModuleError extends Error {
 }
 
 export const createLinkEditor = (
-  socket: RequestSocket,
+  socket: NetlinkRequestSocket,
   reader: KernelReader,
   protocol: number,
 ): LinkEditor => ({
@@ -110,7 +110,7 @@ const encoder =
       case 'prompt-proxy':
         return encodeDisableProxyArpDelay(writer, edit)
       case 'forget-route':
-        return encodeDeleteRouterAdvertisedRoute(writer, edit.route)
+        return encodeRemovalOfAdvertisedRoute(writer, edit.route)
       case 'forget-broadcast':
         return encodeBroadcastRouteRemoval(writer, edit.address)
       default:

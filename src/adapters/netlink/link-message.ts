@@ -17,7 +17,7 @@ export function decodeLinkMessage(message: NetlinkMessage): LinkDetails | undefi
   if (message.type !== rt.messageType.newLink && message.type !== rt.messageType.delLink)
     return undefined
   const { view, data } = message
-  const at = message.start + rt.headerBytes
+  const at = message.start + rt.netlinkHeaderLength
   // Ignore the AF_BRIDGE messages about bridge ports: a port that leaves its bridge still exists as a link.
   if (at + linkHeaderBytes > message.end || view.getUint8(at) !== rt.familyNumber.any) {
     return undefined

@@ -3,7 +3,12 @@
  * netlink library (x64, arm64, arm, ia32).
  */
 
-import { familyNumber, headerBytes, messageFlag, type NetlinkFamilyName } from './rtnetlink.ts'
+import {
+  familyNumber,
+  messageFlag,
+  type NetlinkFamilyName,
+  netlinkHeaderLength,
+} from './rtnetlink.ts'
 
 /** Appends messages to a buffer that is reused after `clear`. */
 export class MessageWriter {
@@ -36,7 +41,7 @@ export class MessageWriter {
   /** Starts a message, which extends until the next call of `begin`. */
   begin(type: number, flags = 0): void {
     this.#start = this.#length
-    this.#reserve(headerBytes)
+    this.#reserve(netlinkHeaderLength)
     const view = this.#view
     view.setUint16(this.#start + 4, type, true)
     view.setUint16(this.#start + 6, flags | messageFlag.request, true)
@@ -147,9 +152,9 @@ export interface NetlinkMessage {
 export function walkMessages(data: Buffer, visit: (message: NetlinkMessage) => void): void {
   const view = viewOf(data)
   let start = 0
-  while (start + headerBytes <= data.length) {
+  while (start + netlinkHeaderLength <= data.length) {
     const length = view.getUint32(start, true)
-    if (length < headerBytes) return
+    if (length < netlinkHeaderLength) return
     visit({
       data,
       view,
@@ -183,7 +188,7 @@ export function walkAttributes(
 
 /** Returns the positive errno of an error message, or 0 for an acknowledgement. */
 export const errnoOf = (message: NetlinkMessage): number =>
-  -message.view.getInt32(message.start + headerBytes, true)
+  -message.view.getInt32(message.start + netlinkHeaderLength, true)
 
 const viewOf = (bytes: Uint8Array): DataView =>
   new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)

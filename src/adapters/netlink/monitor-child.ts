@@ -9,7 +9,7 @@
 import { writeSync } from 'node:fs'
 import { RawNetlinkSocket } from 'netlink/dist/raw.js'
 import { MessageWriter, walkMessages } from './message.ts'
-import { decodeMonitorConfig } from './monitor-config.ts'
+import { decodeNetlinkMonitorConfig } from './monitor-config.ts'
 import { headerOnlyMessage, NotificationFilter } from './notification-filter.ts'
 import {
   messageFlag,
@@ -82,7 +82,11 @@ function followRoutes(): void {
   let orders: Buffer = Buffer.alloc(0)
   process.stdin.on('data', (chunk: Buffer) => {
     orders = Buffer.concat([orders, chunk])
-    for (let next = decodeMonitorConfig(orders); next; next = decodeMonitorConfig(orders)) {
+    for (
+      let next = decodeNetlinkMonitorConfig(orders);
+      next;
+      next = decodeNetlinkMonitorConfig(orders)
+    ) {
       orders = orders.subarray(next.length)
       sieve.order = next.order
       if (readsRoutes !== next.order.readsRoutes) {

@@ -3,13 +3,13 @@
 import { familyNumber, familyOf } from './rtnetlink.ts'
 import {
   prefixFromMapKey,
-  type SerializedKernelScope,
   type SerializedPrefix,
+  type SerializedRoutesOfInterest,
   serializedPrefixToMapKey,
 } from './scope.ts'
 
 /** The monitor's complete configuration. Each one that is sent replaces the previous configuration. */
-export interface MonitorConfig {
+export interface NetlinkMonitorConfig {
   /**
    * The netlink port id of the socket through which the agent writes routes. Changes made through that socket are not
    * reported.
@@ -20,7 +20,7 @@ export interface MonitorConfig {
    * buffer.
    */
   readonly readsRoutes: boolean
-  readonly scope: SerializedKernelScope
+  readonly scope: SerializedRoutesOfInterest
   /** Additional prefixes to report, in the format of `prefixToMapKey`. */
   readonly watched: readonly string[]
 }
@@ -32,12 +32,12 @@ export interface MonitorConfig {
 const headerBytes = 24
 const prefixBytes = 20
 
-export function encodeMonitorConfig({
+export function encodeNetlinkMonitorConfig({
   ownPort,
   readsRoutes,
   scope,
   watched,
-}: MonitorConfig): Buffer {
+}: NetlinkMonitorConfig): Buffer {
   const { protocol, table, interest } = scope
   const prefixes = [...interest, ...watched.map(prefixFromMapKey)]
   const bytes = Buffer.alloc(headerBytes + prefixes.length * prefixBytes)
@@ -53,9 +53,9 @@ export function encodeMonitorConfig({
 }
 
 /** Decodes the first configuration in `bytes` and returns it with its length, or undefined if it is incomplete. */
-export function decodeMonitorConfig(
+export function decodeNetlinkMonitorConfig(
   bytes: Buffer,
-): { order: MonitorConfig; length: number } | undefined {
+): { order: NetlinkMonitorConfig; length: number } | undefined {
   if (bytes.length < headerBytes) return undefined
   const [ownPort, readsRoutes, protocol, table, wide, exact] = [0, 4, 8, 12, 16, 20].map((at) =>
     bytes.readUInt32LE(at),

@@ -7,9 +7,9 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { extname } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { type NetlinkMessage, walkMessages } from './message.ts'
-import { headerBytes, messageType } from './rtnetlink.ts'
+import { messageType, netlinkHeaderLength } from './rtnetlink.ts'
 
-export interface MonitorProcessHandlers {
+export interface NetlinkMonitorCallbacks {
   /** Returns the monitor's current configuration, encoded. Called just before each send to the monitor process. */
   readonly order: () => Buffer
   /** Called when the monitor's receive buffer overran and notifications were lost. */
@@ -17,10 +17,10 @@ export interface MonitorProcessHandlers {
   readonly message: (message: NetlinkMessage) => void
   /** Called after all messages from one read have been delivered. */
   readonly rest: () => void
-  readonly ended: (end: MonitorExit) => void
+  readonly ended: (end: MonitorExitStatus) => void
 }
 
-export interface MonitorExit {
+export interface MonitorExitStatus {
   readonly code: number | null
   readonly signal: string | null
   /** The tail of the process's stderr, which may explain an abort. */
@@ -45,8 +45,8 @@ const childFlags = [
 
 const stderrMax = 2_048
 
-export class MonitorProcess {
-  readonly #handlers: MonitorProcessHandlers
+export class NetlinkMonitorProcess {
+  readonly #handlers: NetlinkMonitorCallbacks
   readonly #process: ChildProcess
   /** The start of an incomplete message. */
   #part: Buffer = Buffer.alloc(0)
@@ -55,7 +55,7 @@ export class MonitorProcess {
   #next: PendingAck | undefined
 
   /** `program` is the path of the native monitor, or an empty string for the Node fallback. */
-  constructor(program: string, handlers: MonitorProcessHandlers, subject: Subject = 'routes') {
+  constructor(program: string, handlers: NetlinkMonitorCallbacks, subject: Subject = 'routes') {
     this.#handlers = handlers
     const [file, ...words] = program ? [program] : [process.execPath, ...childFlags, child]
     this.#process = spawn(file, [...words, subject], { stdio: ['pipe', 'pipe', 'pipe'] })
@@ -131,7 +131,7 @@ export class MonitorProcess {
 
 function endOfWhole(data: Buffer): number {
   let end = 0
-  while (end + headerBytes <= data.length) {
+  while (end + netlinkHeaderLength <= data.length) {
     const next = end + ((data.readUInt32LE(end) + 3) & ~3)
     if (next > data.length || next === end) break
     end = next

@@ -4,7 +4,7 @@ import { decodeAddressMessage } from './address-message.ts'
 import { decodeLinkMessage } from './link-message.ts'
 import type { NetlinkMessage } from './message.ts'
 import { decodeRouteMessage } from './route-message.ts'
-import { headerBytes, messageFlag, messageType } from './rtnetlink.ts'
+import { messageFlag, messageType, netlinkHeaderLength } from './rtnetlink.ts'
 
 /**
  * The queue's limit, about 2 MiB. When it is reached, all notifications are dropped and reported as lost, because a
@@ -101,7 +101,7 @@ export class KernelNotificationQueue {
 
   #offerRoute(message: NetlinkMessage): void {
     // The monitor reports our own writes as header-only messages, which carry just the sequence number.
-    if (message.end - message.start === headerBytes) {
+    if (message.end - message.start === netlinkHeaderLength) {
       this.#seq = message.seq
       return
     }

@@ -9,13 +9,20 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { ProblemReport } from '../../core/event.ts'
 import { type Backoff, backoffMs } from '../../core/step/backoff.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
-import { encodeMonitorConfig, type MonitorConfig } from './monitor-config.ts'
-import { type MonitorExit, MonitorProcess, type MonitorProcessHandlers } from './monitor-process.ts'
+import { encodeNetlinkMonitorConfig, type NetlinkMonitorConfig } from './monitor-config.ts'
+import {
+  type MonitorExitStatus,
+  type NetlinkMonitorCallbacks,
+  NetlinkMonitorProcess,
+} from './monitor-process.ts'
 import { KernelNotificationQueue, type NotificationBatch } from './monitor-queue.ts'
 
 export interface MonitorHandlers {
   /** Returns the monitor's configuration (`order`) and the sequence number of the agent's last route write (`seq`). */
-  readonly setup: () => { readonly order: Omit<MonitorConfig, 'readsRoutes'>; readonly seq: number }
+  readonly setup: () => {
+    readonly order: Omit<NetlinkMonitorConfig, 'readsRoutes'>
+    readonly seq: number
+  }
   /** Called when notifications are pending. It is not called again until `take` has been called. */
   readonly news: (take: () => NotificationBatch) => void
   /**
@@ -56,7 +63,7 @@ export class KernelMonitor {
   #hasRead = false
   readonly #handlers: MonitorHandlers
   readonly #queue = new KernelNotificationQueue()
-  #reader: MonitorProcess | undefined
+  #reader: NetlinkMonitorProcess | undefined
   /**
    * The promise for the latest configuration update sent to the monitor process. Several callers may await the same
    * update. They compare their promise with this one, so that only the first calls `handlers.ready`.
@@ -126,9 +133,12 @@ export class KernelMonitor {
   #spawn(missed: string | undefined): Promise<void> {
     this.#queue.clear()
     this.#readsRoutes = true
-    const handlers: MonitorProcessHandlers = {
+    const handlers: NetlinkMonitorCallbacks = {
       order: () =>
-        encodeMonitorConfig({ ...this.#handlers.setup().order, readsRoutes: this.#readsRoutes }),
+        encodeNetlinkMonitorConfig({
+          ...this.#handlers.setup().order,
+          readsRoutes: this.#readsRoutes,
+        }),
       message: (message) => this.#queue.offer(message),
       rest: () => this.#announce(),
       overrun: () => {
@@ -138,7 +148,7 @@ export class KernelMonitor {
       ended: (end) => this.#readerEnded(end),
     }
     try {
-      this.#reader = new MonitorProcess(this.#program, handlers)
+      this.#reader = new NetlinkMonitorProcess(this.#program, handlers)
     } catch (thrown) {
       // Treat a synchronous `spawn` error as an exit of the monitor. Other spawn errors arrive later, as events.
       this.#readerEnded({ code: null, signal: null, stderr: errorMessageOf(thrown) })
@@ -181,7 +191,7 @@ export class KernelMonitor {
     })
   }
 
-  #readerEnded(end: MonitorExit): void {
+  #readerEnded(end: MonitorExitStatus): void {
     this.#reader = undefined
     this.#capacity = 0
     clearTimeout(this.#timer)
@@ -222,7 +232,7 @@ export class KernelMonitor {
 const restartDelayMs = (deaths: number): number =>
   deaths === 1 ? 0 : backoffMs(restartBackoff, deaths - 1)
 
-function causeOf({ code, signal, stderr }: MonitorExit): string {
+function causeOf({ code, signal, stderr }: MonitorExitStatus): string {
   const how = signal === null ? `exit code ${code}` : signal
   const words = stderr.trim().split('\n')[0]
   return words ? `${how} (${words})` : how

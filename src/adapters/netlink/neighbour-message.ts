@@ -23,7 +23,7 @@ export interface DecodedNeighbourMessage {
   readonly protocol: number
 }
 
-export type NeighbourTable = 4 | 6 | 'bridge'
+export type NeighbourTableKind = 4 | 6 | 'bridge'
 
 export function encodeNeighbourRequest(
   writer: MessageWriter,
@@ -38,10 +38,10 @@ export function encodeNeighbourRequest(
 /** Decodes an entry of `table`. Returns undefined for any other message. */
 export function decodeNeighbourMessage(
   message: NetlinkMessage,
-  table: NeighbourTable,
+  table: NeighbourTableKind,
 ): DecodedNeighbourMessage | undefined {
   const { view, data, type, start, end } = message
-  const at = start + rt.headerBytes
+  const at = start + rt.netlinkHeaderLength
   if (type !== rt.messageType.newNeighbour || at + neighbourHeaderBytes > end) return undefined
   if (view.getUint8(at) !== rt.familyNumber[table]) return undefined
   const facts = { value: 0n, mac: '', protocol: 0 }

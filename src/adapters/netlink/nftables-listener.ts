@@ -4,12 +4,12 @@
  */
 
 import { type Backoff, backoffMs } from '../../core/step/backoff.ts'
-import type { NftChange, NftHandlers, NftListener } from '../../ports/nftables.ts'
+import type { NftChange, NftChangeHandlers, NftListener } from '../../ports/nftables.ts'
 import { type NetlinkMessage, walkAttributes } from './message.ts'
 import { nativeMonitorPath } from './monitor.ts'
-import { MonitorProcess } from './monitor-process.ts'
-import { headerBytes, netfilterSocketProtocol } from './rtnetlink.ts'
-import { RequestSocket } from './socket.ts'
+import { NetlinkMonitorProcess } from './monitor-process.ts'
+import { netfilterSocketProtocol, netlinkHeaderLength } from './rtnetlink.ts'
+import { NetlinkRequestSocket } from './socket.ts'
 
 // From linux/netfilter/nf_tables.h.
 const messageType = { newChain: 0xa03, newGeneration: 0xa0f, getGeneration: 0xa10 } as const
@@ -38,11 +38,11 @@ const restartBackoff: Backoff = { minMs: 50, maxMs: 60_000 }
 const timeoutsMs = { running: 1_000, starting: 5_000 } as const
 
 export class NftablesListener implements NftListener {
-  readonly #handlers: NftHandlers
+  readonly #handlers: NftChangeHandlers
   readonly #order = Buffer.alloc(4)
   #program: string
-  #monitor: MonitorProcess | undefined
-  #socket: RequestSocket | undefined
+  #monitor: NetlinkMonitorProcess | undefined
+  #socket: NetlinkRequestSocket | undefined
   /** The deduplicated changes of the transaction that is being read. */
   readonly #changes = new Map<string, NftChange>()
   /** The generation number of the last transaction that was reported. */
@@ -60,7 +60,7 @@ export class NftablesListener implements NftListener {
 
   /** `program` is the path of the native monitor, or an empty string for the Node fallback. */
   constructor(
-    handlers: NftHandlers,
+    handlers: NftChangeHandlers,
     { program = nativeMonitorPath(), receiveBytes = receiveBytesDefault } = {},
   ) {
     this.#order.writeUInt32LE(receiveBytes)
@@ -100,7 +100,7 @@ export class NftablesListener implements NftListener {
       ended: () => this.#ended(),
     }
     try {
-      this.#monitor = new MonitorProcess(this.#program, handlers, 'nftables')
+      this.#monitor = new NetlinkMonitorProcess(this.#program, handlers, 'nftables')
     } catch {
       // Treat a synchronous `spawn` error as an exit of the monitor. Other spawn errors arrive later, as events.
       return this.#ended()
@@ -109,7 +109,7 @@ export class NftablesListener implements NftListener {
   }
 
   /** Waits until the monitor has delivered all pending notifications. Returns false if it has exited. */
-  async #drain(monitor: MonitorProcess): Promise<boolean> {
+  async #drain(monitor: NetlinkMonitorProcess): Promise<boolean> {
     let isWaiting = true
     // On a timeout, let the event loop poll for I/O once more before killing the monitor. If the agent itself was
     // stalled, the monitor's response may be waiting unread.
@@ -179,7 +179,7 @@ export class NftablesListener implements NftListener {
     if (this.#isStopped) return undefined
     let generation: number | undefined
     try {
-      this.#socket ??= new RequestSocket(4_096, { protocol: netfilterSocketProtocol })
+      this.#socket ??= new NetlinkRequestSocket(4_096, { protocol: netfilterSocketProtocol })
       await this.#socket.request(
         (writer) => {
           writer.begin(messageType.getGeneration)
@@ -196,7 +196,10 @@ export class NftablesListener implements NftListener {
   }
 }
 
-const attributesOf = ({ start, end }: NetlinkMessage) => ({ from: start + headerBytes + 4, end })
+const attributesOf = ({ start, end }: NetlinkMessage) => ({
+  from: start + netlinkHeaderLength + 4,
+  end,
+})
 
 function generationIn(message: NetlinkMessage): number {
   let generation = 0
@@ -208,7 +211,7 @@ function generationIn(message: NetlinkMessage): number {
 
 function changeIn(message: NetlinkMessage): NftChange {
   const { data, view, start } = message
-  const family = view.getUint8(start + headerBytes)
+  const family = view.getUint8(start + netlinkHeaderLength)
   let name = ''
   let set = ''
   let of: NftChange['of'] = elementTypes.has(message.type) ? 'elements' : 'other'

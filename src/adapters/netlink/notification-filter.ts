@@ -1,10 +1,10 @@
 /** Decides which notifications reach the agent. native/starling-monitor.c has the same rules. */
 
 import type { NetlinkMessage } from './message.ts'
-import type { MonitorConfig } from './monitor-config.ts'
+import type { NetlinkMonitorConfig } from './monitor-config.ts'
 import { type DecodedRouteMessage, decodeRouteMessage } from './route-message.ts'
-import { headerBytes, messageType } from './rtnetlink.ts'
-import { RouteScopeFilter } from './scope.ts'
+import { messageType, netlinkHeaderLength } from './rtnetlink.ts'
+import { RelevantRouteFilter } from './scope.ts'
 
 /**
  * The monitor does not report the agent's own route writes one by one. It sends one short summary for up to this many
@@ -14,14 +14,14 @@ const ownHeldMax = 64
 
 export class NotificationFilter {
   #ownPort = 0
-  #filter: RouteScopeFilter | undefined
+  #filter: RelevantRouteFilter | undefined
   #own: Buffer | undefined
   #ownHeld = 0
   #foreign = 0
 
-  set order({ ownPort, scope, watched }: MonitorConfig) {
+  set order({ ownPort, scope, watched }: NetlinkMonitorConfig) {
     this.#ownPort = ownPort
-    this.#filter = new RouteScopeFilter(scope)
+    this.#filter = new RelevantRouteFilter(scope)
     for (const key of watched) this.#filter.watch(key)
   }
 
@@ -69,8 +69,8 @@ export class NotificationFilter {
 
 /** Builds a message that is only a netlink header. The monitor process uses this form for its control messages. */
 export function headerOnlyMessage(type: number, { seq = 0, port = 0 } = {}): Buffer {
-  const bytes = Buffer.alloc(headerBytes)
-  bytes.writeUInt32LE(headerBytes, 0)
+  const bytes = Buffer.alloc(netlinkHeaderLength)
+  bytes.writeUInt32LE(netlinkHeaderLength, 0)
   bytes.writeUInt16LE(type, 4)
   bytes.writeUInt32LE(seq, 8)
   bytes.writeUInt32LE(port, 12)

@@ -9,7 +9,7 @@ import { type NetlinkMessage, walkMessages } from './message.ts'
 import type { KernelNotification } from './monitor-queue.ts'
 import { decodeRouteMessage } from './route-message.ts'
 import { messageType } from './rtnetlink.ts'
-import type { RouteScopeFilter } from './scope.ts'
+import type { RelevantRouteFilter } from './scope.ts'
 
 interface Notified {
   readonly change: KernelChange
@@ -19,7 +19,7 @@ interface Notified {
 
 interface NotificationDeps {
   readonly interner: AddressInterner
-  readonly filter: RouteScopeFilter
+  readonly filter: RelevantRouteFilter
   /** The protocol number that marks an address as added by this agent. */
   readonly protocol: number
   linkSeen(link: LinkDetails): void

@@ -7,7 +7,7 @@ import type { Clock } from '../../ports/clock.ts'
 import type { LinkCache, LinkDetails } from '../../ports/links.ts'
 import { decodeLinkMessage, encodeLinkQuery } from './link-message.ts'
 import { dumpLinks } from './reader.ts'
-import type { RequestSocket } from './socket.ts'
+import type { NetlinkRequestSocket } from './socket.ts'
 
 /** How long MAC addresses are cached. They seldom change, and reading a hundred takes 10 ms. */
 const rereadMs = 60_000
@@ -45,12 +45,12 @@ export interface BridgePortReaderDeps extends LinkCache {
 }
 
 export class BridgePortReader {
-  readonly #socket: RequestSocket
+  readonly #socket: NetlinkRequestSocket
   readonly #deps: BridgePortReaderDeps
   #macs = new Map<number, string>()
   #readAt = Number.NEGATIVE_INFINITY
 
-  constructor(socket: RequestSocket, deps: BridgePortReaderDeps) {
+  constructor(socket: NetlinkRequestSocket, deps: BridgePortReaderDeps) {
     this.#socket = socket
     this.#deps = deps
   }

@@ -20,7 +20,7 @@ import type { NetlinkMessage } from './message.ts'
 import {
   type DecodedNeighbourMessage,
   decodeNeighbourMessage,
-  type NeighbourTable,
+  type NeighbourTableKind,
   proxyNeighbourFlagMask,
 } from './neighbour-message.ts'
 import {
@@ -33,8 +33,8 @@ import {
   type RouterAdvertisedRoute,
 } from './route-message.ts'
 import * as rt from './rtnetlink.ts'
-import type { RouteScopeFilter } from './scope.ts'
-import { kernelErrorOf, NetlinkError, type RequestSocket } from './socket.ts'
+import type { RelevantRouteFilter } from './scope.ts'
+import { kernelErrorOf, NetlinkError, type NetlinkRequestSocket } from './socket.ts'
 
 export interface KernelAddress extends HostAddress {
   readonly scope: 'global' | 'link' | 'other'
@@ -60,19 +60,19 @@ type RouteEntry =
 const nowhere: RouteLookupResult = { type: 'none', ifindex: 0, source: undefined }
 
 export class KernelReader {
-  readonly #socket: RequestSocket
-  readonly #filter: RouteScopeFilter
+  readonly #socket: NetlinkRequestSocket
+  readonly #filter: RelevantRouteFilter
   readonly #interner: AddressInterner
   readonly #protocol: number
   readonly #names = new Map<number, string>()
 
   constructor(
-    socket: RequestSocket,
+    socket: NetlinkRequestSocket,
     {
       filter,
       interner,
       protocol,
-    }: { filter: RouteScopeFilter; interner: AddressInterner; protocol: number },
+    }: { filter: RelevantRouteFilter; interner: AddressInterner; protocol: number },
   ) {
     this.#socket = socket
     this.#filter = filter
@@ -114,7 +114,7 @@ export class KernelReader {
     })
   }
 
-  neighbours(table: NeighbourTable): Promise<DecodedNeighbourMessage[]> {
+  neighbours(table: NeighbourTableKind): Promise<DecodedNeighbourMessage[]> {
     return dumpNeighbours(this.#socket, table)
   }
 
@@ -239,13 +239,13 @@ export class KernelReader {
   }
 }
 
-export const dumpLinks = (socket: RequestSocket): Promise<LinkDetails[]> =>
+export const dumpLinks = (socket: NetlinkRequestSocket): Promise<LinkDetails[]> =>
   dumpObjects(socket, encodeLinkQuery, decodeLinkMessage)
 
 /** Dumps a neighbour table, without permanent entries such as a bridge's own addresses. */
 export const dumpNeighbours = (
-  socket: RequestSocket,
-  table: NeighbourTable,
+  socket: NetlinkRequestSocket,
+  table: NeighbourTableKind,
 ): Promise<DecodedNeighbourMessage[]> =>
   dumpObjects(
     socket,

@@ -53,7 +53,7 @@ export function decodeRouteMessage(message: NetlinkMessage): DecodedRouteMessage
   if (message.type !== rt.messageType.newRoute && message.type !== rt.messageType.delRoute)
     return undefined
   const { view } = message
-  const at = message.start + rt.headerBytes
+  const at = message.start + rt.netlinkHeaderLength
   if (at + routeHeaderBytes > message.end) return undefined
   const family = rt.familyOf(view.getUint8(at))
   const type = view.getUint8(at + 7)
@@ -66,7 +66,7 @@ export function decodeRouteMessage(message: NetlinkMessage): DecodedRouteMessage
 /** Decodes the response to a route lookup. Unlike `decodeRouteMessage`, it accepts cloned routes and every route type. */
 export function decodeRouteLookupReply(message: NetlinkMessage): DecodedRouteMessage | undefined {
   if (message.type !== rt.messageType.newRoute) return undefined
-  const at = message.start + rt.headerBytes
+  const at = message.start + rt.netlinkHeaderLength
   if (at + routeHeaderBytes > message.end) return undefined
   const family = rt.familyOf(message.view.getUint8(at))
   return family && readFacts(message, family)
@@ -74,7 +74,7 @@ export function decodeRouteLookupReply(message: NetlinkMessage): DecodedRouteMes
 
 function readFacts(message: NetlinkMessage, family: 4 | 6): DecodedRouteMessage {
   const { view } = message
-  const at = message.start + rt.headerBytes
+  const at = message.start + rt.netlinkHeaderLength
   const facts: { -readonly [Key in keyof DecodedRouteMessage]: DecodedRouteMessage[Key] } = {
     message,
     removed: message.type === rt.messageType.delRoute,
@@ -164,7 +164,7 @@ export function decodeRouterAdvertisedRoute(
   const facts = decodeRouteMessage(message)
   if (facts?.family !== 6) return undefined
   const { view, data } = message
-  const at = message.start + rt.headerBytes
+  const at = message.start + rt.netlinkHeaderLength
   let expires = false
   const attributes: { type: number; value: Uint8Array }[] = []
   walkAttributes(view, { from: at + routeHeaderBytes, end: message.end }, (type, from, end) => {
@@ -187,7 +187,7 @@ const identifying: ReadonlySet<number> = new Set([
   rt.routeAttribute.table,
 ])
 
-export function encodeDeleteRouterAdvertisedRoute(
+export function encodeRemovalOfAdvertisedRoute(
   writer: MessageWriter,
   { header, attributes }: RouterAdvertisedRoute,
 ): void {
@@ -336,7 +336,7 @@ const ruleHeaderBytes = 12
 export function decodeTableIdFromIpRule(message: NetlinkMessage): number | undefined {
   if (message.type !== rt.messageType.newRule) return undefined
   const { view } = message
-  const at = message.start + rt.headerBytes
+  const at = message.start + rt.netlinkHeaderLength
   if (at + ruleHeaderBytes > message.end) return undefined
   if (view.getUint8(at + 7) !== rt.ipRuleActionLookup) return undefined
   let table = view.getUint8(at + 4)

@@ -3,7 +3,7 @@
 import type { RouteChange, RouteChangeResult } from '../../core/kernel/route.ts'
 import { MessageWriter } from './message.ts'
 import { canEncodeRouteChange, encodeRouteChange } from './route-message.ts'
-import { kernelErrorOf, NetlinkError, type RequestSocket } from './socket.ts'
+import { kernelErrorOf, NetlinkError, type NetlinkRequestSocket } from './socket.ts'
 
 /**
  * The receive buffer space to reserve per route change. The kernel answers a failed change with a 0.8 KiB error
@@ -32,13 +32,13 @@ interface Chunk {
 }
 
 export class NetlinkRouteWriter {
-  readonly #socket: RequestSocket
+  readonly #socket: NetlinkRequestSocket
   readonly #scope: { table: number; protocol: number }
   readonly #chunkSize: number
   readonly #writer: MessageWriter
 
   /** Nothing else may write through `socket`, because the sequence numbers must be consecutive. */
-  constructor(socket: RequestSocket, scope: { table: number; protocol: number }) {
+  constructor(socket: NetlinkRequestSocket, scope: { table: number; protocol: number }) {
     this.#socket = socket
     this.#scope = scope
     this.#chunkSize = Math.min(chunkSizeMax, Math.floor(socket.receiveBytes / bufferBytesPerChange))

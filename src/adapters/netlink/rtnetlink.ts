@@ -3,7 +3,7 @@
 export const rtnetlinkSocketProtocol = 0
 export const netfilterSocketProtocol = 12
 
-export const headerBytes = 16
+export const netlinkHeaderLength = 16
 export const messageType = {
   noop: 1,
   error: 2,

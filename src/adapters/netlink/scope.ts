@@ -1,7 +1,7 @@
 /** Filters route messages by their raw bytes, so that irrelevant ones cost little. */
 
 import type { Prefix } from '../../core/ip/prefix.ts'
-import type { KernelRouteScope } from '../../ports/kernel.ts'
+import type { RoutesOfInterest } from '../../ports/kernel.ts'
 import type { DecodedRouteMessage } from './route-message.ts'
 
 /** A prefix as plain data, which can be sent to the monitor process. */
@@ -12,17 +12,17 @@ export interface SerializedPrefix {
   readonly bytes: readonly number[]
 }
 
-export interface SerializedKernelScope {
+export interface SerializedRoutesOfInterest {
   readonly table: number
   readonly protocol: number
   readonly interest: readonly SerializedPrefix[]
 }
 
-export const serializeKernelScope = ({
+export const serializeRoutesOfInterest = ({
   table,
   protocol,
   interest,
-}: KernelRouteScope): SerializedKernelScope => ({
+}: RoutesOfInterest): SerializedRoutesOfInterest => ({
   table,
   protocol,
   interest: interest.map(bytePrefix),
@@ -34,8 +34,8 @@ export const serializeKernelScope = ({
  */
 const watchedMax = 4_096
 
-export class RouteScopeFilter {
-  readonly #scope: SerializedKernelScope
+export class RelevantRouteFilter {
+  readonly #scope: SerializedRoutesOfInterest
   /**
    * The routing tables that policy routing rules (`ip rule`) refer to. Undefined until the rules have been read, which
    * means that all tables are in scope.
@@ -47,7 +47,7 @@ export class RouteScopeFilter {
    */
   readonly #watched = new Set<string>()
 
-  constructor(scope: SerializedKernelScope) {
+  constructor(scope: SerializedRoutesOfInterest) {
     this.#scope = scope
   }
 

@@ -5,8 +5,8 @@
 
 import { dumpObjects } from './dump.ts'
 import { type NetlinkMessage, walkAttributes } from './message.ts'
-import { headerBytes, messageFlag } from './rtnetlink.ts'
-import type { RequestSocket } from './socket.ts'
+import { messageFlag, netlinkHeaderLength } from './rtnetlink.ts'
+import type { NetlinkRequestSocket } from './socket.ts'
 
 // From linux/netfilter/nf_tables.h.
 const familyNumber = { inet: 1, arp: 3 } as const
@@ -21,7 +21,7 @@ interface SetElement {
 
 /** Rejects with ENOENT if the set is missing. */
 export async function dumpSetElements(
-  socket: RequestSocket,
+  socket: NetlinkRequestSocket,
   { family, table, set }: { family: keyof typeof familyNumber; table: string; set: string },
 ): Promise<SetElement[]> {
   const batches = await dumpObjects(
@@ -40,7 +40,7 @@ export async function dumpSetElements(
 function elementsIn(message: NetlinkMessage): SetElement[] {
   const { view, start, end } = message
   const found: SetElement[] = []
-  walkAttributes(view, { from: start + headerBytes + 4, end }, (type, from, until) => {
+  walkAttributes(view, { from: start + netlinkHeaderLength + 4, end }, (type, from, until) => {
     if (type !== attribute.elements) return
     walkAttributes(view, { from, end: until }, (_, at, elementEnd) => {
       found.push(elementAt(message, { from: at, end: elementEnd }))

@@ -61,7 +61,7 @@ interface Pending extends NetlinkRequestBatch {
  * - The receive buffer overruns. To prevent that, only one batch of requests runs at a time, and callers keep a
  *   batch's responses well below the smallest buffer size.
  */
-export class RequestSocket {
+export class NetlinkRequestSocket {
   readonly #messageBytes: number
   readonly #timeoutMs: number
   readonly #protocol: number

@@ -7,11 +7,11 @@ import { crc32 } from 'node:zlib'
 import { credentialLimits } from '../../core/admission/credential.ts'
 import type { KeyRotationProgress } from '../../core/admission/keyring.ts'
 import type { OwnNodeState } from '../../core/effect.ts'
-import type { LinkAddress } from '../../core/kernel/route.ts'
+import type { IpAddressOnInterface } from '../../core/kernel/route.ts'
 import type { StoredRelayChoice } from '../../core/paths/path.ts'
 import { type NodeId, recordLimits } from '../../core/records/record.ts'
-import type { EntryWithTtl } from '../../core/sync-message.ts'
-import { decodeEntry, decodeEntryWithTtl, packEntryWithTtl } from '../../wire/codec.ts'
+import type { SignedEntryWithTtl } from '../../core/sync-message.ts'
+import { decodeEntry, decodeSignedEntryWithTtl, packSignedEntryWithTtl } from '../../wire/codec.ts'
 import { packWithHeader, unpack } from '../../wire/packing.ts'
 import {
   expectBytes,
@@ -190,7 +190,7 @@ function detourFrom(value: unknown): StoredRelayChoice {
   }
 }
 
-function gatewayFrom(value: unknown): LinkAddress {
+function gatewayFrom(value: unknown): IpAddressOnInterface {
   const [link, address, length] = expectList(value, 3, 'a gateway', (part) => part)
   return {
     link: expectString(link, nameMax, 'a link'),
@@ -199,18 +199,18 @@ function gatewayFrom(value: unknown): LinkAddress {
   }
 }
 
-export const packCachedNodeEntries = (known: readonly EntryWithTtl[]): unknown =>
-  known.slice(0, maxCachedNodeEntries).map(packEntryWithTtl)
+export const packCachedNodeEntries = (known: readonly SignedEntryWithTtl[]): unknown =>
+  known.slice(0, maxCachedNodeEntries).map(packSignedEntryWithTtl)
 
 /**
  * Decodes the cached node records and tombstones. Any that this version cannot read are skipped, because their nodes
  * will send them again.
  */
-export function decodeCachedNodeEntries(contents: unknown): EntryWithTtl[] {
+export function decodeCachedNodeEntries(contents: unknown): SignedEntryWithTtl[] {
   const verified = new VerifiedEntryCache()
   const first = Array.isArray(contents) ? contents.slice(0, maxCachedNodeEntries) : contents
   return expectList(first, maxCachedNodeEntries, 'known entries', (item) =>
-    decodeEntryWithTtl(item, verified),
+    decodeSignedEntryWithTtl(item, verified),
   ).filter((carried) => carried !== undefined)
 }
 

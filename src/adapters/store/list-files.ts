@@ -5,7 +5,7 @@
 import { mkdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { StoredContainerLists } from '../../core/effect.ts'
-import { listLimits } from '../../core/lists/pages.ts'
+import { replicatedListLimits } from '../../core/lists/pages.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
 import { decodePagedList, packPagedList } from '../../wire/lists.ts'
@@ -60,7 +60,7 @@ export async function readContainerLists(
 
 function listsFrom(contents: unknown): StoredContainerLists['lists'] {
   try {
-    return expectList(contents, listLimits.lists, 'lists', decodePagedList)
+    return expectList(contents, replicatedListLimits.lists, 'lists', decodePagedList)
   } catch {
     // The contents cannot be decoded although the checksum is valid, so a newer version wrote them. Treat them as
     // empty.

@@ -6,7 +6,7 @@
 import { existsSync, readFileSync } from 'node:fs'
 import type { StoredState } from '../../core/effect.ts'
 import type { Pool } from '../../core/ip/pool.ts'
-import { type NodeId, recordOfEntry } from '../../core/records/record.ts'
+import { type NodeId, recordUnlessTombstone } from '../../core/records/record.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import type { Store } from '../../ports/store.ts'
 import {
@@ -78,7 +78,9 @@ export function readStoredPools(directory: string): readonly Pool[] {
   try {
     const bytes = readFileSync(pathOf({ directory, name: 'own' }))
     const unframed = decodeStateFile(bytes, { kind: 'own', owner: 'any' })
-    const record = unframed.ok ? recordOfEntry(decodeOwnState(unframed.contents).entry) : undefined
+    const record = unframed.ok
+      ? recordUnlessTombstone(decodeOwnState(unframed.contents).entry)
+      : undefined
     // Work out whether the node has never had containers. Two things must hold:
     // - None of its subnets is marked `used`.
     // - The agent managed the bridge, which a non-zero `probePort` shows. Otherwise containers got their addresses

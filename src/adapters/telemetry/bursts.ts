@@ -4,11 +4,11 @@
  */
 
 import type { SeverityLevel } from '../../core/codes/code.ts'
-import type { Note } from '../../core/note.ts'
+import type { LogNote } from '../../core/note.ts'
 import type { Clock } from '../../ports/clock.ts'
 
 export interface SummaryOfSuppressedLogLines {
-  readonly code: Note['code']
+  readonly code: LogNote['code']
   /** The highest severity among the suppressed log lines. */
   readonly level: SeverityLevel
   readonly suppressed: number
@@ -16,7 +16,7 @@ export interface SummaryOfSuppressedLogLines {
 }
 
 export interface LogBurstLimiter {
-  admit(note: Note, level: SeverityLevel): boolean
+  admit(note: LogNote, level: SeverityLevel): boolean
   close(): void
 }
 
@@ -28,8 +28,8 @@ export function createLogBurstLimiter(
   clock: Clock,
   summarise: (summary: SummaryOfSuppressedLogLines) => void,
 ): LogBurstLimiter {
-  const windows = new Map<Note['code'], Window>()
-  const end = (code: Note['code'], window: Window): void => {
+  const windows = new Map<LogNote['code'], Window>()
+  const end = (code: LogNote['code'], window: Window): void => {
     window.cancel()
     windows.delete(code)
     if (window.suppressed > 0) {
@@ -98,9 +98,9 @@ class Window {
  * Returns what a logged event is about, such as a prefix or a node. Events without a subject return an empty string,
  * and so share one rate limit.
  */
-function subjectOf(note: Note): string {
+function subjectOf(note: LogNote): string {
   for (const fact of ['prefix', 'subject', 'node', 'peer', 'from', 'name', 'pool'] as const) {
-    const value: unknown = fact in note ? note[fact as keyof Note] : undefined
+    const value: unknown = fact in note ? note[fact as keyof LogNote] : undefined
     if (typeof value === 'string') return value
   }
   return ''

@@ -5,7 +5,7 @@ import { isatty } from 'node:tty'
 import { type DestinationStream, pino } from 'pino'
 import pretty from 'pino-pretty'
 import type { DiagnosticMessage, SeverityLevel } from '../../core/codes/code.ts'
-import type { Note } from '../../core/note.ts'
+import type { LogNote } from '../../core/note.ts'
 import { toPrintable } from '../../core/text/printable.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Telemetry } from '../../ports/telemetry.ts'
@@ -32,7 +32,7 @@ export interface LogOptions {
   readonly level: 'trace' | 'debug' | 'info' | 'warn' | 'error'
   readonly format: 'auto' | 'json' | 'pretty'
   readonly clock: Clock
-  describe(note: Note): DiagnosticMessage
+  describe(note: LogNote): DiagnosticMessage
   /** The file descriptor to write to. 2 is stderr. */
   readonly fd?: number
 }
@@ -64,7 +64,7 @@ export function createLogger({ level, format, clock, describe, fd = 2 }: LogOpti
     write(at, `${suppressed} more of ${code} in ${windowMs / 1_000} s`, { code, suppressed }),
   )
   return {
-    note: (note: Note) => {
+    note: (note: LogNote) => {
       const { level: at, message, fix } = describe(note)
       if (!logger.isLevelEnabled(at) || !bursts.admit(note, at)) return
       if (forPeople) write(at, sentence(message, fix))

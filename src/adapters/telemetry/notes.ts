@@ -3,21 +3,21 @@
  * recent notes.
  */
 
-import type { Note } from '../../core/note.ts'
+import type { LogNote } from '../../core/note.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
-import type { Telemetry, TimestampedNote } from '../../ports/telemetry.ts'
+import type { Telemetry, TimestampedLogNote } from '../../ports/telemetry.ts'
 
-export type NoteFanOut = Telemetry & Pick<AgentControl, 'watch'>
+export type LogNoteBroadcaster = Telemetry & Pick<AgentControl, 'watch'>
 
 /**
- * Forwards each log event (`Note`) to all sinks and listeners. If a listener throws, the error goes to `lost`, and the
+ * Forwards each log event to all sinks and listeners. If a listener throws, the error goes to `lost`, and the
  * other listeners still get the event.
  */
-export function createNoteFanOut(
+export function createLogNoteBroadcaster(
   sinks: readonly Telemetry[],
   lost: (thrown: unknown) => void,
-): NoteFanOut {
-  const listeners = new Set<(note: Note) => void>()
+): LogNoteBroadcaster {
+  const listeners = new Set<(note: LogNote) => void>()
   return {
     note: (note) => {
       for (const sink of sinks) sink.note(note)
@@ -31,7 +31,7 @@ export function createNoteFanOut(
     },
     watch: (listener) => {
       // Wrap the listener, so that two subscriptions of the same function can be cancelled separately.
-      const own = (note: Note): void => listener(note)
+      const own = (note: LogNote): void => listener(note)
       listeners.add(own)
       return () => {
         listeners.delete(own)
@@ -40,16 +40,19 @@ export function createNoteFanOut(
   }
 }
 
-export interface NoteHistory extends Telemetry {
-  last(count: number): readonly TimestampedNote[]
+export interface RecentLogNotes extends Telemetry {
+  last(count: number): readonly TimestampedLogNote[]
 }
 
-export function createNoteHistory(wallMs: () => number, most = notesMax): NoteHistory {
+export function createBufferOfRecentLogNotes(
+  wallMs: () => number,
+  most = notesMax,
+): RecentLogNotes {
   // A ring buffer. Once it is full, `next` is the index of the oldest note.
-  const ring: TimestampedNote[] = []
+  const ring: TimestampedLogNote[] = []
   let next = 0
   return {
-    note: (note: Note) => {
+    note: (note: LogNote) => {
       ring[next] = { note, timeMs: wallMs() }
       next = (next + 1) % most
     },

@@ -2,9 +2,9 @@
 
 import {
   type ArgumentCompletion,
-  type CommandGrammar,
+  type CommandCompletionSpec,
   createCompletionFormatter,
-  type FlagGrammar,
+  type FlagCompletionSpec,
   flattenCommands,
 } from './grammar.ts'
 
@@ -13,7 +13,7 @@ import {
  * because bash would split IPv6 addresses at their colons. It also matches the agent's suggestions as plain strings,
  * because `compgen -W` would expand them as shell code.
  */
-export const bashScript = (program: CommandGrammar): string => `# bash completion of starling
+export const bashScript = (program: CommandCompletionSpec): string => `# bash completion of starling
 # Written by: starling completion bash
 
 _starling_at() {
@@ -98,21 +98,22 @@ _starling() {
 complete -F _starling starling
 `
 
-function stepCase({ path, steps, flags, values, isVariadic }: CommandGrammar): string {
+function stepCase({ path, steps, flags, values, isVariadic }: CommandCompletionSpec): string {
   const commands = steps.map((step) => step.path.at(-1)).join(' ')
   const options = flags.flatMap(({ names }) => names).join(' ')
   const kinds = [...values.map(kindOf), ...(isVariadic ? ['*'] : [])].join(';')
   return `  '${path.join(' ')}') commands='${commands}' options='${options}' values='${kinds}' ;;`
 }
 
-const optionCases = ({ path, flags }: CommandGrammar): string[] =>
+const optionCases = ({ path, flags }: CommandCompletionSpec): string[] =>
   flags.filter(takesValue).map(({ names, value }) => {
     const patterns = names.map((name) => `'${path.join(' ')} ${name}'`).join(' | ')
     return `  ${patterns}) kind='${kindOf(value)}' ;;`
   })
 
-const takesValue = (flag: FlagGrammar): flag is FlagGrammar & { value: ArgumentCompletion } =>
-  flag.value !== undefined
+const takesValue = (
+  flag: FlagCompletionSpec,
+): flag is FlagCompletionSpec & { value: ArgumentCompletion } => flag.value !== undefined
 
 /**
  * Returns the keyword that tells the bash script how to complete a value. The keyword `any` means "suggest nothing".

@@ -1,14 +1,14 @@
 /** Generates the completion script for fish. */
 
 import {
-  type CommandGrammar,
+  type CommandCompletionSpec,
   createCompletionFormatter,
-  type FlagGrammar,
+  type FlagCompletionSpec,
   firstSentence,
   flattenCommands,
 } from './grammar.ts'
 
-export const fishScript = (program: CommandGrammar): string => `# fish completion of starling
+export const fishScript = (program: CommandCompletionSpec): string => `# fish completion of starling
 # Written by: starling completion fish
 
 function __starling_words
@@ -36,7 +36,7 @@ complete -c starling -f
 ${flattenCommands(program).flatMap(stepLines).join('\n')}
 `
 
-function stepLines({ path, steps, flags, values }: CommandGrammar): string[] {
+function stepLines({ path, steps, flags, values }: CommandCompletionSpec): string[] {
   const at = `-n '__starling_at${path.map((word) => ` ${word}`).join('')}'`
   const within = path.length === 0 ? at : `-n '__starling_in ${path.join(' ')}'`
   return [
@@ -49,7 +49,7 @@ function stepLines({ path, steps, flags, values }: CommandGrammar): string[] {
   ]
 }
 
-function flagText({ names, about, value }: FlagGrammar): string {
+function flagText({ names, about, value }: FlagCompletionSpec): string {
   const spelt = names.map((name) =>
     name.startsWith('--') ? `-l ${name.slice(2)}` : `-s ${name.slice(1)}`,
   )

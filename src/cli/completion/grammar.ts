@@ -10,7 +10,7 @@ export type ArgumentCompletion =
 
 export type DynamicCompletionKind = 'nodes' | 'announced' | 'places'
 
-export interface FlagGrammar {
+export interface FlagCompletionSpec {
   /** All spellings, such as `-V` and `--version`. */
   readonly names: readonly string[]
   readonly about: string
@@ -19,12 +19,12 @@ export interface FlagGrammar {
   readonly isRepeatable: boolean
 }
 
-export interface CommandGrammar {
+export interface CommandCompletionSpec {
   /** The words that select the command, such as `['ip', 'list']`. */
   readonly path: readonly string[]
   readonly about: string
-  readonly steps: readonly CommandGrammar[]
-  readonly flags: readonly FlagGrammar[]
+  readonly steps: readonly CommandCompletionSpec[]
+  readonly flags: readonly FlagCompletionSpec[]
   readonly values: readonly ArgumentCompletion[]
   /** True if the last positional argument may be repeated. */
   readonly isVariadic: boolean
@@ -37,7 +37,7 @@ export interface CommandGrammar {
 export function buildCompletionGrammar(
   program: Command,
   topics: readonly string[],
-): CommandGrammar {
+): CommandCompletionSpec {
   const commands = program.commands.filter(isVisibleCommand).map((each) => each.name())
   return stepOf(program, [], new Map([['help', oneOf([...commands, ...topics])]]))
 }
@@ -60,7 +60,7 @@ export const createCompletionFormatter =
 export const firstSentence = (about: string): string =>
   about.replace(/([a-z)])[.:;] .*$/s, '$1').replace(/\.$/, '')
 
-export const flattenCommands = (step: CommandGrammar): CommandGrammar[] => [
+export const flattenCommands = (step: CommandCompletionSpec): CommandCompletionSpec[] => [
   step,
   ...step.steps.flatMap(flattenCommands),
 ]
@@ -69,7 +69,7 @@ function stepOf(
   command: Command,
   path: readonly string[],
   known: ReadonlyMap<string, ArgumentCompletion>,
-): CommandGrammar {
+): CommandCompletionSpec {
   const name = path.join(' ')
   const { registeredArguments: values } = command
   return {
@@ -90,7 +90,7 @@ function stepOf(
 export const isVisibleCommand = (command: Command): boolean =>
   command.parent?.createHelp().visibleCommands(command.parent).includes(command) ?? true
 
-function flagOf(option: Option): FlagGrammar {
+function flagOf(option: Option): FlagCompletionSpec {
   const names = [option.short, option.long].filter((each) => each !== undefined)
   const value = /[<[](.*?)(\.\.\.)?[>\]]$/.exec(option.flags)?.[1]
   return {

@@ -1,14 +1,14 @@
 /** Generates the completion script for zsh. */
 
 import {
-  type CommandGrammar,
+  type CommandCompletionSpec,
   createCompletionFormatter,
-  type FlagGrammar,
+  type FlagCompletionSpec,
   firstSentence,
   flattenCommands,
 } from './grammar.ts'
 
-export const zshScript = (program: CommandGrammar): string => `#compdef starling
+export const zshScript = (program: CommandCompletionSpec): string => `#compdef starling
 # zsh completion of starling
 # Written by: starling completion zsh
 
@@ -35,7 +35,7 @@ else
 fi
 `
 
-function stepFunction({ path, steps, flags, values, isVariadic }: CommandGrammar): string {
+function stepFunction({ path, steps, flags, values, isVariadic }: CommandCompletionSpec): string {
   const name = nameOf(path)
   const specs = [
     ...flags.map(flagSpec),
@@ -70,7 +70,7 @@ ${steps.map((step) => `    ${step.path.at(-1)}) ${nameOf(step.path)} ;;`).join('
 
 const nameOf = (path: readonly string[]): string => ['_starling_at', ...path].join('_')
 
-function flagSpec({ names, about, value, isRepeatable }: FlagGrammar): string {
+function flagSpec({ names, about, value, isRepeatable }: FlagCompletionSpec): string {
   const text = `[${firstSentence(about).replace(/[\][:\\]/g, '\\$&')}]${value ? `: :${action(value)}` : ''}`
   const others = isRepeatable ? '*' : names.length > 1 ? `(${names.join(' ')})` : ''
   // In a zsh option spec, a trailing `=` accepts both `--flag=value` and `--flag value`.

@@ -19,7 +19,7 @@ import { queryTimeoutMs } from '../session.ts'
 import { formatEventAsJson } from '../watch.ts'
 import { type Anonymizer, createAnonymizer } from './anonymize.ts'
 import type { CheckVerdict, DoctorFacts, GatewayProbe, ReportLine } from './check.ts'
-import { collectSensitiveNames } from './names.ts'
+import { collectNamesToAnonymize } from './names.ts'
 import { formatReport } from './report.ts'
 
 export interface DoctorReport {
@@ -83,7 +83,7 @@ export async function writeBundle(options: BundleOptions): Promise<string | unde
   contents.texts['missing.txt'] = missing.join('\n')
   const replace = options.anonymize
     ? createAnonymizer(
-        collectSensitiveNames({
+        collectNamesToAnonymize({
           agent: facts.agent,
           leases: leases?.leases ?? [],
           events,

@@ -4,7 +4,7 @@ import type { HostFact } from '../../adapters/doctor/fact.ts'
 import type { ForwardingChain } from '../../adapters/doctor/forwarding.ts'
 import type { KernelModule, KernelModules } from '../../adapters/doctor/modules.ts'
 import type { Sysctls } from '../../adapters/doctor/network.ts'
-import type { HostRoutes } from '../../adapters/doctor/routes.ts'
+import type { RoutesOnHost } from '../../adapters/doctor/routes.ts'
 import type {
   DockerFacts,
   NetworkdFacts,
@@ -46,7 +46,7 @@ export interface DoctorCheck<Known extends DoctorFacts = DoctorFacts> {
   /** For the documentation: general advice on fixing the problem. */
   readonly fix: string
   /** Returns an empty list if the check does not apply to this host. */
-  evaluate(facts: Known): CheckFindings
+  evaluate(facts: Known): OneOrMoreFindings
 }
 
 /**
@@ -58,7 +58,7 @@ export interface FeatureChecks {
   requiredModules?(setup: DoctorSettings): readonly ModuleRequirement[]
 }
 
-export type CheckFindings = CheckFinding | readonly CheckFinding[]
+export type OneOrMoreFindings = CheckFinding | readonly CheckFinding[]
 
 export interface DoctorFacts {
   readonly setup: DoctorSettings
@@ -76,7 +76,7 @@ export interface DoctorFacts {
   readonly links: ReadonlyMap<string, number>
   readonly sysctls: Sysctls
   readonly canWriteSysctls: boolean
-  readonly routes: HostRoutes
+  readonly routes: RoutesOnHost
   /** The interface that leads to other hosts. Empty if unknown. */
   readonly uplink: string
   readonly networkd: HostFact<NetworkdFacts>
@@ -149,15 +149,15 @@ const finding =
 
 export const warningFinding = finding('warn')
 export const failureFinding = finding('fail')
-export const unknownFinding = finding('unknown')
+export const inconclusiveFinding = finding('unknown')
 
 /** Evaluates a fact with the given callback. If the fact could not be determined, returns an `unknown` finding. */
 export function evaluateFactIfKnown<T>(
   fact: HostFact<T>,
   what: string,
-  evaluate: (value: T) => CheckFindings,
-): CheckFindings {
-  return fact.isKnown ? evaluate(fact.value) : unknownFinding(`${what}: ${fact.why}`, fact.fix)
+  evaluate: (value: T) => OneOrMoreFindings,
+): OneOrMoreFindings {
+  return fact.isKnown ? evaluate(fact.value) : inconclusiveFinding(`${what}: ${fact.why}`, fact.fix)
 }
 
 /** The settings that the checks use. A string is empty if its setting is unset or `none`. */

@@ -5,14 +5,14 @@ import { nestProblemsUnderCauses } from '../../messages/status/problems.ts'
 import {
   type AgentFacts,
   type CheckFinding,
-  type CheckFindings,
   type DoctorCheck,
   type DoctorFacts,
   failureFinding,
   type GatewayProbe,
+  inconclusiveFinding,
+  type OneOrMoreFindings,
   okFinding,
   type SeedFacts,
-  unknownFinding,
   warningFinding,
 } from './check.ts'
 
@@ -24,7 +24,7 @@ export const clusterChecks: readonly DoctorCheck[] = [
     evaluate: ({ agent, absence }) =>
       agent
         ? okFinding(`starling ${agent.status.software} runs as ${agent.status.name}`)
-        : unknownFinding(
+        : inconclusiveFinding(
             `what the agent knows: ${absence}`,
             'starling agent, systemctl start starling, or --socket PATH',
           ),
@@ -37,7 +37,7 @@ export const clusterChecks: readonly DoctorCheck[] = [
     evaluate: ifAgentRuns(({ isHere }) =>
       isHere
         ? okFinding('the agent is in this network namespace')
-        : unknownFinding(
+        : inconclusiveFinding(
             'whether the agent is in this network namespace',
             'if it is in a container: docker exec CONTAINER starling doctor',
           ),
@@ -80,7 +80,7 @@ export const clusterChecks: readonly DoctorCheck[] = [
         )
       }
       return status.peersConnected === 0
-        ? unknownFinding('clocks: no peer is connected to compare with', 'starling peers')
+        ? inconclusiveFinding('clocks: no peer is connected to compare with', 'starling peers')
         : okFinding('the clocks of the peers agree with this one')
     }),
   },
@@ -106,7 +106,7 @@ function ifAgentRuns(evaluate: (agent: AgentFacts) => CheckFinding): DoctorCheck
   return ({ agent }) => (agent ? [evaluate(agent)] : [])
 }
 
-function checkProblems({ status }: AgentFacts): CheckFindings {
+function checkProblems({ status }: AgentFacts): OneOrMoreFindings {
   const nested = nestProblemsUnderCauses(status.problems, problemsMax)
   const shown = nested.filter(({ code }) => !clockCodes.includes(code))
   const findings = shown.map(({ code, level, message, mend: fix, depth }): CheckFinding => {
@@ -128,13 +128,13 @@ function checkProblems({ status }: AgentFacts): CheckFindings {
 
 const problemsMax = 30
 
-const notFromHere = (what: string): CheckFindings =>
-  unknownFinding(
+const notFromHere = (what: string): OneOrMoreFindings =>
+  inconclusiveFinding(
     `${what}: not asked, because the agent may be in another network namespace`,
     'run it where the agent runs: docker exec CONTAINER starling doctor',
   )
 
-function checkSeeds({ agent, seeds, setup }: DoctorFacts): CheckFindings {
+function checkSeeds({ agent, seeds, setup }: DoctorFacts): OneOrMoreFindings {
   if (agent?.isHere === false && setup.seeds.length > 0) return notFromHere('seeds')
   if (seeds.length === 0) {
     const isAlone = agent?.status.nodes === 1 && agent.status.looksForNobody
@@ -183,7 +183,7 @@ function seedText({ seed, addresses, answer }: SeedFacts): string {
   return `${seed} ${words[answer.outcome]}`
 }
 
-function checkVersions({ peers, status }: AgentFacts, ownSoftware: string): CheckFindings {
+function checkVersions({ peers, status }: AgentFacts, ownSoftware: string): OneOrMoreFindings {
   const counts = new Map<string, number>()
   for (const { software } of peers) counts.set(software, (counts.get(software) ?? 0) + 1)
   const text = [...counts].map(([version, nodes]) => `${nodes} run ${version}`).sort()
@@ -202,10 +202,10 @@ function checkVersions({ peers, status }: AgentFacts, ownSoftware: string): Chec
   return okFinding(`all nodes run ${status.software}`)
 }
 
-function checkReachability({ agent, reachability, unprobed }: DoctorFacts): CheckFindings {
+function checkReachability({ agent, reachability, unprobed }: DoctorFacts): OneOrMoreFindings {
   if (!agent) return []
   if (!agent.isHere) return notFromHere('reachability')
-  if (!reachability) return unknownFinding(`reachability: ${unprobed}`, 'starling status')
+  if (!reachability) return inconclusiveFinding(`reachability: ${unprobed}`, 'starling status')
   const of = (...outcomes: GatewayProbe['outcome'][]): GatewayProbe[] =>
     reachability.probed.filter(({ outcome }) => outcomes.includes(outcome))
   const there = of('answered', 'refused')
@@ -219,7 +219,7 @@ function checkReachability({ agent, reachability, unprobed }: DoctorFacts): Chec
   const unrouted = of('silent').filter(({ name }) => nodes.has(name))
   const from = reachability.from.join(' and ')
   if (of('no-source').length > 0) {
-    return unknownFinding(
+    return inconclusiveFinding(
       `reachability: this network namespace does not have ${from}`,
       'run it where the agent runs: docker exec CONTAINER starling doctor',
     )
@@ -250,7 +250,7 @@ function checkReachability({ agent, reachability, unprobed }: DoctorFacts): Chec
     return [
       left === ''
         ? okFinding('there is no other gateway to ask')
-        : unknownFinding(`reachability: ${left}`, 'starling doctor --all'),
+        : inconclusiveFinding(`reachability: ${left}`, 'starling doctor --all'),
     ]
   }
   if (findings.length > 0)

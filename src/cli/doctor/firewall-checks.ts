@@ -14,13 +14,13 @@ import {
   unrestrictedForwardingWarning,
 } from '../unlimited-forwarding.ts'
 import {
-  type CheckFindings,
   type DoctorCheck,
   type DoctorFacts,
   evaluateFactIfKnown,
   failureFinding,
+  inconclusiveFinding,
+  type OneOrMoreFindings,
   okFinding,
-  unknownFinding,
   warningFinding,
 } from './check.ts'
 
@@ -109,14 +109,14 @@ const openFix = (
 ): string =>
   setup.opens && agent ? commands : `start the agent with --open-forward; or ${commands}`
 
-function checkChain(chain: ForwardingChain, facts: DoctorFacts): CheckFindings {
+function checkChain(chain: ForwardingChain, facts: DoctorFacts): OneOrMoreFindings {
   const { family, table, name, policy, verdicts } = chain
   const which = `chain ${name} of table ${family} ${table}`
   if (verdicts.some(({ verdict }) => verdict === 'drop'))
     return failureFinding(`${which} drops forwarded packets`, chainFix(chain, facts))
   const uncertain = verdicts.find(({ verdict }) => verdict === 'unknown')
   if (!uncertain || policy !== 'drop') return []
-  return unknownFinding(
+  return inconclusiveFinding(
     `${which} drops what it does not accept, and ${uncertain.by}`,
     'starling explain FROM TO',
   )
@@ -169,7 +169,7 @@ function zoneFix({ setup, routes, uplink }: DoctorFacts): string {
   ].join(' && ')
 }
 
-function checkPolicies(all: readonly IptablesVariant[], facts: DoctorFacts): CheckFindings {
+function checkPolicies(all: readonly IptablesVariant[], facts: DoctorFacts): OneOrMoreFindings {
   const { setup } = facts
   const closed = closedFlavours(all, facts)
   if (closed.length > 0) {
@@ -209,7 +209,7 @@ const closedFlavours = (
 const policyOf = (saved: string): string =>
   parseIptablesTable(saved, 'filter').chains.get('FORWARD') ?? 'ACCEPT'
 
-function checkBridgeFilter(facts: DoctorFacts): CheckFindings {
+function checkBridgeFilter(facts: DoctorFacts): OneOrMoreFindings {
   const { sysctls, iptables } = facts
   const on = ([4, 6] as const).filter(
     (family) =>
@@ -217,7 +217,7 @@ function checkBridgeFilter(facts: DoctorFacts): CheckFindings {
   )
   if (on.length === 0) return okFinding('frames on bridges do not pass iptables')
   if (!iptables.isKnown) {
-    return unknownFinding(
+    return inconclusiveFinding(
       `frames on bridges pass iptables, whose rules are not known: ${iptables.why}`,
       iptables.fix,
     )

@@ -13,7 +13,7 @@ import {
   readNetAdminCapability,
   readSysctls,
 } from '../../adapters/doctor/network.ts'
-import { type HostRoute, readRoutes } from '../../adapters/doctor/routes.ts'
+import { type RouteOnHost, readRoutes } from '../../adapters/doctor/routes.ts'
 import {
   readDockerFacts,
   readNetworkdFacts,
@@ -175,7 +175,7 @@ const canWrite = (path: string): Promise<boolean> =>
  * interface with routes. Returns an empty string if none applies.
  */
 export function guessUplink(
-  routes: readonly HostRoute[],
+  routes: readonly RouteOnHost[],
   seeds: readonly string[],
   bridge: string,
 ): string {
@@ -191,7 +191,7 @@ export function guessUplink(
 }
 
 /** Returns the most specific route with the lowest metric. */
-function bestRoute(routes: readonly HostRoute[], to: Address): HostRoute | undefined {
+function bestRoute(routes: readonly RouteOnHost[], to: Address): RouteOnHost | undefined {
   return routes
     .filter(({ prefix }) => containsAddress(prefix, to))
     .sort((a, b) => b.prefix.length - a.prefix.length || a.metric - b.metric)[0]

@@ -5,8 +5,8 @@ import {
   type DoctorFacts,
   evaluateFactIfKnown,
   failureFinding,
+  inconclusiveFinding,
   okFinding,
-  unknownFinding,
   warningFinding,
 } from './check.ts'
 import { kernelCheck } from './kernel-check.ts'
@@ -74,7 +74,7 @@ function checkStateWrite({ setup, state, write }: DoctorFacts) {
   switch (write.error) {
     case 'EACCES':
     case 'EPERM':
-      return unknownFinding(
+      return inconclusiveFinding(
         `whether the agent can write ${path}: this user cannot`,
         'run it as root',
       )

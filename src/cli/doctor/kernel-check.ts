@@ -11,14 +11,14 @@ import {
 } from '../../core/text/kernel-modules.ts'
 import { formatShortList } from '../../core/text/listed.ts'
 import {
-  type CheckFindings,
   type DoctorCheck,
   type DoctorFacts,
   type DoctorSettings,
   failureFinding,
+  inconclusiveFinding,
   type ModuleRequirement,
+  type OneOrMoreFindings,
   okFinding,
-  unknownFinding,
   warningFinding,
 } from './check.ts'
 
@@ -74,7 +74,12 @@ function needsOf({
   return needs.filter((need) => need !== false)
 }
 
-function checkKernelModules({ setup, kernel, featureNeeds, agent }: DoctorFacts): CheckFindings {
+function checkKernelModules({
+  setup,
+  kernel,
+  featureNeeds,
+  agent,
+}: DoctorFacts): OneOrMoreFindings {
   const needs = [...needsOf(setup), ...featureNeeds]
   if (needs.length === 0) return []
   const { release } = kernel
@@ -101,7 +106,7 @@ function checkKernelModules({ setup, kernel, featureNeeds, agent }: DoctorFacts)
   const unsure = all.filter((module) => kernel.modules[module] === 'unknown' && !isMissing(module))
   if (unsure.length > 0)
     findings.push(
-      unknownFinding(
+      inconclusiveFinding(
         `whether the kernel has ${formatShortList(unsure)}: its modules are not visible here`,
         'run starling doctor on the host itself, and reboot first if its kernel was upgraded',
       ),

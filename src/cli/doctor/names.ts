@@ -5,21 +5,21 @@ import type * as api from '../../wire/proto/starling.ts'
 import { parseSeedEndpoint } from '../../wire/seed.ts'
 import type { AgentFacts } from './check.ts'
 
-export interface SensitiveName {
+export interface NameToAnonymize {
   readonly name: string
   readonly kind: string
 }
 
-export function collectSensitiveNames(sources: {
+export function collectNamesToAnonymize(sources: {
   readonly agent: AgentFacts | undefined
   readonly leases: readonly api.LeaseInfo[]
   readonly events: readonly api.EventInfo[]
   readonly settings: readonly api.SettingInfo[]
   readonly links: readonly string[]
   readonly hostname: string
-}): readonly SensitiveName[] {
+}): readonly NameToAnonymize[] {
   const { agent, leases, events, settings, links, hostname } = sources
-  const of = (kind: string, ...names: readonly string[]): SensitiveName[] =>
+  const of = (kind: string, ...names: readonly string[]): NameToAnonymize[] =>
     names.filter((name) => name !== '').map((name) => ({ name, kind }))
   const setting = (key: string): readonly string[] =>
     settings.find((each) => each.key === key)?.values ?? []

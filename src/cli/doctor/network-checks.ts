@@ -1,19 +1,19 @@
 /** Checks forwarding and the paths to other hosts. */
 
-import type { HostRoute } from '../../adapters/doctor/routes.ts'
+import type { RouteOnHost } from '../../adapters/doctor/routes.ts'
 import { isLinkLocal, isLoopback, parseAddress } from '../../core/ip/address.ts'
 import { containsAddress, overlaps } from '../../core/ip/prefix.ts'
 import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
 import { sysctlName } from '../../core/text/sysctl.ts'
 import {
   type AgentFacts,
-  type CheckFindings,
   type DoctorCheck,
   type DoctorFacts,
   evaluateFactIfKnown,
   failureFinding,
+  inconclusiveFinding,
+  type OneOrMoreFindings,
   okFinding,
-  unknownFinding,
   warningFinding,
 } from './check.ts'
 
@@ -140,7 +140,7 @@ const families = ({ setup }: DoctorFacts): (4 | 6)[] =>
 const globalForwardingSysctl = (family: 4 | 6): string =>
   family === 4 ? 'ipv4/ip_forward' : 'ipv6/conf/all/forwarding'
 
-function checkForwarding(facts: DoctorFacts, settings: readonly string[]): CheckFindings {
+function checkForwarding(facts: DoctorFacts, settings: readonly string[]): OneOrMoreFindings {
   const names = (value: string | undefined): string[] =>
     settings.filter((setting) => facts.sysctls.get(setting) === value).map(nameOf)
   const off = names('0')
@@ -151,7 +151,7 @@ function checkForwarding(facts: DoctorFacts, settings: readonly string[]): Check
   }
   if (off.length > 0) return failureFinding(`off: ${formatShortList(off)}`, `${fix} (on the host)`)
   if (unread.length > 0) {
-    return unknownFinding(
+    return inconclusiveFinding(
       `cannot read ${formatShortList(unread)}`,
       'run starling doctor on the host itself',
     )
@@ -159,7 +159,7 @@ function checkForwarding(facts: DoctorFacts, settings: readonly string[]): Check
   return okFinding(`on: ${formatShortList(settings.map(nameOf))}`)
 }
 
-function checkAdvertisements({ sysctls, setup, uplink, agent }: DoctorFacts): CheckFindings {
+function checkAdvertisements({ sysctls, setup, uplink, agent }: DoctorFacts): OneOrMoreFindings {
   const { bridge } = setup
   const setting = `ipv6/conf/${bridge}/accept_ra`
   const value = sysctls.get(setting)
@@ -182,10 +182,10 @@ function checkAdvertisements({ sysctls, setup, uplink, agent }: DoctorFacts): Ch
   )
 }
 
-function checkReversePath({ sysctls, uplink, routes, agent }: DoctorFacts): CheckFindings {
+function checkReversePath({ sysctls, uplink, routes, agent }: DoctorFacts): OneOrMoreFindings {
   const values = ['all', uplink].map((link) => sysctls.get(`ipv4/conf/${link}/rp_filter`))
   if (uplink === '' || values.includes(undefined)) {
-    return unknownFinding(
+    return inconclusiveFinding(
       'rp_filter: which interface leads to other hosts is not known',
       'name it: --interface',
     )
@@ -214,13 +214,13 @@ function checkReversePath({ sysctls, uplink, routes, agent }: DoctorFacts): Chec
 
 const checkNeighbours =
   ({ sysctls }: DoctorFacts, { peers, status }: AgentFacts) =>
-  (family: 4 | 6): CheckFindings => {
+  (family: 4 | 6): OneOrMoreFindings => {
     const isOfFamily = (text: string): boolean => text.includes(':') === (family === 6)
     const limit = sysctls.get(`ipv${family}/neigh/default/gc_thresh3`)
     // The neighbour table's limit is unknown inside a container, because its sysctl exists only in the initial network
     // namespace.
     if (limit === undefined) {
-      return unknownFinding(
+      return inconclusiveFinding(
         `how many IPv${family} neighbours the kernel remembers`,
         'run starling doctor on the host',
       )
@@ -242,7 +242,7 @@ function matchesGlob(pattern: string, name: string): boolean {
   return new RegExp(`^${parts.join('.*')}$`).test(name)
 }
 
-function checkUplink({ agent, setup, uplink, links, routes }: DoctorFacts): CheckFindings {
+function checkUplink({ agent, setup, uplink, links, routes }: DoctorFacts): OneOrMoreFindings {
   const named = setup.interface
   // Report the interface as missing only if the agent has not found an uplink either. The configured name may be a
   // valid altname (alternative interface name), which `links` does not list.
@@ -266,15 +266,18 @@ function checkUplink({ agent, setup, uplink, links, routes }: DoctorFacts): Chec
   if (uplink !== '') return okFinding(`${uplink} leads to other hosts`)
   return routes.routes.length === 0
     ? failureFinding('this host has no network', 'give an interface an address')
-    : unknownFinding('which interface leads to other hosts', 'name it: --interface, or give --seed')
+    : inconclusiveFinding(
+        'which interface leads to other hosts',
+        'name it: --interface, or give --seed',
+      )
 }
 
-function checkMtu(facts: DoctorFacts): CheckFindings {
+function checkMtu(facts: DoctorFacts): OneOrMoreFindings {
   const { links, uplink, setup } = facts
   const outer = links.get(uplink)
   const inner = links.get(setup.bridge)
   if (outer === undefined) {
-    return unknownFinding(
+    return inconclusiveFinding(
       'MTU: which interface leads to other hosts is not known',
       'name it: --interface',
     )
@@ -297,7 +300,7 @@ function checkMtu(facts: DoctorFacts): CheckFindings {
   )
 }
 
-function checkNextHops({ agent, seeds, routes, setup }: DoctorFacts): CheckFindings {
+function checkNextHops({ agent, seeds, routes, setup }: DoctorFacts): OneOrMoreFindings {
   const lans = onLink(routes.routes)
   const isReached = (text: string): boolean => {
     const address = parseAddress(text)
@@ -329,5 +332,5 @@ function checkNextHops({ agent, seeds, routes, setup }: DoctorFacts): CheckFindi
   )
 }
 
-const onLink = (routes: readonly HostRoute[]): HostRoute[] =>
+const onLink = (routes: readonly RouteOnHost[]): RouteOnHost[] =>
   routes.filter(({ isOnLink, link, prefix }) => isOnLink && link !== '' && prefix.length > 0)

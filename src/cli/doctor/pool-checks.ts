@@ -3,18 +3,18 @@
  * later.
  */
 
-import type { HostRoute } from '../../adapters/doctor/routes.ts'
+import type { RouteOnHost } from '../../adapters/doctor/routes.ts'
 import { contains, overlaps, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
 import { tunnelDeviceName, wireguardDeviceNameFor } from '../../core/text/device-names.ts'
 import { formatShortList } from '../../core/text/listed.ts'
 import {
-  type CheckFindings,
   type DoctorCheck,
   type DoctorFacts,
   evaluateFactIfKnown,
   failureFinding,
+  inconclusiveFinding,
+  type OneOrMoreFindings,
   okFinding,
-  unknownFinding,
   warningFinding,
 } from './check.ts'
 
@@ -34,7 +34,7 @@ export const poolChecks: readonly DoctorCheck[] = [
   },
 ]
 
-function checkOverlap({ setup, routes, agent }: DoctorFacts): CheckFindings {
+function checkOverlap({ setup, routes, agent }: DoctorFacts): OneOrMoreFindings {
   const own = new Set(agent?.claims.filter((claim) => claim.own).map(({ prefix }) => prefix))
   const alien = routes.routes.filter((route) => {
     const { prefix, link, protocol, isOnLink } = route
@@ -42,11 +42,11 @@ function checkOverlap({ setup, routes, agent }: DoctorFacts): CheckFindings {
     const isContainers = link !== '' && (link === setup.bridge || isTunnel(link, setup.protocol))
     return !isOurs && !isContainers && !own.has(prefix.text) && isInPools(prefix, setup.pools)
   })
-  const fix = (found: readonly HostRoute[]): string =>
+  const fix = (found: readonly RouteOnHost[]): string =>
     found.some(({ link }) => isDockers(link))
       ? 'nothing, if the remaining subnets are enough; otherwise set default-address-pools in /etc/docker/daemon.json, or --pool, to another network'
       : 'nothing, if the remaining subnets are enough; otherwise renumber that network, or choose another --pool on all nodes'
-  const findings = setup.pools.flatMap((pool): CheckFindings => {
+  const findings = setup.pools.flatMap((pool): OneOrMoreFindings => {
     const inside = distinct(alien.filter(({ prefix }) => overlaps(prefix, pool)))
     if (inside.length === 0) return []
     const taken = covered(inside.map(({ prefix }) => prefix))
@@ -63,7 +63,7 @@ function checkOverlap({ setup, routes, agent }: DoctorFacts): CheckFindings {
   })
   if (findings.length > 0) return findings
   if (!routes.isWhole) {
-    return unknownFinding(
+    return inconclusiveFinding(
       'no network of this host lies in the pool; without iproute2, routes by gateways cannot be told from those of starling',
       'apt-get install iproute2',
     )
@@ -87,7 +87,7 @@ const isDockers = (link: string): boolean => /^(docker\d+|br-[0-9a-f]{12})$/.tes
 
 const isVpns = (link: string): boolean => /^(wg|tun|tap|tailscale|zt|ppp|nebula)/.test(link)
 
-function networkText({ prefix, link, isOnLink }: HostRoute): string {
+function networkText({ prefix, link, isOnLink }: RouteOnHost): string {
   const whose = isDockers(link)
     ? "Docker's "
     : isVpns(link)
@@ -99,7 +99,7 @@ function networkText({ prefix, link, isOnLink }: HostRoute): string {
 }
 
 /** Drops duplicate routes, and routes whose prefix lies inside another route's prefix. */
-function distinct(routes: readonly HostRoute[]): HostRoute[] {
+function distinct(routes: readonly RouteOnHost[]): RouteOnHost[] {
   return routes.filter(
     ({ prefix }, index) =>
       !routes.some(
@@ -118,7 +118,7 @@ const dockerDefaults = [
   ...['172.28.0.0/14', '192.168.0.0/16'],
 ]
 
-function checkDockerPools({ docker, setup }: DoctorFacts): CheckFindings {
+function checkDockerPools({ docker, setup }: DoctorFacts): OneOrMoreFindings {
   return evaluateFactIfKnown(docker, 'Docker', ({ isThere, pools }) => {
     if (!isThere) return okFinding('no Docker is here')
     const bases = (pools ?? dockerDefaults).flatMap((text) => parsePrefix(text) ?? [])

@@ -11,9 +11,9 @@ import {
 } from '../../core/records/record.ts'
 import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
 import {
+  type ClusterKeyChange,
   encodeKeyChange,
   hashNodeIdsWithKey,
-  type KeyChange,
   parseKeyChange,
 } from '../../wire/cluster-key.ts'
 import { decodeText } from '../../wire/files/text.ts'
@@ -68,7 +68,10 @@ export async function rotateKey(options: RotateKeyOptions): Promise<number> {
   return exitCode.fine
 }
 
-export async function switchKey(word: string, options: KeyCommandOptions): Promise<number> {
+export async function switchToNewClusterKey(
+  word: string,
+  options: KeyCommandOptions,
+): Promise<number> {
   const steps = StepReporter.of(options)
   const change = parseKeyChange(word === '-' ? decodeText(await buffer(process.stdin)) : word)
   if (typeof change === 'string')
@@ -121,14 +124,15 @@ const refusals: Readonly<Partial<Record<KeyChangeClassification, string>>> = {
 
 const idsOf = (nodes: readonly PeerInfo[]): NodeId[] => nodes.map(({ node }) => node as NodeId)
 
-const lineOf = (change: KeyChange): string => `starling key switch ${encodeKeyChange(change)}`
+const lineOf = (change: ClusterKeyChange): string =>
+  `starling key switch ${encodeKeyChange(change)}`
 
 const lineJson = (line: string) => ({
   /** The command to run on the other hosts. It contains the new key. Empty in a dry run. */
   line,
 })
 
-const advice = ({ lockedOut }: KeyChange): string =>
+const advice = ({ lockedOut }: ClusterKeyChange): string =>
   `Run this on each other host${lockedOut.length > 0 ? ' that stays' : ''}, in any order. Keep it secret, because it holds the new key:`
 
 /** The key file together with the agent's state. */
@@ -205,7 +209,7 @@ function refuseUntimely(
 }
 
 async function apply(
-  change: KeyChange,
+  change: ClusterKeyChange,
   file: KeyState,
   { steps, nodes }: { readonly steps: StepReporter; readonly nodes: readonly PeerInfo[] },
 ): Promise<void> {

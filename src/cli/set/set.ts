@@ -19,7 +19,7 @@ import {
 } from '../settings-file.ts'
 import { StepReporter } from '../steps.ts'
 import { isNetworkUp, printNetworkStatus, waitUntilUp } from '../up/running-agent.ts'
-import { connectRuntimes, type DetectedRuntime } from '../up/runtimes.ts'
+import { type DetectedRuntime, setUpContainerRuntimes } from '../up/runtimes.ts'
 import {
   hasServiceFailed,
   isServiceActiveOrEnabled,
@@ -98,7 +98,7 @@ async function change(
     throw thrown instanceof CommandError && text !== undefined ? await restore(file, plan) : thrown
   }
   if (status) printNetworkStatus(status, steps)
-  const code = await connectRuntimes(await outdatedRuntimes(plan, options), plan, steps)
+  const code = await setUpContainerRuntimes(await outdatedRuntimes(plan, options), plan, steps)
   if (status && !isNetworkUp(status))
     throw new CommandError(
       'not-up',

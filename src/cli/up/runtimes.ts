@@ -27,7 +27,7 @@ export async function findRuntimes(
 }
 
 /** Runs each runtime's set-up command and reports the result. Returns the exit code. */
-export async function connectRuntimes(
+export async function setUpContainerRuntimes(
   runtimes: readonly DetectedRuntime[],
   { config }: LoadedConfig,
   steps: StepReporter,

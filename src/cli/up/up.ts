@@ -34,7 +34,7 @@ import {
   printNetworkStatus,
   waitUntilUp,
 } from './running-agent.ts'
-import { connectRuntimes, type DetectedRuntime, findRuntimes } from './runtimes.ts'
+import { type DetectedRuntime, findRuntimes, setUpContainerRuntimes } from './runtimes.ts'
 import {
   readServiceEnvironment,
   serviceEnvironmentFile,
@@ -254,5 +254,5 @@ function connectAll(
 ): Promise<number> {
   if (runtimes.length === 0)
     steps.print('runtimes', 'none found; run starling up again after you install one')
-  return connectRuntimes(runtimes, plan, steps)
+  return setUpContainerRuntimes(runtimes, plan, steps)
 }

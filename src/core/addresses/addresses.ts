@@ -3,8 +3,8 @@
 import type { DuplicateIdentityGuard } from '../gossip/identity.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
-import { recordOfEntry, type SubnetClaim } from '../records/record.ts'
-import type { Context } from '../step/context.ts'
+import { recordUnlessTombstone, type SubnetClaim } from '../records/record.ts'
+import type { AgentContext } from '../step/context.ts'
 import { Ipam } from './ipam.ts'
 import { AddressesInLostSubnets, type AddressesInLostSubnetsDeps } from './kept.ts'
 import { LeaseLeakDetector } from './leaks.ts'
@@ -21,10 +21,10 @@ export class ContainerAddresses {
   readonly leaks: LeaseLeakDetector
   readonly unleased: UnleasedAddressScanner
   readonly keeping: AddressesInLostSubnets
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: ContainerAddressesDeps
 
-  constructor(context: Context, deps: ContainerAddressesDeps, stored: StoredLeases | string) {
+  constructor(context: AgentContext, deps: ContainerAddressesDeps, stored: StoredLeases | string) {
     const ipam = new Ipam(context, stored)
     this.#context = context
     this.#deps = deps
@@ -34,7 +34,7 @@ export class ContainerAddresses {
     this.keeping = new AddressesInLostSubnets(
       context,
       { ...deps, ipam },
-      recordOfEntry(deps.store.stored.entry),
+      recordUnlessTombstone(deps.store.stored.entry),
     )
   }
 
@@ -70,7 +70,7 @@ export class ContainerAddresses {
     const { self } = this.#context.config
     const records = [
       this.#deps.cluster.records.record(self),
-      recordOfEntry(this.#deps.store.stored.entry),
+      recordUnlessTombstone(this.#deps.store.stored.entry),
     ]
     const isThis = (claim: SubnetClaim) => claim.prefix.text === prefix.text
     const isConfirmed = records.every((record) =>

@@ -3,7 +3,7 @@
 import { type CommandRefusal, refusalResult } from '../effect.ts'
 import type { Address, Family } from '../ip/address.ts'
 import { containsAddress, type Prefix } from '../ip/prefix.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import { type AllocatedAddress, FreeAddresses } from './free-addresses.ts'
 import { isPlaceholderLease, type Lease, type LeaseRequest, type ReleasedAddress } from './lease.ts'
 import type { LeaseIndex } from './lease-index.ts'
@@ -12,7 +12,7 @@ import { formatLeaseAddresses, type LeaseWriteQueue } from './lease-writes.ts'
 export class AddressAllocator {
   /** This node's confirmed subnets. */
   serving: readonly Prefix[] = []
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #book: LeaseIndex
   readonly #writes: LeaseWriteQueue
   readonly #subnets = new Map<Family, FreeAddresses>()
@@ -24,7 +24,7 @@ export class AddressAllocator {
   #withheld: readonly Address[] = []
 
   constructor(
-    context: Context,
+    context: AgentContext,
     book: LeaseIndex,
     writes: LeaseWriteQueue,
     resting: readonly ReleasedAddress[],

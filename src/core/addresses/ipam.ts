@@ -7,7 +7,7 @@ import { refusalResult } from '../effect.ts'
 import type { Address } from '../ip/address.ts'
 import { type PackedAddressList, packAddresses } from '../ip/address-list.ts'
 import { containsAddress, type Prefix } from '../ip/prefix.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Timer } from '../step/timer.ts'
 import type { IpamView } from '../view.ts'
@@ -22,7 +22,7 @@ import {
   type Lease,
   type LeaseDetails,
   type LeaseRequest,
-  type PreviousAddressHolder,
+  type PreviousHolderOfAddress,
   type ReleasedAddress,
   type StoredLeases,
 } from './lease.ts'
@@ -51,11 +51,11 @@ const retryMs = 10_000
 type FindFormerHolder = (
   address: Address,
   rest: ReleasedAddress | undefined,
-) => PreviousAddressHolder | undefined
+) => PreviousHolderOfAddress | undefined
 
 export class Ipam {
   readonly allocator: AddressAllocator
-  readonly #context: Context
+  readonly #context: AgentContext
   /** Why the stored leases cannot be read. Undefined if they can. */
   #readError: string | undefined
   readonly #leaseIndex = new LeaseIndex()
@@ -67,7 +67,7 @@ export class Ipam {
   #hasStored: boolean
   readonly #view = this.#makeView()
 
-  constructor(context: Context, stored: StoredLeases | string) {
+  constructor(context: AgentContext, stored: StoredLeases | string) {
     this.#context = context
     this.#writes = new LeaseWriteQueue(context)
     this.#retryTimer = context.timer('leases-retry', () => this.#writes.add([]))

@@ -31,7 +31,7 @@ import {
   type NodeRecord,
   recordLimits,
 } from '../records/record.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Ipam } from './ipam.ts'
 import type { Lease } from './lease.ts'
 
@@ -74,7 +74,7 @@ export interface AddressesInLostSubnetsDeps {
 }
 
 export class AddressesInLostSubnets {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: AddressesInLostSubnetsDeps
   /**
    * The addresses that local containers were using in subnets that this node has lost, as published before the agent
@@ -98,7 +98,7 @@ export class AddressesInLostSubnets {
   #revision = -1
 
   constructor(
-    context: Context,
+    context: AgentContext,
     deps: AddressesInLostSubnetsDeps,
     former: Pick<NodeRecord, 'kept' | 'awarded'> | undefined,
   ) {

@@ -5,7 +5,7 @@
 import type { Address } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import type { Problem } from '../note.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { Ipam } from './ipam.ts'
@@ -28,7 +28,7 @@ type Check =
   | { readonly type: 'confirm'; readonly candidates: readonly Lease[] }
 
 export class LeaseLeakDetector {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #ipam: Ipam
   /** How long a container must be missing before its lease is freed. Also the interval between checks. */
   readonly #leakMs: Millis
@@ -51,7 +51,7 @@ export class LeaseLeakDetector {
    */
   readonly #heldBack = new Map<string, readonly Lease[]>()
 
-  constructor(context: Context, ipam: Ipam) {
+  constructor(context: AgentContext, ipam: Ipam) {
     const { leakMs } = context.config.timing
     this.#context = context
     this.#ipam = ipam

@@ -4,7 +4,7 @@
  */
 
 import { type CommandResult, refusalResult } from '../effect.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { Lease, LeaseChange } from './lease.ts'
@@ -33,7 +33,7 @@ export interface QueuedLeaseWrite extends Work {
 }
 
 export class LeaseWriteQueue {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #timer: Timer
   #next: QueuedLeaseWrite[] = []
   #pending: readonly QueuedLeaseWrite[] = []
@@ -42,7 +42,7 @@ export class LeaseWriteQueue {
   /** True if a caller has timed out and the store has not responded since. */
   isSlow = false
 
-  constructor(context: Context) {
+  constructor(context: AgentContext) {
     this.#context = context
     this.#timer = context.timer('leases', () => this.#expire())
   }

@@ -57,7 +57,7 @@ export interface Lease {
   /** The bridge port on which the network policy feature found the container. */
   readonly port?: BridgePort
   /** The container that last had this address. Cleared once other hosts have had time to learn that it is gone. */
-  readonly former?: PreviousAddressHolder | undefined
+  readonly former?: PreviousHolderOfAddress | undefined
 }
 
 /** The leases of one container, in ascending order of address. */
@@ -67,7 +67,7 @@ export type ContainerLeases = readonly [Lease, ...Lease[]]
  * Describes the container that previously held an address. Until other hosts learn that the address was reused, they
  * may treat the new container as the old one.
  */
-export interface PreviousAddressHolder {
+export interface PreviousHolderOfAddress {
   /** The previous container's identity for network policy. Containers with the same identity get the same access. */
   readonly identity: string
   readonly releasedAtMs: number

@@ -3,7 +3,7 @@
 import type { ProblemCode } from '../note.ts'
 import type { AgentView } from '../view.ts'
 
-export interface ReadinessProblem {
+export interface NodeReadinessProblem {
   readonly reason: string
   /** True if the problem may resolve itself soon. */
   readonly isTemporary: boolean
@@ -15,7 +15,7 @@ export interface ReadinessProblem {
  * Only problems that affect all containers count, because a failed CNI STATUS is drastic: Kubernetes eventually evicts
  * the node's Pods, and Nomad stops calling DEL. A full subnet does not count, and makes only ADD fail.
  */
-export function findReadinessProblem(view: AgentView): ReadinessProblem | undefined {
+export function findReadinessProblem(view: AgentView): NodeReadinessProblem | undefined {
   if (view.phase === 'left') return { reason: 'this node has left the cluster', isTemporary: false }
   if (areLeasesUnreadable(view))
     return { reason: 'the stored leases cannot be read (leases-unreadable)', isTemporary: false }

@@ -9,7 +9,7 @@ import { countUsableAddresses, gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { NeighbourQuery, NeighbourScanResult } from '../kernel/route.ts'
 import { type Backoff, backoffMs } from '../step/backoff.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { Ipam } from './ipam.ts'
@@ -35,7 +35,7 @@ const scanBackoff: Backoff = { minMs: 250, maxMs: 10_000 }
 export class UnleasedAddressScanner {
   /** The subnets that are being searched for containers without a lease. */
   subnets: readonly Prefix[] = []
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #ipam: Ipam
   readonly #timer: Timer
   /**
@@ -52,7 +52,7 @@ export class UnleasedAddressScanner {
   #failures = 0
   readonly #waiting: ((refusal?: CommandRefusal) => void)[] = []
 
-  constructor(context: Context, ipam: Ipam) {
+  constructor(context: AgentContext, ipam: Ipam) {
     this.#context = context
     this.#ipam = ipam
     this.#timer = context.timer('search', () => context.wake('leases'))

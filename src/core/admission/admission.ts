@@ -4,17 +4,17 @@
  */
 
 import { type CommandResult, refusalResult, successResult } from '../effect.ts'
-import type { Event } from '../event.ts'
+import type { AgentEvent } from '../event.ts'
 import { type Family, isPrivate } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { Problem } from '../note.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
 import type { ConnectedPeers } from '../records/peers.ts'
-import type { EntryBody, NodeId, NodeRecord } from '../records/record.ts'
+import type { NodeId, NodeRecord, RecordOrTombstone } from '../records/record.ts'
 import type { RecordCache } from '../records/record-cache.ts'
 import type { RecordMap } from '../records/record-map.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import { type SyncMessage, syncLimits } from '../sync-message.ts'
@@ -50,7 +50,7 @@ export interface AdmissionDeps {
 
 export class AdmissionControl {
   readonly trust: TrustStore
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: AdmissionDeps
   readonly #sweepTimer: Timer
   /** For each address, the last peer that was refused and when. */
@@ -60,7 +60,7 @@ export class AdmissionControl {
   /** The certificate that each connected peer showed in its handshake. */
   readonly #peerCertificates = new Map<NodeId, Uint8Array>()
 
-  constructor(context: Context, trust: TrustStore, deps: AdmissionDeps) {
+  constructor(context: AgentContext, trust: TrustStore, deps: AdmissionDeps) {
     this.#context = context
     this.trust = trust
     this.#deps = deps
@@ -88,7 +88,7 @@ export class AdmissionControl {
    * Returns why another node's entry (its record or tombstone) is refused, or undefined if it is admitted. `remainMs`
    * is the entry's remaining lifetime, which is 0 for an expired tombstone.
    */
-  refuses(body: EntryBody, remainMs: Millis): DistrustReason | undefined {
+  refuses(body: RecordOrTombstone, remainMs: Millis): DistrustReason | undefined {
     return this.trust.refuses(body, remainMs, this.#context.wallMs)
   }
 
@@ -156,7 +156,7 @@ export class AdmissionControl {
     this.#expelUnauthorized()
   }
 
-  peerRefused({ peer, address, certificate }: Extract<Event, { type: 'peer-refused' }>): void {
+  peerRefused({ peer, address, certificate }: Extract<AgentEvent, { type: 'peer-refused' }>): void {
     const shown = certificate.length === 0 ? undefined : certificate
     const why = this.trust.standing(peer, shown, this.#context.wallMs) ?? 'no-certificate'
     if (why === 'token-used') this.reportTokenUsed(peer, shown)

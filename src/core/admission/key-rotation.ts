@@ -14,10 +14,15 @@ import type { Problem } from '../note.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
 import type { ConnectedPeers } from '../records/peers.ts'
-import { type EntryBody, type NodeId, type NodeRecord, recordLimits } from '../records/record.ts'
+import {
+  type NodeId,
+  type NodeRecord,
+  type RecordOrTombstone,
+  recordLimits,
+} from '../records/record.ts'
 import type { RecordCache } from '../records/record-cache.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import {
@@ -47,7 +52,7 @@ export interface KeyRotationDeps {
 }
 
 export class KeyRotation {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: KeyRotationDeps
   readonly #lingerTimer: Timer
   /** Undefined in a cluster without a key. */
@@ -71,7 +76,7 @@ export class KeyRotation {
   /** The id of the key with which each peer connected. */
   readonly #connectedWith = new Map<NodeId, string>()
 
-  constructor(context: Context, deps: KeyRotationDeps) {
+  constructor(context: AgentContext, deps: KeyRotationDeps) {
     this.#context = context
     this.#deps = deps
     this.#lingerTimer = context.timer('roster', () => {
@@ -135,7 +140,7 @@ export class KeyRotation {
    * True if another node's record or tombstone must be rejected because a key rotation has locked out its author.
    * `remainMs` is the entry's remaining lifetime, which is 0 for an expired tombstone.
    */
-  refuses(body: EntryBody, remainMs: Millis): boolean {
+  refuses(body: RecordOrTombstone, remainMs: Millis): boolean {
     if (!this.hasRotated) return false
     if (body.kind === 'record') return !this.#admitsRecord(body)
     // Check a tombstone's author only if the tombstone evicts a current member. Accept the rest from anybody:
@@ -287,7 +292,7 @@ export class KeyRotation {
   }
 
   /** Updates which cluster keys a node is known to have, from its latest record or tombstone. */
-  #classify(node: NodeId, body: EntryBody | undefined): void {
+  #classify(node: NodeId, body: RecordOrTombstone | undefined): void {
     if (!this.#keyring || node === this.#context.config.self) return
     for (const nodes of [this.#unswitched, this.#ahead, this.#finished]) nodes.delete(node)
     if (body?.kind === 'record' && this.#isAhead(body)) this.#ahead.add(node)

@@ -57,11 +57,11 @@ export interface NodeAwaitingNewKey {
  * The length of a `keyedHashOfNodeId` in characters, which gives 48 bits. That is enough, because the hash depends on the
  * new cluster key: an attacker without the key cannot search offline for a node id with a matching hash.
  */
-export const keyedHashLength = 8
+export const nodeIdHashLength = 8
 
 /**
  * Returns a short, keyed hash (tag) of the node's id. During a key rotation, the operator passes the hashes of all
  * members on the command line, so they must be short enough for a thousand to fit.
  */
 export const keyedHashOfNodeId = (key: ClusterKey, node: NodeId): string =>
-  key.proofFor(node).slice(0, keyedHashLength)
+  key.proofFor(node).slice(0, nodeIdHashLength)

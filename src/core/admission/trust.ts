@@ -8,7 +8,7 @@ import type { OwnNodeState } from '../effect.ts'
 import type { Family } from '../ip/address.ts'
 import { contains, type Prefix } from '../ip/prefix.ts'
 import { Digest, textHash } from '../records/digest.ts'
-import type { EntryBody, NodeId, NodeRecord } from '../records/record.ts'
+import type { NodeId, NodeRecord, RecordOrTombstone } from '../records/record.ts'
 import type { Millis } from '../step/rng.ts'
 import {
   type AdmissionMode,
@@ -195,7 +195,7 @@ export class TrustStore {
    * Returns why a node's record or tombstone is refused, or undefined if it is admitted. `remainMs` is its remaining
    * lifetime, which is 0 for an expired tombstone.
    */
-  refuses(body: EntryBody, remainMs: Millis, wallMs: Millis): DistrustReason | undefined {
+  refuses(body: RecordOrTombstone, remainMs: Millis, wallMs: Millis): DistrustReason | undefined {
     if (this.mode !== 'signed') return undefined
     if (body.kind === 'record') return this.#refusesRecord(body, wallMs)
     const wasMember = this.#refusesRecord(body.ended.body, wallMs)

@@ -16,7 +16,7 @@ import { overlaps, type Prefix } from '../ip/prefix.ts'
 import { widenPoolByOneBit } from '../ip/unused-pool.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
 import { recordLimits, type SubnetClaim } from '../records/record.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import { SubnetChooser, type SubnetChooserDeps } from './subnet-choice.ts'
@@ -62,7 +62,7 @@ const settleTimesMax = 5
 const reportWaitMs = 1_000
 
 export class SubnetClaimant {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: SubnetClaimantDeps
   readonly #choice: SubnetChooser
   readonly #timer: Timer
@@ -86,7 +86,7 @@ export class SubnetClaimant {
   #exclusions: readonly Prefix[] = []
   #rechooseAt: Millis = Number.POSITIVE_INFINITY
 
-  constructor(context: Context, deps: SubnetClaimantDeps, restored: readonly SubnetClaim[]) {
+  constructor(context: AgentContext, deps: SubnetClaimantDeps, restored: readonly SubnetClaim[]) {
     this.#context = context
     this.#deps = deps
     this.#choice = new SubnetChooser(context, deps)

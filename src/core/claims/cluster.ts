@@ -15,15 +15,15 @@ import {
 } from '../ip/prefix.ts'
 import type { ConnectedPeers } from '../records/peers.ts'
 import {
-  type Entry,
   hasSameUnderlay,
   type NodeId,
   type NodeRecord,
-  recordOfEntry,
+  recordUnlessTombstone,
+  type SignedEntry,
   type SubnetClaim,
 } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
 import { type AnnouncedPrefix, AnnouncersByPrefix, type PrefixOwnerLookup } from './extras.ts'
 import { AddressOwnersInLostSubnets } from './kept-address-index.ts'
@@ -56,7 +56,7 @@ export class ClusterState implements PrefixOwnerLookup {
   readonly keepers: AddressOwnersInLostSubnets
   readonly #announcers = new AnnouncersByPrefix()
   readonly #witnesses = new WitnessReportIndex()
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #trust: TrustStore
   readonly #peers: ConnectedPeers
   readonly #contestTimer: Timer
@@ -68,7 +68,7 @@ export class ClusterState implements PrefixOwnerLookup {
   #checkedAt = Number.NEGATIVE_INFINITY
 
   constructor(
-    context: Context,
+    context: AgentContext,
     records: RecordMap,
     trust: TrustStore,
     peers: ConnectedPeers,
@@ -108,8 +108,8 @@ export class ClusterState implements PrefixOwnerLookup {
   changed({ node, before, after, fences }: RecordChange): void {
     this.reevaluate(fences)
     if (before === after) return
-    const was = recordOfEntry(before)
-    const is = recordOfEntry(after)
+    const was = recordUnlessTombstone(before)
+    const is = recordUnlessTombstone(after)
     const { config, now } = this.#context
     if (this.#context.isSigned) this.reevaluate(this.#trust.updatePins(node, certificateIn(after)))
     if (!is) this.tenure.forget(node)
@@ -262,10 +262,10 @@ export class ClusterState implements PrefixOwnerLookup {
   }
 }
 
-const certificateIn = (entry: Entry | undefined): Uint8Array | undefined =>
+const certificateIn = (entry: SignedEntry | undefined): Uint8Array | undefined =>
   entry?.body.kind === 'tombstone' ? entry.body.ended.body.certificate : entry?.body.certificate
 
-const namesKeepers = (entry: Entry | undefined): boolean => {
+const namesKeepers = (entry: SignedEntry | undefined): boolean => {
   if (entry?.body.kind === 'tombstone') return entry.body.ended.body.awarded.length > 0
   return entry !== undefined && entry.body.kept.length + entry.body.awarded.length > 0
 }

@@ -6,7 +6,7 @@
 import { type Address, address } from '../ip/address.ts'
 import { addressesIn, areAddressListsEqual, type PackedAddressList } from '../ip/address-list.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { AddressOwnershipDecision, EntryBody, NodeId } from '../records/record.ts'
+import type { AddressOwnershipDecision, NodeId, RecordOrTombstone } from '../records/record.ts'
 
 /**
  * The valid address lists in one node's record:
@@ -61,7 +61,7 @@ export class AddressOwnersInLostSubnets {
    * has chosen (`awarded`). If `body` is undefined, removes the node's entries. Returns the addresses whose owner may
    * have changed.
    */
-  update(origin: NodeId, body: EntryBody | undefined): Address[] {
+  update(origin: NodeId, body: RecordOrTombstone | undefined): Address[] {
     const before = this.#assignments.get(origin) ?? nothing
     const assigned = body ? this.#validAssignmentsOf(body) : nothing
     const wasEnded = this.#ended.has(origin)
@@ -147,7 +147,7 @@ export class AddressOwnersInLostSubnets {
    * - `kept`, the addresses that the node still uses in subnets that it has lost, must be inside our pools.
    * - `awarded`, the addresses whose owner the node has chosen, must be inside subnets that it claims.
    */
-  #validAssignmentsOf(body: EntryBody): Assignments {
+  #validAssignmentsOf(body: RecordOrTombstone): Assignments {
     const record = body.kind === 'record' ? body : body.ended.body
     const claimed = new Set(record.claims.map(({ prefix }) => prefix.text))
     return {

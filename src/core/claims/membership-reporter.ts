@@ -3,9 +3,14 @@
 import type { Address } from '../ip/address.ts'
 import { formatPool, type Pool } from '../ip/pool.ts'
 import type { ConnectedPeers } from '../records/peers.ts'
-import { type NodeId, type NodeRecord, recordOfEntry, type Tombstone } from '../records/record.ts'
+import {
+  type NodeId,
+  type NodeRecord,
+  recordUnlessTombstone,
+  type Tombstone,
+} from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import { earliestValidTimestampMs } from './ownership.ts'
@@ -18,7 +23,7 @@ import { excludedFractionOfPool } from './subnets.ts'
 const duplicateReportMs = 60_000
 
 export class MembershipReporter {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #records: RecordMap
   readonly #peers: ConnectedPeers
   readonly #twinTimer: Timer
@@ -28,7 +33,7 @@ export class MembershipReporter {
     { readonly hops: readonly Address[]; readonly at: Millis }
   >()
 
-  constructor(context: Context, records: RecordMap, peers: ConnectedPeers) {
+  constructor(context: AgentContext, records: RecordMap, peers: ConnectedPeers) {
     this.#context = context
     this.#records = records
     this.#peers = peers
@@ -36,8 +41,8 @@ export class MembershipReporter {
   }
 
   changed({ node, before, after }: RecordChange): void {
-    const was = recordOfEntry(before)
-    const is = recordOfEntry(after)
+    const was = recordUnlessTombstone(before)
+    const is = recordUnlessTombstone(after)
     if (is) this.#noteChanges(is, was)
     else if (was && after?.body.kind === 'tombstone') this.#gone(was, after.body)
     this.#report(node)

@@ -6,7 +6,7 @@ import { overlaps, type Prefix } from '../ip/prefix.ts'
 import type { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { HostInventory } from '../liveness/inventory.ts'
 import type { NodeRecord } from '../records/record.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { ClusterState } from './cluster.ts'
 import {
   buildTrieOfExcludedPrefixes,
@@ -30,12 +30,12 @@ export interface SubnetChooserDeps {
 const respectedShares = [1, 15 / 16, 1 / 2, 0] as const
 
 export class SubnetChooser {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: SubnetChooserDeps
   /** The free subnets that a peer suggested when this node joined. Only the first offer is remembered. */
   #offered: readonly Prefix[] = []
 
-  constructor(context: Context, deps: SubnetChooserDeps) {
+  constructor(context: AgentContext, deps: SubnetChooserDeps) {
     this.#context = context
     this.#deps = deps
   }

@@ -16,7 +16,7 @@ export interface DiagnosticMessage {
   readonly fix: string
 }
 
-export interface EventDefinition<Facts = object> {
+export interface LogEventDefinition<Facts = object> {
   /** What happened, why, and what it affects. */
   readonly meaning: string
   /** Sample values that together cover every field and every variant of the message. */
@@ -25,7 +25,7 @@ export interface EventDefinition<Facts = object> {
 }
 
 /** Defines the code of a problem: a lasting condition that `starling status` shows until it ends. */
-export interface ProblemDefinition<Facts = object> extends EventDefinition<Facts> {
+export interface ProblemDefinition<Facts = object> extends LogEventDefinition<Facts> {
   /** How to find the cause. */
   readonly check: string
   /** What to do in addition to the message's own advice. */
@@ -38,7 +38,7 @@ export interface FailureDefinition {
   readonly fix: string
 }
 
-export type MessageCodeTable = Readonly<Record<string, EventDefinition | FailureDefinition>>
+export type MessageCodeTable = Readonly<Record<string, LogEventDefinition | FailureDefinition>>
 
 /** The fields of a problem that an I/O adapter reports to the core: what is affected, and why. */
 export interface ReportedProblemFields {
@@ -47,8 +47,8 @@ export interface ReportedProblemFields {
 }
 
 export const defineEvent = <Facts = object>(
-  message: EventDefinition<Readonly<NoInfer<Facts>>>,
-): EventDefinition<Readonly<Facts>> => message
+  message: LogEventDefinition<Readonly<NoInfer<Facts>>>,
+): LogEventDefinition<Readonly<Facts>> => message
 
 export const defineProblem = <Facts = object>(
   message: ProblemDefinition<Readonly<NoInfer<Facts>>>,

@@ -6,7 +6,7 @@ import type {
   DestinationWithPathProblem,
   DetectedNat,
   NoTunnelReason,
-  OffLinkNextHop,
+  OffLinkNextHopDiagnosis,
 } from '../paths/findings.ts'
 import type { ProbeFailureReason } from '../paths/probe.ts'
 import type { NodeId } from '../records/record.ts'
@@ -125,7 +125,7 @@ export const networkPathEventDefinitions = {
       ),
     check: '`top` and `tcpdump -ni any udp port 7871`',
   }),
-  'route-off-link': defineProblem<{ prefix: string; origin: NodeId } & OffLinkNextHop>({
+  'route-off-link': defineProblem<{ prefix: string; origin: NodeId } & OffLinkNextHopDiagnosis>({
     meaning:
       'The next hop of the route is behind a router, and no tunnel leads there, or nothing answers through it. The route through a silent tunnel stays.',
     examples: [
@@ -175,7 +175,9 @@ function fallbackTexts(note: PathSilence): Texts {
     : lackTexts({ ...note, lack })
 }
 
-function lackTexts(offLink: Omit<OffLinkNextHop, 'nextHop'> & { readonly prefix: string }): Texts {
+function lackTexts(
+  offLink: Omit<OffLinkNextHopDiagnosis, 'nextHop'> & { readonly prefix: string },
+): Texts {
   const { lack, port, mtu, prefix } = offLink
   switch (lack) {
     case undefined:
@@ -213,7 +215,7 @@ function lackTexts(offLink: Omit<OffLinkNextHop, 'nextHop'> & { readonly prefix:
   }
 }
 
-function silentFix({ silence, port }: Omit<OffLinkNextHop, 'nextHop'>): string {
+function silentFix({ silence, port }: Omit<OffLinkNextHopDiagnosis, 'nextHop'>): string {
   if (silence === 'unrouted') return 'run starling status on that host, which has no route back'
   const open = silence === 'unreached' ? `${reachAgent}, and ${openPort(port)}` : openPort(port)
   return `a firewall may drop the packets: ${open}`

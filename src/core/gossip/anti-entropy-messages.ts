@@ -14,13 +14,13 @@ import type { RecordMap } from '../records/record-map.ts'
 import type { Millis } from '../step/rng.ts'
 import {
   type DeltaMessage,
-  type EntryWithTtl,
+  type SignedEntryWithTtl,
   type SyncMessage,
   syncLimits,
   type VersionStamp,
 } from '../sync-message.ts'
 
-export const digestProbeMessage = (set: RecordMap): SyncMessage => ({
+export const buildDigestProbeMessage = (set: RecordMap): SyncMessage => ({
   type: 'probe',
   root: set.root,
 })
@@ -91,7 +91,7 @@ export function buildDeltaMessages(
 ): DeltaMessage[] {
   // Deduplicate by hash, because two ids in `give` can resolve to the same tombstone. One is the departed node's id,
   // and the other identifies a prefix that its departure freed.
-  const byHash = new Map<string, EntryWithTtl>()
+  const byHash = new Map<string, SignedEntryWithTtl>()
   for (const id of exchange.give) {
     const item = set.carried(id, now)
     if (item) byHash.set(item.entry.hash, item)

@@ -17,9 +17,9 @@ import type { SubnetClaimant } from '../claims/claimant.ts'
 import type { ConnectedPeers } from '../records/peers.ts'
 import type { NodeId } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import { unreachable } from '../step/invariant.ts'
-import { OverloadTracker } from '../step/overload.ts'
+import { HostOverloadTracker } from '../step/overload.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { DeltaMessage, HealthMessage, ListSyncMessage, SyncMessage } from '../sync-message.ts'
@@ -28,12 +28,12 @@ import {
   answerDigestProbe,
   answerRequestForEntries,
   answerVersionSummary,
-  digestProbeMessage,
+  buildDigestProbeMessage,
 } from './anti-entropy-messages.ts'
 import { PeerClockOffsets } from './clocks.ts'
 import type { ClusterJoiner } from './joining.ts'
 import type { PeerOverlay } from './overlay.ts'
-import type { EntryReceiver } from './receiver.ts'
+import type { GossipEntryReceiver } from './receiver.ts'
 import type { SponsorOfJoiningNodes } from './sponsor.ts'
 
 /**
@@ -56,7 +56,7 @@ export interface AntiEntropyDeps {
   readonly peers: ConnectedPeers
   readonly admission: AdmissionControl
   readonly rotation: KeyRotation
-  readonly receiver: EntryReceiver
+  readonly receiver: GossipEntryReceiver
   readonly joining: ClusterJoiner
   readonly claimant: SubnetClaimant
   readonly sponsor: SponsorOfJoiningNodes
@@ -64,7 +64,7 @@ export interface AntiEntropyDeps {
 }
 
 export class AntiEntropy {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: AntiEntropyDeps
   readonly #agreementTimer: Timer
   readonly #antiEntropyTimer: Timer
@@ -84,10 +84,10 @@ export class AntiEntropy {
    * count.
    */
   #hasNews = false
-  readonly #overload = new OverloadTracker()
+  readonly #overload = new HostOverloadTracker()
   readonly #skewed = new Set<string>()
 
-  constructor(context: Context, deps: AntiEntropyDeps) {
+  constructor(context: AgentContext, deps: AntiEntropyDeps) {
     this.#context = context
     this.#deps = deps
     this.#agreementTimer = context.timer('agreement', () => this.#seekAgreement())
@@ -112,7 +112,8 @@ export class AntiEntropy {
     if (isFirst) admission.compare(peer)
     // One comparison per connection is enough, so the node with the lower id starts it. A joining node always starts
     // one, because it needs the reply to finish its initial synchronization.
-    if (isFirst || !this.#context.isInSync) this.#context.send(peer, digestProbeMessage(records))
+    if (isFirst || !this.#context.isInSync)
+      this.#context.send(peer, buildDigestProbeMessage(records))
   }
 
   disconnected(peer: NodeId): void {
@@ -130,7 +131,7 @@ export class AntiEntropy {
     if (peer) {
       admission.compare(peer)
       if (this.#clocks.seemsBehind(peer)) this.#sendClock(peer)
-      this.#context.send(peer, digestProbeMessage(records))
+      this.#context.send(peer, buildDigestProbeMessage(records))
     }
     // Add jitter, so that nodes that started together do not all run anti-entropy at the same moment.
     this.#antiEntropyTimer.dueIn(config.timing.antiEntropyMs * (0.75 + rng() / 2))
@@ -139,7 +140,7 @@ export class AntiEntropy {
   probeDiffering(): void {
     const { records, peers } = this.#deps
     for (const peer of peers.differing(records.root))
-      this.#context.send(peer, digestProbeMessage(records))
+      this.#context.send(peer, buildDigestProbeMessage(records))
   }
 
   /** Returns whether the peer has the same records as this node, or undefined before the first comparison. */
@@ -209,7 +210,8 @@ export class AntiEntropy {
     const areListsChanging = now - this.#listsChangedAt < agreementMs / 2
     for (const peer of open) {
       if (areListsChanging && this.#differsByLists(peer, listChurnTolerance.askMs)) continue
-      if (self < peer || peers.waited(peer)) this.#context.send(peer, digestProbeMessage(records))
+      if (self < peer || peers.waited(peer))
+        this.#context.send(peer, buildDigestProbeMessage(records))
     }
     if (open.length === 0) return
     // Back off, so that two nodes that cannot agree do not keep querying each other at a high rate.
@@ -315,7 +317,7 @@ export class AntiEntropy {
     // Compare digests again only if the received entries changed our records. Otherwise two nodes that cannot agree
     // would compare forever.
     if (isNews && want.length === 0 && !this.#isOverloaded)
-      this.#context.send(peer, digestProbeMessage(records))
+      this.#context.send(peer, buildDigestProbeMessage(records))
   }
 
   #handleClock(peer: NodeId, wallMs: number): void {

@@ -7,8 +7,8 @@
  */
 
 import type {
-  HealthCodec,
   HealthReport,
+  HealthReportCodec,
   NodeHealth,
   ReasonForMissingHealthReport,
 } from '../health.ts'
@@ -17,7 +17,7 @@ import type { ConnectedPeers } from '../records/peers.ts'
 import { type NodeId, type NodeRecord, predatesHealthAndKeyRotation } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import { TokenBucket } from '../step/bucket.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import { type HealthMessage, syncLimits } from '../sync-message.ts'
@@ -40,7 +40,7 @@ export interface ClusterHealthCollectorDeps {
   readonly records: RecordMap
   readonly peers: ConnectedPeers
   readonly liveness: LivenessTracker
-  ownHealth(codec: HealthCodec): Omit<HealthReport, 'node' | 'query'>
+  ownHealth(codec: HealthReportCodec): Omit<HealthReport, 'node' | 'query'>
 }
 
 /** A query that has reached this node. */
@@ -64,7 +64,7 @@ interface OwnQuery {
 }
 
 export class ClusterHealthCollector {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: ClusterHealthCollectorDeps
   readonly #credit = new TokenBucket(queryRate)
   readonly #queries = new Map<string, Query>()
@@ -76,7 +76,7 @@ export class ClusterHealthCollector {
   #callers: number[] = []
   #startedAt: Millis = Number.NEGATIVE_INFINITY
 
-  constructor(context: Context, deps: ClusterHealthCollectorDeps) {
+  constructor(context: AgentContext, deps: ClusterHealthCollectorDeps) {
     this.#context = context
     this.#deps = deps
     this.#startTimer = context.timer('survey', () => this.#start())

@@ -8,8 +8,8 @@ import type { Uplink } from '../kernel/uplink.ts'
 import type { PeerProbeResult } from '../liveness/watch.ts'
 import { formatAddresses, type OwnRecord } from '../records/own-record.ts'
 import type { ConnectedPeers } from '../records/peers.ts'
-import { type EntryBody, type NodeRecord, recordLimits } from '../records/record.ts'
-import type { Context } from '../step/context.ts'
+import { type NodeRecord, type RecordOrTombstone, recordLimits } from '../records/record.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { ClusterJoiner } from './joining.ts'
@@ -52,7 +52,7 @@ export interface DuplicateIdentityGuardDeps {
 }
 
 export class DuplicateIdentityGuard {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: DuplicateIdentityGuardDeps
   readonly #probeTimer: Timer
   readonly #copyTimer: Timer
@@ -77,7 +77,11 @@ export class DuplicateIdentityGuard {
   /** Clones of this node by address, and when each was last seen. */
   readonly #clones = new Map<string, { readonly address: Address; readonly at: Millis }>()
 
-  constructor(context: Context, deps: DuplicateIdentityGuardDeps, former: NodeRecord | undefined) {
+  constructor(
+    context: AgentContext,
+    deps: DuplicateIdentityGuardDeps,
+    former: NodeRecord | undefined,
+  ) {
     this.#context = context
     this.#deps = deps
     this.#former = former?.nextHops.length ? former : undefined
@@ -111,7 +115,7 @@ export class DuplicateIdentityGuard {
    * Handles a record or tombstone that someone else wrote under this node's id. The entry is newer than this node's
    * current record.
    */
-  handle(foreign: EntryBody): void {
+  handle(foreign: RecordOrTombstone): void {
     const { own, publisher } = this.#deps
     const { nextHops } = own.uplink
     if (foreign.kind === 'tombstone') {

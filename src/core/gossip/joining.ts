@@ -8,7 +8,7 @@ import type { Uplink } from '../kernel/uplink.ts'
 import type { HostInventory } from '../liveness/inventory.ts'
 import type { ConnectedPeers } from '../records/peers.ts'
 import type { RecordMap } from '../records/record-map.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { ReportedProblems } from '../step/reported-problems.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
@@ -37,7 +37,7 @@ export type JoinProgress =
 
 export class ClusterJoiner {
   progress: JoinProgress = { state: 'waiting' }
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: ClusterJoinerDeps
   readonly #joinTimer: Timer
   readonly #seekTimer: Timer
@@ -61,7 +61,7 @@ export class ClusterJoiner {
    * `entered` is called once this node has synchronized with the cluster. From then on it may claim subnets, publish
    * its record, and remove stale routes.
    */
-  constructor(context: Context, deps: ClusterJoinerDeps, entered: () => void) {
+  constructor(context: AgentContext, deps: ClusterJoinerDeps, entered: () => void) {
     this.#context = context
     this.#deps = deps
     this.#entered = entered

@@ -4,8 +4,8 @@
  */
 
 import type { ConnectedPeers } from '../records/peers.ts'
-import type { Entry } from '../records/record.ts'
-import type { Context } from '../step/context.ts'
+import type { SignedEntry } from '../records/record.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
 
 const recipientsMax = 8
@@ -16,15 +16,15 @@ const recipientsMax = 8
 const repeats = { everyMs: 500, timesMax: 4 }
 
 export class LeaveAnnouncer {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #peers: ConnectedPeers
   readonly #timer: Timer
-  #tombstone: Entry | undefined
+  #tombstone: SignedEntry | undefined
   #times = 0
   /** True once a peer has acknowledged the tombstone by sending it back. */
   isConfirmed = false
 
-  constructor(context: Context, peers: ConnectedPeers) {
+  constructor(context: AgentContext, peers: ConnectedPeers) {
     this.#context = context
     this.#peers = peers
     this.#timer = context.timer('farewell', () => this.#send())
@@ -34,7 +34,7 @@ export class LeaveAnnouncer {
     return this.#tombstone !== undefined
   }
 
-  begin(tombstone: Entry): void {
+  begin(tombstone: SignedEntry): void {
     this.#tombstone = tombstone
     this.#send()
   }
@@ -58,7 +58,7 @@ export class LeaveAnnouncer {
    * Checks whether an entry about this node, received from a peer, is our own tombstone sent back as an
    * acknowledgement.
    */
-  handle({ hash }: Entry): void {
+  handle({ hash }: SignedEntry): void {
     if (hash !== this.#tombstone?.hash) return
     this.isConfirmed = true
     this.#end()

@@ -7,10 +7,10 @@ import type { WantedPeer } from '../effect.ts'
 import { isNodeDown } from '../liveness/failure-reports.ts'
 import type { LivenessTracker } from '../liveness/liveness.ts'
 import { type ConnectedPeers, fullMeshNodeLimit } from '../records/peers.ts'
-import { type Entry, type NodeId, recordOfEntry } from '../records/record.ts'
+import { type NodeId, recordUnlessTombstone, type SignedEntry } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import { ringNeighbours } from '../records/ring.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import { fnv1aWithFinalizer } from '../text/fnv1a.ts'
@@ -33,7 +33,7 @@ const burstMs = 100
  * Two nodes are random neighbours if the hash of their ids is below a threshold. The threshold changes only when the
  * cluster doubles or halves, so a single join or departure affects few connections.
  */
-export function selectOverlayNeighbours(
+export function selectGossipNeighbours(
   self: NodeId,
   members: Iterable<NodeId>,
   { meshMax = fullMeshNodeLimit, hashOf = (other: NodeId) => pairHash(self, other) } = {},
@@ -78,7 +78,7 @@ export interface PeerOverlayDeps {
 
 /** Keeps this node connected to its neighbours among the living nodes, and closes connections that it does not need. */
 export class PeerOverlay {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: PeerOverlayDeps
   readonly #timer: Timer
   /**
@@ -98,7 +98,7 @@ export class PeerOverlay {
   /** When this node began to postpone dialling its new overlay neighbours. */
   #waitingSince: Millis | undefined
 
-  constructor(context: Context, deps: PeerOverlayDeps) {
+  constructor(context: AgentContext, deps: PeerOverlayDeps) {
     this.#context = context
     this.#deps = deps
     this.#timer = context.timer('overlay', () => {
@@ -112,7 +112,7 @@ export class PeerOverlay {
   }
 
   changed({ node, before, after }: RecordChange): void {
-    if (!recordOfEntry(after)) this.#hashes.delete(node)
+    if (!recordUnlessTombstone(after)) this.#hashes.delete(node)
     if (dialledAt(before) !== dialledAt(after))
       this.recomputeIn(this.#deps.records.size <= fullMeshNodeLimit ? 0 : burstMs)
   }
@@ -198,9 +198,9 @@ export class PeerOverlay {
     if (living.length <= fullMeshNodeLimit) {
       const grownAt = this.#sponsoredAt + growing.calmMs
       if (living.length <= growing.meshMax || grownAt <= this.#context.now)
-        return selectOverlayNeighbours(self, possible)
+        return selectGossipNeighbours(self, possible)
       this.#timer.dueBy(grownAt)
-      const sparse = new Set(selectOverlayNeighbours(self, possible, growing))
+      const sparse = new Set(selectGossipNeighbours(self, possible, growing))
       const isWanted = (node: NodeId) =>
         sparse.has(node) || watched.has(node) || this.#deps.peers.has(node)
       return possible.filter(isWanted)
@@ -214,7 +214,7 @@ export class PeerOverlay {
     const relays = (isSplit && this.#deps.records.record(self)?.wireguard?.relays) || []
     const isWanted = (node: NodeId) => watched.has(node) || relays.includes(node)
     return [
-      ...selectOverlayNeighbours(self, alike, { hashOf: this.#hashOf }),
+      ...selectGossipNeighbours(self, alike, { hashOf: this.#hashOf }),
       ...others.filter(isWanted),
     ]
   }
@@ -277,5 +277,5 @@ export class PeerOverlay {
 }
 
 /** Returns the node's addresses as a comparable string, or undefined if the node has left or been evicted. */
-const dialledAt = (entry: Entry | undefined): string | undefined =>
-  recordOfEntry(entry)?.addresses.join()
+const dialledAt = (entry: SignedEntry | undefined): string | undefined =>
+  recordUnlessTombstone(entry)?.addresses.join()

@@ -7,9 +7,9 @@ import type { ListReplicator } from '../lists/lists.ts'
 import type { OwnRecord, OwnRecordFields } from '../records/own-record.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
 import { fullMeshNodeLimit } from '../records/peers.ts'
-import { createTombstoneFor, type Entry, type EntryBody } from '../records/record.ts'
+import { createTombstoneFor, type RecordOrTombstone, type SignedEntry } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 
@@ -43,7 +43,7 @@ export interface RecordPublisherDeps {
 
 export class RecordPublisher {
   readonly own: OwnRecord
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: RecordPublisherDeps
   readonly #publishTimer: Timer
   readonly #witnessTimer: Timer
@@ -57,7 +57,7 @@ export class RecordPublisher {
    */
   #isHeldBack = false
 
-  constructor(context: Context, own: OwnRecord, deps: RecordPublisherDeps) {
+  constructor(context: AgentContext, own: OwnRecord, deps: RecordPublisherDeps) {
     this.#context = context
     this.own = own
     this.#deps = deps
@@ -152,7 +152,7 @@ export class RecordPublisher {
    * Publishes a newer record to override `foreign`, an entry about this node that this process did not write. An
    * eviction is one example.
    */
-  refute(foreign: EntryBody, what: 'eviction' | 'older-self' | 'twin'): void {
+  refute(foreign: RecordOrTombstone, what: 'eviction' | 'older-self' | 'twin'): void {
     const { now, isInSync } = this.#context
     // Also spread our newer record by anti-entropy, because gossip does not deliver it to another host that uses our
     // node id.
@@ -167,7 +167,7 @@ export class RecordPublisher {
   }
 
   /** Publishes this node's tombstone and returns it. */
-  leave(): Entry {
+  leave(): SignedEntry {
     const { trust } = this.#deps
     const { config } = this.#context
     const last = config.seal(this.own.record(this.#deps.contents()))
@@ -199,7 +199,7 @@ export class RecordPublisher {
     return true
   }
 
-  #take(entry: Entry): void {
+  #take(entry: SignedEntry): void {
     this.own.written(entry)
     this.#deps.store.changed()
     this.#deps.records.merge({ entry, remainMs: Number.POSITIVE_INFINITY }, this.#context.now)

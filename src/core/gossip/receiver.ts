@@ -8,7 +8,7 @@ import type { DistrustReason } from '../admission/credential.ts'
 import type { KeyRotation } from '../admission/key-rotation.ts'
 import type { MembershipReporter } from '../claims/membership-reporter.ts'
 import type { GossipVerdict } from '../effect.ts'
-import type { Event } from '../event.ts'
+import type { AgentEvent } from '../event.ts'
 import { isSubnetOfPool } from '../ip/pool.ts'
 import type { ListReplicator } from '../lists/lists.ts'
 import { rateLimitCostOf } from '../lists/pacing.ts'
@@ -18,17 +18,17 @@ import type { LivenessTracker } from '../liveness/liveness.ts'
 import { type ConnectedPeers, fullMeshNodeLimit } from '../records/peers.ts'
 import {
   compareVersions,
-  type Entry,
   haveOnlyContainerListsChanged,
   type NodeId,
   type NodeRecord,
-  recordOfEntry,
+  recordUnlessTombstone,
+  type SignedEntry,
 } from '../records/record.ts'
 import { type RecordChange, type RecordMap, supersedes } from '../records/record-map.ts'
 import { TokenBucket } from '../step/bucket.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
-import type { EntryWithTtl } from '../sync-message.ts'
+import type { SignedEntryWithTtl } from '../sync-message.ts'
 import type { DuplicateIdentityGuard } from './identity.ts'
 import type { LeaveAnnouncer } from './leave-announcer.ts'
 import type { SponsorOfJoiningNodes } from './sponsor.ts'
@@ -46,7 +46,7 @@ const distrustedMax = 64
  */
 const distrustedMs = 600_000
 
-export interface EntryReceiverDeps {
+export interface GossipEntryReceiverDeps {
   readonly records: RecordMap
   readonly peers: ConnectedPeers
   readonly lists: Pick<ListReplicator, 'isFlooding'>
@@ -69,9 +69,9 @@ interface Reception {
   readonly isUrgent?: boolean
 }
 
-export class EntryReceiver {
-  readonly #context: Context
-  readonly #deps: EntryReceiverDeps
+export class GossipEntryReceiver {
+  readonly #context: AgentContext
+  readonly #deps: GossipEntryReceiverDeps
   readonly #credits = { news: new TokenBucket(rates.news), lists: new TokenBucket(rates.lists) }
   /**
    * The hash of the last eviction that we sent to each peer. When another node tries to evict a connected peer, we
@@ -83,13 +83,13 @@ export class EntryReceiver {
   /** Set when an entry is ignored because the limit on known nodes is reached. Cleared once there is room again. */
   #isFull = false
 
-  constructor(context: Context, deps: EntryReceiverDeps) {
+  constructor(context: AgentContext, deps: GossipEntryReceiverDeps) {
     this.#context = context
     this.#deps = deps
   }
 
   /** Handles an entry that came by gossip. Gossipsub forwards it only if the verdict is `accept`. */
-  gossip({ id, entry, from }: Extract<Event, { type: 'gossip-received' }>): void {
+  gossip({ id, entry, from }: Extract<AgentEvent, { type: 'gossip-received' }>): void {
     const isForwarded = this.#needsForwarding(entry, from)
     const isOfLists = haveOnlyContainerListsChanged({
       before: this.#deps.records.get(entry.body.origin),
@@ -104,7 +104,7 @@ export class EntryReceiver {
   }
 
   /** Handles a record or tombstone received from the peer `from`, which is not necessarily its author. */
-  receive({ entry, remainMs }: EntryWithTtl, from: NodeId): Reception {
+  receive({ entry, remainMs }: SignedEntryWithTtl, from: NodeId): Reception {
     const { records, peers, admission, rotation, endings, liveness, members } = this.#deps
     const { body } = entry
     const node = body.origin
@@ -112,7 +112,7 @@ export class EntryReceiver {
     // Drop an entry if a key rotation has locked out its author. Return `ignore`, because `reject` would penalize the
     // peer that forwarded the entry. That peer may simply not have the new cluster key yet.
     if (rotation.refuses(body, remainMs)) return { verdict: 'ignore', isNews: false }
-    const admitted = decideEntryAdmission(entry, {
+    const admitted = validateReceivedEntry(entry, {
       cluster: this.#context.config.cluster,
       known: records.get(node),
       hasRoom: (kind) => records.hasRoom(kind),
@@ -166,7 +166,7 @@ export class EntryReceiver {
     const { records } = this.#deps
     this.#isFull &&= !(records.hasRoom('record') && records.hasRoom('tombstone'))
     if (!this.#isFull) this.#context.report('full')
-    if (recordOfEntry(after) && this.#distrusted.has(node)) this.#endDistrust(node)
+    if (recordUnlessTombstone(after) && this.#distrusted.has(node)) this.#endDistrust(node)
     this.#context.report(`evicted/${node}`)
   }
 
@@ -182,7 +182,7 @@ export class EntryReceiver {
    * - The rate limit that all nodes' records share is exceeded.
    * - The record's author publishes too often. This keeps one node from using up the shared limit.
    */
-  #isBurstOfLists({ body, envelope }: Entry): boolean {
+  #isBurstOfLists({ body, envelope }: SignedEntry): boolean {
     if (!this.#deps.lists.isFlooding(body.origin))
       return this.isBurst('lists', rateLimitCostOf(envelope))
     this.#deps.spreadSoon()
@@ -193,7 +193,7 @@ export class EntryReceiver {
    * Decides whether to forward an entry. In a full mesh, the author sends each entry to every node itself. Forwarding
    * is then needed only if connections are missing or the author has just started.
    */
-  #needsForwarding({ body }: Entry, from: NodeId): boolean {
+  #needsForwarding({ body }: SignedEntry, from: NodeId): boolean {
     const { records, peers, sponsor } = this.#deps
     const isFullMesh = records.size <= fullMeshNodeLimit && peers.size >= records.size - 1
     if (from !== body.origin || !isFullMesh) return true
@@ -204,7 +204,7 @@ export class EntryReceiver {
   /**
    * Handles an entry about this node: an eviction, its own tombstone, or a record from an earlier run or from a clone.
    */
-  #receiveOwn(entry: Entry): Reception {
+  #receiveOwn(entry: SignedEntry): Reception {
     const { records, admission, identity, farewell } = this.#deps
     const { config, now, phase } = this.#context
     const { body } = entry
@@ -223,7 +223,7 @@ export class EntryReceiver {
     return { verdict: 'ignore', isNews: isFencing }
   }
 
-  #reportRefused(entry: Entry, why: EntryRejectionReason, from: NodeId): void {
+  #reportRefused(entry: SignedEntry, why: EntryRejectionReason, from: NodeId): void {
     const { body, hash } = entry
     const via = this.#deps.peers.addressOf(from)
     if (why === 'no-room') {
@@ -254,7 +254,7 @@ export class EntryReceiver {
     this.#context.send(node, { type: 'delta', carried, want: [], last: false })
   }
 
-  #reportDistrusted({ body }: Entry, why: DistrustReason, from: NodeId): void {
+  #reportDistrusted({ body }: SignedEntry, why: DistrustReason, from: NodeId): void {
     const node = body.kind === 'record' ? body.origin : body.author
     if (this.#distrusted.size >= distrustedMax && !this.#distrusted.has(node)) return
     const timer =
@@ -274,16 +274,16 @@ export class EntryReceiver {
   }
 }
 
-export interface EntryAdmissionContext {
+export interface EntryValidationContext {
   readonly cluster: string
-  readonly known: Entry | undefined
+  readonly known: SignedEntry | undefined
   /** Checks whether the record map has room for an entry of a new node. */
-  hasRoom(kind: Entry['body']['kind']): boolean
+  hasRoom(kind: SignedEntry['body']['kind']): boolean
   /** True if this node has a responsive connection to `node`. */
   readonly isAlive: (node: NodeId) => boolean
 }
 
-export type EntryAdmissionDecision =
+export type EntryValidationResult =
   | { readonly admitted: true }
   | {
       readonly admitted: false
@@ -299,10 +299,10 @@ export type EntryRejectionReason =
   /** The limit on known nodes is reached. */
   | 'no-room'
 
-export function decideEntryAdmission(
-  entry: Entry,
-  context: EntryAdmissionContext,
-): EntryAdmissionDecision {
+export function validateReceivedEntry(
+  entry: SignedEntry,
+  context: EntryValidationContext,
+): EntryValidationResult {
   const { body } = entry
   if (body.cluster !== context.cluster) return refuse('reject', 'foreign-cluster')
   const { known } = context
@@ -320,7 +320,7 @@ export function decideEntryAdmission(
   return context.isAlive(body.origin) ? refuse('ignore', 'evicts-the-living') : admitted
 }
 
-function admitRecord(record: NodeRecord): EntryAdmissionDecision {
+function admitRecord(record: NodeRecord): EntryValidationResult {
   for (const { prefix } of record.claims) {
     if (!record.pools.some((pool) => isSubnetOfPool(pool, prefix))) {
       return refuse('reject', 'claim-outside-pool')
@@ -332,8 +332,8 @@ function admitRecord(record: NodeRecord): EntryAdmissionDecision {
     : refuse('reject', 'two-claims-of-a-pool')
 }
 
-const admitted: EntryAdmissionDecision = { admitted: true }
-const refuse = (verdict: GossipVerdict, why: EntryRejectionReason): EntryAdmissionDecision => ({
+const admitted: EntryValidationResult = { admitted: true }
+const refuse = (verdict: GossipVerdict, why: EntryRejectionReason): EntryValidationResult => ({
   admitted: false,
   verdict,
   why,

@@ -9,12 +9,12 @@ import type { Prefix } from '../ip/prefix.ts'
 import { isNodeDown } from '../liveness/failure-reports.ts'
 import type { LivenessTracker } from '../liveness/liveness.ts'
 import { type ConnectedPeers, fullMeshNodeLimit } from '../records/peers.ts'
-import { type NodeId, recordOfEntry } from '../records/record.ts'
+import { type NodeId, recordUnlessTombstone } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import { buildDeltaMessages, digestProbeMessage } from './anti-entropy-messages.ts'
+import { buildDeltaMessages, buildDigestProbeMessage } from './anti-entropy-messages.ts'
 
 /**
  * How long this node relays records for a joining peer. This covers the longest time that the peer may wait before
@@ -37,7 +37,7 @@ export interface SponsorOfJoiningNodesDeps {
 }
 
 export class SponsorOfJoiningNodes {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: SponsorOfJoiningNodesDeps
   readonly #timer: Timer
   /**
@@ -63,7 +63,7 @@ export class SponsorOfJoiningNodes {
   #agreed = ''
   #passedAt: Millis = Number.NEGATIVE_INFINITY
 
-  constructor(context: Context, deps: SponsorOfJoiningNodesDeps) {
+  constructor(context: AgentContext, deps: SponsorOfJoiningNodesDeps) {
     this.#context = context
     this.#deps = deps
     this.#timer = context.timer('sponsor', () => this.#flush())
@@ -98,7 +98,7 @@ export class SponsorOfJoiningNodes {
     // a peer is joining.
     if (!this.#timer.isSet) return
     const { config, from, now } = this.#context
-    const { claims = [] } = recordOfEntry(after) ?? {}
+    const { claims = [] } = recordUnlessTombstone(after) ?? {}
     if (claims.length > 0) this.#offers.delete(node)
     // If a previously unknown node already has a confirmed subnet claim, it is not really joining: it comes from
     // another partition. It has its own connections, so stop relaying records for it.
@@ -182,7 +182,7 @@ export class SponsorOfJoiningNodes {
       this.#polled = root
       for (const peer of open) {
         this.#awaitedPeers.add(peer)
-        this.#context.send(peer, digestProbeMessage(records))
+        this.#context.send(peer, buildDigestProbeMessage(records))
       }
     }
   }

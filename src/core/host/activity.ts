@@ -7,15 +7,15 @@ import type { Address } from '../ip/address.ts'
 import { isSubnetOfPool } from '../ip/pool.ts'
 import { comparePrefixes } from '../ip/prefix.ts'
 import {
-  activityWindowSeconds,
   type ConfigForTrafficActivityTable,
   type PrefixesWithRecentTraffic,
+  recentTrafficWindowSeconds,
   trafficActivityTable,
 } from '../kernel/tables/activity.ts'
 import type { Path } from '../paths/path.ts'
 import type { PathFinder } from '../paths/path-finder.ts'
 import type { RecordMap } from '../records/record-map.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
 import { createThrottledCache, nftTableResource } from './firewall.ts'
 import type { KernelResource } from './reconciler.ts'
@@ -28,9 +28,9 @@ import type { Router } from './router.ts'
 const nodesMin = 5
 /**
  * How often to read the nftables sets of addresses with recent traffic. The kernel expires each address after
- * `activityWindowSeconds`, so the interval is slightly shorter in order not to miss any.
+ * `recentTrafficWindowSeconds`, so the interval is slightly shorter in order not to miss any.
  */
-const readMs = (activityWindowSeconds - 1) * 1_000
+const readMs = (recentTrafficWindowSeconds - 1) * 1_000
 /**
  * Delay before traffic tracking starts, so that setting up its nftables table does not compete with more urgent startup
  * work.
@@ -48,12 +48,12 @@ interface PathActivityDeps {
 
 export class PathActivityMonitor {
   readonly resource: KernelResource<ConfigForTrafficActivityTable | undefined>
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: PathActivityDeps
   readonly #timer: Timer
   #failedReads = 0
 
-  constructor(context: Context, deps: PathActivityDeps) {
+  constructor(context: AgentContext, deps: PathActivityDeps) {
     const { router, records, recheck } = deps
     const { bridge, pools } = context.config
     const follow = createThrottledCache<ConfigForTrafficActivityTable>(context, recheck, followMs)

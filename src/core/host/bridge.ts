@@ -14,14 +14,14 @@ import type {
 } from '../kernel/resources.ts'
 import {
   disabledNeighbourProxyConfig,
+  type IpAddressOnInterface,
   type KernelChange,
-  type LinkAddress,
   type NeighbourProxyConfig,
 } from '../kernel/route.ts'
 import type { Problem } from '../note.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
-import { recordOfEntry } from '../records/record.ts'
-import type { Context } from '../step/context.ts'
+import { recordUnlessTombstone } from '../records/record.ts'
+import type { AgentContext } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
@@ -52,12 +52,12 @@ export class BridgeResource implements KernelResource<DesiredBridgeState> {
    * The gateway addresses that the agent has added to interfaces, in this run or an earlier one. It never removes any
    * other address.
    */
-  gateways: readonly LinkAddress[]
+  gateways: readonly IpAddressOnInterface[]
   /** The subnets that are being scanned for containers. The scan needs the bridge to have a gateway address in each. */
   searched: readonly Prefix[] = []
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: BridgeResourceDeps
-  #wanted: readonly LinkAddress[] = []
+  #wanted: readonly IpAddressOnInterface[] = []
   #answers = disabledNeighbourProxyConfig
   /** The proxy ARP and NDP state last applied to the bridge. Undefined if unknown. */
   #appliedProxyConfig: NeighbourProxyConfig | undefined
@@ -74,9 +74,9 @@ export class BridgeResource implements KernelResource<DesiredBridgeState> {
   /** Ports that another program removed from the bridge, by interface index. */
   readonly #detachedPorts = new Map<number, { readonly name: string; readonly dueAt: Millis }>()
 
-  constructor(context: Context, deps: BridgeResourceDeps) {
+  constructor(context: AgentContext, deps: BridgeResourceDeps) {
     const { gateways, entry } = deps.store.stored
-    const { kept = [], awarded = [] } = recordOfEntry(entry) ?? {}
+    const { kept = [], awarded = [] } = recordUnlessTombstone(entry) ?? {}
     this.#context = context
     this.#deps = deps
     this.gateways = gateways
@@ -175,7 +175,8 @@ export class BridgeResource implements KernelResource<DesiredBridgeState> {
     this.#configuredIfindex = this.#deps.host.linkNamed(name)?.ifindex ?? 0
     const ports = strays.flatMap((ifindex) => this.#detachedPorts.get(ifindex)?.name ?? [])
     for (const ifindex of strays) this.#detachedPorts.delete(ifindex)
-    const stays = (held: LinkAddress) => !isAmong(former, held) || isAmong(this.#wanted, held)
+    const stays = (held: IpAddressOnInterface) =>
+      !isAmong(former, held) || isAmong(this.#wanted, held)
     if (former.length > 0 && this.isInKernel(state)) this.#remember(this.gateways.filter(stays))
     const addresses = state.addresses.map(({ address, length }) => `${address.text}/${length}`)
     if (name) {
@@ -192,17 +193,17 @@ export class BridgeResource implements KernelResource<DesiredBridgeState> {
     return { code: 'bridge-failed', name: this.#context.config.bridge, error }
   }
 
-  #gatewayOf(subnet: Prefix): LinkAddress {
+  #gatewayOf(subnet: Prefix): IpAddressOnInterface {
     return { link: this.#context.config.bridge, address: gatewayOf(subnet), length: subnet.length }
   }
 
-  #remember(gateways: readonly LinkAddress[]): void {
+  #remember(gateways: readonly IpAddressOnInterface[]): void {
     this.gateways = gateways
     this.#deps.store.changed()
   }
 }
 
-const isAmong = (all: readonly LinkAddress[], one: LinkAddress): boolean =>
+const isAmong = (all: readonly IpAddressOnInterface[], one: IpAddressOnInterface): boolean =>
   all.some(
     ({ link, address, length }) =>
       link === one.link && address.text === one.address.text && length === one.length,

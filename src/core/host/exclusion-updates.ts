@@ -5,19 +5,19 @@
 
 import type { SubnetClaimant } from '../claims/claimant.ts'
 import type { KernelChange } from '../kernel/route.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { Router } from './router.ts'
 
 export class ExcludedSubnetsUpdater {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #router: Router
   readonly #claimant: SubnetClaimant
   readonly #timer: Timer
   #updatedAt: Millis = Number.NEGATIVE_INFINITY
 
-  constructor(context: Context, router: Router, claimant: SubnetClaimant) {
+  constructor(context: AgentContext, router: Router, claimant: SubnetClaimant) {
     this.#context = context
     this.#router = router
     this.#claimant = claimant

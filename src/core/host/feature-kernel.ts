@@ -3,7 +3,7 @@
 import type { Prefix } from '../ip/prefix.ts'
 import type { HostInterfaces } from '../kernel/networks.ts'
 import type { NftTableDefinition } from '../kernel/tables/table.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import type { InboundFirewallCheck } from './firewall-survey.ts'
 import type { HostKernel } from './kernel.ts'
@@ -16,10 +16,10 @@ export type InterfacesView = Readonly<
 
 export class KernelAccessForFeatures {
   readonly interfaces: InterfacesView
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #kernel: HostKernel
 
-  constructor(context: Context, kernel: HostKernel) {
+  constructor(context: AgentContext, kernel: HostKernel) {
     this.interfaces = kernel.router.host
     this.#context = context
     this.#kernel = kernel

@@ -7,12 +7,12 @@ import type { Family } from '../ip/address.ts'
 import type {
   FirewallSurveyFindings,
   FirewallSurveyRequest,
-  InboundTraffic,
+  InboundFlowToCheck,
   ResourceReconcileResult,
   TunnelPortAndFamily,
 } from '../kernel/resources.ts'
 import type { Problem } from '../note.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import { createThrottledCache } from './firewall.ts'
@@ -26,7 +26,7 @@ import type { Router } from './router.ts'
 const openingMs = 3_000
 
 export interface InboundFirewallCheck {
-  flows(): readonly InboundTraffic[]
+  flows(): readonly InboundFlowToCheck[]
   reportBlockage(blockage: FirewallSurveyFindings['inboundBlockage']): void
 }
 
@@ -41,14 +41,14 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
   inbound: InboundFirewallCheck | undefined
   /** True if the firewall also applies to traffic between this host's own containers. */
   isBridgeFiltered = false
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #router: Router
   readonly #follow: ReturnType<typeof createThrottledCache<FirewallSurveyRequest | undefined>>
   #wasDesired = false
   #blockedSince: Millis | undefined
   #untracked: readonly TunnelPortAndFamily[] = []
 
-  constructor(context: Context, router: Router, recheck: Timer) {
+  constructor(context: AgentContext, router: Router, recheck: Timer) {
     this.#context = context
     this.#router = router
     this.#follow = createThrottledCache(context, recheck)
@@ -106,7 +106,7 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
 
   #surveyOf(
     forwardingInterfaces: readonly string[],
-    inbound: readonly InboundTraffic[],
+    inbound: readonly InboundFlowToCheck[],
   ): FirewallSurveyRequest | undefined {
     const { self, bridge, pools, tunnel, encryption, wireguardDevice } = this.#context.config
     const { reachable, paths } = this.#router

@@ -7,7 +7,7 @@ import type { DesiredResources } from '../kernel/resources.ts'
 import { type TunnelGuardConfig, tunnelGuardTable } from '../kernel/tables/guard.ts'
 import { type DesiredMasqueradeState, masqueradeTable } from '../kernel/tables/masquerade.ts'
 import type { NftTableDefinition } from '../kernel/tables/table.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
@@ -41,8 +41,8 @@ export interface FirewallDeps {
  * exempt. The rest of the pool is masqueraded too, because it may overlap the LAN, whose hosts have no route back to
  * containers.
  */
-export function masqueradeResource(
-  context: Context,
+export function createMasqueradeResource(
+  context: AgentContext,
   { router, recheck, subnets, extras }: FirewallDeps,
 ): KernelResource {
   const { firewall, bridge, port: probePort } = context.config
@@ -67,8 +67,8 @@ export function masqueradeResource(
   })
 }
 
-export function resourceToAcceptForwardedTraffic(
-  context: Context,
+export function createAcceptRulesResource(
+  context: AgentContext,
   router: Router,
 ): KernelResource<DesiredResources['opening']> {
   const { firewall, bridge, pools } = context.config
@@ -88,11 +88,11 @@ export function resourceToAcceptForwardedTraffic(
 /**
  * Returns the name of the WireGuard device if this host may relay traffic between other hosts, and otherwise undefined.
  */
-export const relayInterfaceNameOf = ({ config }: Context): string | undefined =>
+export const relayInterfaceNameOf = ({ config }: AgentContext): string | undefined =>
   config.encryption?.offer.isRelay ? config.wireguardDevice : undefined
 
-export function tunnelGuardResource(
-  context: Context,
+export function createTunnelGuardResource(
+  context: AgentContext,
   { router, recheck, subnets, served, extras, survey }: FirewallDeps,
 ): KernelResource {
   const { tunnel, bridge, port: probePort } = context.config
@@ -130,7 +130,7 @@ export function tunnelGuardResource(
 
 /** Creates a resource for an nftables table. `desired` returns undefined if the table must not exist. */
 export const nftTableResource = <State>(
-  context: Context,
+  context: AgentContext,
   table: NftTableDefinition<State>,
   desired: KernelResource<State | undefined>['desired'],
 ): KernelResource<State | undefined> & { readonly table: NftTableDefinition } => ({
@@ -139,7 +139,7 @@ export const nftTableResource = <State>(
 })
 
 export function firewallResource<T>(
-  context: Context,
+  context: AgentContext,
   part: string,
   desired: KernelResource<T>['desired'],
 ): KernelResource<T> {
@@ -172,7 +172,7 @@ interface Inputs {
  * for the kernel to be updated.
  */
 export function createThrottledCache<T>(
-  context: Context,
+  context: AgentContext,
   recheck: Timer,
   followMs = firewallFollowMs,
 ): (inputs: Inputs, compute: () => T) => T {

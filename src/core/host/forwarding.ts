@@ -7,7 +7,7 @@ import type {
   ResourceReconcileResult,
 } from '../kernel/resources.ts'
 import type { Problem } from '../note.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { KernelResource } from './reconciler.ts'
 
 const globalSettings = { 4: 'net.ipv4.ip_forward', 6: 'net.ipv6.conf.all.forwarding' } as const
@@ -18,10 +18,10 @@ export class IpForwardingResource implements KernelResource<DesiredForwardingSta
   links: readonly string[] | undefined
   /** The address families for which this run had to enable forwarding globally. */
   switchedOn: readonly Family[] = []
-  readonly #context: Context
+  readonly #context: AgentContext
   #how: 'first' | 'again' = 'first'
 
-  constructor(context: Context) {
+  constructor(context: AgentContext) {
     this.#context = context
   }
 

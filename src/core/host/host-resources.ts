@@ -1,36 +1,36 @@
 /** Manages all kernel state other than routes: the bridge, tunnel devices, IP forwarding and firewall rules. */
 
 import type { SubnetClaimant } from '../claims/claimant.ts'
-import type { Event } from '../event.ts'
+import type { AgentEvent } from '../event.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { NeighbourProxyConfig } from '../kernel/route.ts'
 import type { PathCandidate } from '../paths/candidates.ts'
 import type { Path } from '../paths/path.ts'
-import type { ProbeReadiness } from '../paths/probe.ts'
+import type { ReadinessToProbePath } from '../paths/probe.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import { PathActivityMonitor } from './activity.ts'
 import { BridgeResource } from './bridge.ts'
 import {
-  masqueradeResource,
+  createAcceptRulesResource,
+  createMasqueradeResource,
+  createTunnelGuardResource,
   nftTableResource,
-  resourceToAcceptForwardedTraffic,
-  tunnelGuardResource,
 } from './firewall.ts'
 import { FirewallSurvey } from './firewall-survey.ts'
 import { IpForwardingResource } from './forwarding.ts'
-import { killSwitchResource } from './kill-switch.ts'
-import { checkProbeReadiness } from './probe-readiness.ts'
+import { createKillSwitchResource } from './kill-switch.ts'
+import { checkPathCanBeProbed } from './probe-readiness.ts'
 import { Reconciler } from './reconciler.ts'
 import type { Router, RouterDeps } from './router.ts'
 import type { KernelCacheInvalidator } from './staleness.ts'
-import { forwardPolicyResource } from './transit.ts'
-import { tunnelResource } from './tunnel-device.ts'
-import { wireguardResource } from './wireguard-device.ts'
+import { createForwardPolicyResource } from './transit.ts'
+import { createTunnelResource } from './tunnel-device.ts'
+import { createWireguardResource } from './wireguard-device.ts'
 
-export interface HostResourcesDeps extends RouterDeps {
+export interface HostKernelResourcesDeps extends RouterDeps {
   readonly own: OwnRecord
   readonly store: OwnStateStore
   readonly claimant: SubnetClaimant
@@ -41,13 +41,13 @@ export interface HostResourcesDeps extends RouterDeps {
   requestDump(): void
 }
 
-export class HostResources {
+export class HostKernelResources {
   readonly survey: FirewallSurvey
   readonly activity: PathActivityMonitor
   readonly bridge: BridgeResource
   readonly reconciler: Reconciler
-  readonly #context: Context
-  readonly #deps: HostResourcesDeps
+  readonly #context: AgentContext
+  readonly #deps: HostKernelResourcesDeps
   readonly #forwarding: IpForwardingResource
   #served: readonly Prefix[] = []
   /** Subnets that this node no longer holds, but in which its containers still have addresses. */
@@ -55,7 +55,7 @@ export class HostResources {
   /** True until this node has left the cluster and has no containers left. */
   #mayHaveContainers = true
 
-  constructor(context: Context, deps: HostResourcesDeps) {
+  constructor(context: AgentContext, deps: HostKernelResourcesDeps) {
     const { router } = deps
     const recheck = context.timer('resources', deps.wake)
     this.#context = context
@@ -86,14 +86,14 @@ export class HostResources {
     ])
     this.reconciler = new Reconciler(context, recheck, {
       bridge: this.bridge,
-      transit: forwardPolicyResource(context, shared, this.#forwarding),
+      transit: createForwardPolicyResource(context, shared, this.#forwarding),
       forwarding: this.#forwarding,
-      masquerade: masqueradeResource(context, shared),
-      opening: resourceToAcceptForwardedTraffic(context, router),
-      guard: tunnelGuardResource(context, shared),
-      tunnel: tunnelResource(context, shared),
-      killSwitch: killSwitchResource(context, shared),
-      wireguard: wireguardResource(context, shared),
+      masquerade: createMasqueradeResource(context, shared),
+      opening: createAcceptRulesResource(context, router),
+      guard: createTunnelGuardResource(context, shared),
+      tunnel: createTunnelResource(context, shared),
+      killSwitch: createKillSwitchResource(context, shared),
+      wireguard: createWireguardResource(context, shared),
       activity: this.activity.resource,
       ...Object.fromEntries(featureTables),
       survey: this.survey,
@@ -155,8 +155,8 @@ export class HostResources {
     this.#mayHaveContainers = remainingLeases > 0
   }
 
-  readiness(path: Path, candidate: PathCandidate): ProbeReadiness {
-    return checkProbeReadiness(path, candidate, this.#deps.router, this.reconciler)
+  readiness(path: Path, candidate: PathCandidate): ReadinessToProbePath {
+    return checkPathCanBeProbed(path, candidate, this.#deps.router, this.reconciler)
   }
 
   checkForwarding(): void {
@@ -173,7 +173,7 @@ export class HostResources {
     this.reconciler.dumped()
   }
 
-  reconciled({ resource, outcome }: Extract<Event, { type: 'reconciled' }>): void {
+  reconciled({ resource, outcome }: Extract<AgentEvent, { type: 'reconciled' }>): void {
     const wasWithholding = this.withholdsAddresses
     if (outcome.wasRemoved) this.bridge.filter('off')
     if (this.reconciler.answered(resource, outcome)) this.#deps.requestDump()

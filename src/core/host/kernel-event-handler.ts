@@ -12,7 +12,7 @@ import type {
   NextHopAnswer,
   RouteChangeResult,
 } from '../kernel/route.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import { lacksNextHopOrInvolvesNat } from './rib.ts'
 import type { RouteDrift } from './route-writer.ts'
@@ -26,7 +26,7 @@ import {
 } from './staleness.ts'
 
 export class KernelEventHandler {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #router: Router
   readonly #staleness: KernelCacheInvalidator
   readonly #situation: KernelChangeContext = {
@@ -38,7 +38,7 @@ export class KernelEventHandler {
   /** True if a link or an address has changed since all prefixes were last evaluated. */
   #isOutdated = false
 
-  constructor(context: Context, router: Router, staleness: KernelCacheInvalidator) {
+  constructor(context: AgentContext, router: Router, staleness: KernelCacheInvalidator) {
     this.#context = context
     this.#router = router
     this.#staleness = staleness

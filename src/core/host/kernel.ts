@@ -1,16 +1,16 @@
 /** Keeps the agent's copy of the kernel state current, and decides when routes and other resources are reconciled. */
 
-import type { Event } from '../event.ts'
+import type { AgentEvent } from '../event.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { KernelChange, KernelDump, RouteChangeResult } from '../kernel/route.ts'
-import { recordOfEntry } from '../records/record.ts'
+import { recordUnlessTombstone } from '../records/record.ts'
 import type { RecordChange } from '../records/record-map.ts'
 import { type Backoff, backoffMs } from '../step/backoff.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import { unreachable } from '../step/invariant.ts'
 import type { Timer } from '../step/timer.ts'
 import { ExcludedSubnetsUpdater } from './exclusion-updates.ts'
-import { HostResources, type HostResourcesDeps } from './host-resources.ts'
+import { HostKernelResources, type HostKernelResourcesDeps } from './host-resources.ts'
 import { KernelEventHandler } from './kernel-event-handler.ts'
 import { Router } from './router.ts'
 import { KernelCacheInvalidator } from './staleness.ts'
@@ -22,13 +22,13 @@ const writeBackoff: Backoff = { minMs: 1_000, maxMs: 60_000 }
  */
 const lostChanges = 1_000
 
-type HostKernelDeps = Omit<HostResourcesDeps, 'router' | 'staleness' | 'wake' | 'requestDump'>
+type HostKernelDeps = Omit<HostKernelResourcesDeps, 'router' | 'staleness' | 'wake' | 'requestDump'>
 
 export class HostKernel {
   readonly router: Router
-  readonly resources: HostResources
+  readonly resources: HostKernelResources
   readonly exclusions: ExcludedSubnetsUpdater
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: HostKernelDeps
   readonly #staleness: KernelCacheInvalidator
   readonly #follower: KernelEventHandler
@@ -37,7 +37,7 @@ export class HostKernel {
   #reachableRevision = 0
   #failedWrites = 0
 
-  constructor(context: Context, deps: HostKernelDeps) {
+  constructor(context: AgentContext, deps: HostKernelDeps) {
     this.#context = context
     this.#deps = deps
     this.#staleness = new KernelCacheInvalidator(context)
@@ -49,7 +49,7 @@ export class HostKernel {
     this.#follower = new KernelEventHandler(context, router, this.#staleness)
     this.#resyncTimer = context.timer('kernel', () => this.resync())
     this.exclusions = new ExcludedSubnetsUpdater(context, router, deps.claimant)
-    this.resources = new HostResources(context, {
+    this.resources = new HostKernelResources(context, {
       ...deps,
       router,
       staleness: this.#staleness,
@@ -149,15 +149,17 @@ export class HostKernel {
   /** Handles a changed record. The node's host addresses or announced prefixes may have changed. */
   changed({ node, before, after }: RecordChange): void {
     if (node === this.#context.config.self) {
-      const [was = [], is = []] = [before, after].map((entry) => recordOfEntry(entry)?.extras)
+      const [was = [], is = []] = [before, after].map(
+        (entry) => recordUnlessTombstone(entry)?.extras,
+      )
       if (is.length > 0 && textOf(is) !== textOf(was)) this.resources.checkForwarding()
       if (textOf(is) !== textOf(was)) this.router.checks.ownPrefixesChanged()
       // Schedule a firewall update, because the rules depend on this node's announced prefixes.
       return this.#context.wake('host')
     }
     const hops = {
-      before: recordOfEntry(before)?.nextHops ?? [],
-      after: recordOfEntry(after)?.nextHops ?? [],
+      before: recordUnlessTombstone(before)?.nextHops ?? [],
+      after: recordUnlessTombstone(after)?.nextHops ?? [],
     }
     if (textOf(hops.before) === textOf(hops.after)) return
     this.router.nextHopsChanged(hops)
@@ -282,7 +284,7 @@ export class HostKernel {
 }
 
 export type KernelAdapterEvent = Extract<
-  Event,
+  AgentEvent,
   {
     type:
       | `kernel-${string}`

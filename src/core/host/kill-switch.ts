@@ -10,7 +10,7 @@ import { prefixContainsHostAddress, tunnelEndpointsOf } from '../paths/candidate
 import type { OwnRecord } from '../records/own-record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import { areSeparatedByNat } from '../records/sites.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import { createThrottledCache, type FirewallDeps, nftTableResource } from './firewall.ts'
 import type { KernelResource } from './reconciler.ts'
 import { isRoutePermitted } from './rib.ts'
@@ -27,7 +27,10 @@ interface KillSwitchDeps extends FirewallDeps {
  */
 const followMs = 250
 
-export function killSwitchResource(context: Context, deps: KillSwitchDeps): KernelResource {
+export function createKillSwitchResource(
+  context: AgentContext,
+  deps: KillSwitchDeps,
+): KernelResource {
   const { router, recheck, survey, subnets, served, extras, records, mayHaveContainers } = deps
   const { encryption, wireguardDevice: device, bridge, port: probePort } = context.config
   const follow = createThrottledCache<DesiredKillSwitchState>(context, recheck, followMs)

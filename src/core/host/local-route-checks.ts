@@ -8,7 +8,7 @@ import type { Prefix } from '../ip/prefix.ts'
 import type { LocalNetworks } from '../kernel/networks.ts'
 import type { EffectiveRouteQuery, EffectiveRouteResult } from '../kernel/route.ts'
 import type { Problem } from '../note.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import { sampleAddressesIn } from './usage.ts'
 
 export interface LocalRouteCheckerDeps {
@@ -30,13 +30,13 @@ export interface LocalRouteCheckerDeps {
 const metric = -1
 
 export class LocalRouteChecker {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: LocalRouteCheckerDeps
   #queried = new Set<string>()
   /** True if the route lookups must be repeated, because this host's prefixes or the kernel's state have changed. */
   isStale = false
 
-  constructor(context: Context, deps: LocalRouteCheckerDeps) {
+  constructor(context: AgentContext, deps: LocalRouteCheckerDeps) {
     this.#context = context
     this.#deps = deps
   }

@@ -8,17 +8,17 @@ import { killSwitchTable } from '../kernel/tables/kill-switch.ts'
 import { isEncrypted, type PathCandidate } from '../paths/candidates.ts'
 import type { Path } from '../paths/path.ts'
 import type { PathTable } from '../paths/paths.ts'
-import type { ProbeReadiness } from '../paths/probe.ts'
+import type { ReadinessToProbePath } from '../paths/probe.ts'
 import type { Reconciler } from './reconciler.ts'
 import type { Router } from './router.ts'
 import { wireguardPeerKeyOf } from './wireguard-device.ts'
 
-export function checkProbeReadiness(
+export function checkPathCanBeProbed(
   path: Path,
   candidate: PathCandidate,
   router: Router,
   reconciler: Reconciler,
-): ProbeReadiness {
+): ReadinessToProbePath {
   const { subnet, testRoute, family } = path
   const { paths, host, rib, kernel, checks } = router
   const { keyOf, of: wantedAt } = router.wanted

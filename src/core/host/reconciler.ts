@@ -21,7 +21,7 @@ import type {
 import type { NftTableDefinition } from '../kernel/tables/table.ts'
 import type { Problem } from '../note.ts'
 import { type Backoff, backoffMs } from '../step/backoff.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import { invariant } from '../step/invariant.ts'
 import type { Millis } from '../step/rng.ts'
@@ -97,12 +97,16 @@ interface Slot {
 const never = Number.POSITIVE_INFINITY
 
 export class Reconciler {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #timer: Timer
   readonly #slots: readonly Slot[]
 
   /** `timer` must trigger another `flush` when it fires. */
-  constructor(context: Context, timer: Timer, resources: Readonly<Record<string, KernelResource>>) {
+  constructor(
+    context: AgentContext,
+    timer: Timer,
+    resources: Readonly<Record<string, KernelResource>>,
+  ) {
     this.#context = context
     this.#timer = timer
     this.#slots = Object.entries(resources).map(([name, resource]) => ({

@@ -19,9 +19,9 @@ import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { WantedRoute } from '../kernel/kernel-routes.ts'
 import type { HostInterfaces } from '../kernel/networks.ts'
 import type { RouteKey } from '../kernel/route.ts'
-import type { Note } from '../note.ts'
+import type { LogNote } from '../note.ts'
 import { diagnoseOffLinkNextHop } from '../paths/diagnosis.ts'
-import type { OffLinkNextHop } from '../paths/findings.ts'
+import type { OffLinkNextHopDiagnosis } from '../paths/findings.ts'
 import { type AnnouncedNextHop, announcedNextHops } from '../paths/next-hops.ts'
 import type { PathTable } from '../paths/paths.ts'
 import type { NodeId, NodeRecord, UnderlayInfo } from '../records/record.ts'
@@ -112,7 +112,7 @@ export class Rib {
   }
 
   /** A single problem report that covers all routes refused because of the route limit. Undefined if there are none. */
-  get problem(): Extract<Note, { code: 'routes-full' }> | undefined {
+  get problem(): Extract<LogNote, { code: 'routes-full' }> | undefined {
     const [first] = this.#leftOut.values()
     if (!first) return undefined
     const { origin: node, name } = first
@@ -406,7 +406,7 @@ export class WantedFib {
    * If the prefix's next hop is behind a router and no tunnel reaches it, returns that next hop and why there is no
    * tunnel. Otherwise returns undefined.
    */
-  offLink = (prefix: Prefix): OffLinkNextHop | undefined => {
+  offLink = (prefix: Prefix): OffLinkNextHopDiagnosis | undefined => {
     const { rib, paths } = this.#sources
     const outcome = rib.get(prefix)?.outcome
     const path = paths.of(prefix)

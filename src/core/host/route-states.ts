@@ -8,13 +8,13 @@ import type { KernelRoute, RouteKey } from '../kernel/route.ts'
 import type { LivenessTracker } from '../liveness/liveness.ts'
 import type { Problem } from '../note.ts'
 import { toPathView } from '../paths/diagnosis.ts'
-import type { OffLinkNextHop } from '../paths/findings.ts'
+import type { OffLinkNextHopDiagnosis } from '../paths/findings.ts'
 import type { PathTable } from '../paths/paths.ts'
 import type { ConnectedPeers } from '../records/peers.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { RouteState, RouteView } from '../view.ts'
 import { isOverRouteLimit, type Rib, type SelectedRoute, type WantedFib } from './rib.ts'
-import type { RouteBypassReason } from './usage.ts'
+import type { WhyRouteIsUnused } from './usage.ts'
 import type { EffectiveRouteChecker } from './usage-checks.ts'
 
 interface RouteStatesDeps {
@@ -33,7 +33,7 @@ export interface NodeLookupDeps {
 }
 
 export class RouteStateTracker {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #router: RouteStatesDeps
   readonly #deps: NodeLookupDeps
   readonly #reported = new Map<string, RouteState>()
@@ -42,7 +42,7 @@ export class RouteStateTracker {
   readonly #unused = new Set<string>()
   #isFull = false
 
-  constructor(context: Context, router: RouteStatesDeps, deps: NodeLookupDeps) {
+  constructor(context: AgentContext, router: RouteStatesDeps, deps: NodeLookupDeps) {
     this.#context = context
     this.#router = router
     this.#deps = deps
@@ -221,7 +221,7 @@ export class RouteStateTracker {
     return isLocal ? this.#router.locals.overlapping(prefix) : outcome.by
   }
 
-  #offLink({ prefix, outcome }: SelectedRoute): OffLinkNextHop | undefined {
+  #offLink({ prefix, outcome }: SelectedRoute): OffLinkNextHopDiagnosis | undefined {
     if (!('hop' in outcome)) return undefined
     return this.#router.wanted.offLink(prefix) ?? { nextHop: outcome.hop.address.text }
   }
@@ -242,7 +242,7 @@ export class RouteStateTracker {
     return this.#router.checks.usage.isKnown(this.#router.wanted.keyOf(prefix))
   }
 
-  #bypass(prefix: Prefix): RouteBypassReason | undefined {
+  #bypass(prefix: Prefix): WhyRouteIsUnused | undefined {
     return this.#router.checks.usage.bypass(this.#router.wanted.keyOf(prefix))
   }
 

@@ -12,7 +12,7 @@ import type { PathFinder } from '../paths/path-finder.ts'
 import type { PathTable } from '../paths/paths.ts'
 import type { UnderlayInfo } from '../records/record.ts'
 import { BatchedWorkQueue } from '../step/backlog.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import { isRoutePermitted, Rib, type RouteWritingMode, WantedFib } from './rib.ts'
 import { type NodeLookupDeps, RouteStateTracker } from './route-states.ts'
@@ -40,7 +40,7 @@ export class Router {
   selections = 0
   /** The uplink's interface index. Undefined until the kernel has reported it. */
   uplink: number | undefined
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #config: CoreConfig
   /** Prefixes to re-evaluate because the host's state has changed. */
   readonly #backlog: BatchedWorkQueue<Prefix>
@@ -49,7 +49,7 @@ export class Router {
 
   /** `ownPrefixes` returns this host's subnets and announced prefixes. */
   constructor(
-    context: Context,
+    context: AgentContext,
     deps: RouterDeps,
     staleness: KernelCacheInvalidator,
     ownPrefixes: () => readonly Prefix[],

@@ -2,7 +2,7 @@
 
 import { isLinkLocal } from '../ip/address.ts'
 import type { HostAddress, KernelChange, Link } from '../kernel/route.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
@@ -101,12 +101,12 @@ interface StaleBelief {
 }
 
 export class KernelCacheInvalidator {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #timer: Timer
   readonly #stale = new Map<KernelCacheName, StaleBelief>()
   readonly #checkedAt = new Map<KernelCacheName, Millis>()
 
-  constructor(context: Context) {
+  constructor(context: AgentContext) {
     this.#context = context
     this.#timer = context.timer('staleness', () => context.wake('kernel', 'host', 'paths'))
   }

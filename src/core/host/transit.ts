@@ -7,7 +7,7 @@ import { outermostPrefixes, type Prefix, singleAddressPrefix } from '../ip/prefi
 import type { DesiredForwardPolicy } from '../kernel/resources.ts'
 import type { NodeRecord } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import {
   createThrottledCache,
   type FirewallDeps,
@@ -17,8 +17,8 @@ import {
 import type { IpForwardingResource } from './forwarding.ts'
 import type { KernelResource } from './reconciler.ts'
 
-export function forwardPolicyResource(
-  context: Context,
+export function createForwardPolicyResource(
+  context: AgentContext,
   { router, recheck, records, subnets, extras }: FirewallDeps & { readonly records: RecordMap },
   forwarding: IpForwardingResource,
 ): KernelResource<DesiredForwardPolicy> {

@@ -5,7 +5,7 @@ import type { DesiredResources, DesiredTunnelState } from '../kernel/resources.t
 import { tunnelGuardTable } from '../kernel/tables/guard.ts'
 import { minimumMtuByFamily } from '../paths/candidates.ts'
 import { addressForPathTests } from '../paths/path.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { FirewallDeps } from './firewall.ts'
 import { type KernelResource, matchesObservedState } from './reconciler.ts'
@@ -13,8 +13,8 @@ import { type KernelResource, matchesObservedState } from './reconciler.ts'
 /** How long an unused device is kept, so that a flapping host does not cause it to be recreated repeatedly. */
 const lingerMs = 5_000
 
-export function tunnelResource(
-  context: Context,
+export function createTunnelResource(
+  context: AgentContext,
   { router, recheck }: FirewallDeps,
 ): KernelResource<DesiredResources['tunnel']> {
   const { tunnel } = context.config

@@ -8,7 +8,7 @@ import type { EffectiveRouteResult, RouteKey } from '../kernel/route.ts'
 import { formatIpRoute } from '../kernel/route-text.ts'
 import type { PathTable } from '../paths/paths.ts'
 import { kernelRequestBatchSize } from '../step/backlog.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import { LocalRouteChecker } from './local-route-checks.ts'
 import type { Rib, WantedFib } from './rib.ts'
 import type { KernelCacheInvalidator } from './staleness.ts'
@@ -30,13 +30,13 @@ interface RouteUsageChecksDeps {
 
 export class EffectiveRouteChecker {
   readonly usage: EffectiveRouteCache
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: RouteUsageChecksDeps
   readonly #ownRoutes: LocalRouteChecker
   /** The keys of our routes that a kernel lookup did not find. */
   readonly #missed = new Set<string>()
 
-  constructor(context: Context, deps: RouteUsageChecksDeps) {
+  constructor(context: AgentContext, deps: RouteUsageChecksDeps) {
     const { config } = context
     const { host, locals, paths, rib, ownPrefixes } = deps
     this.#context = context

@@ -7,7 +7,7 @@ import type { EffectiveRouteQuery, EffectiveRouteResult, RouteKey } from '../ker
 import { kernelRequestBatchSize } from '../step/backlog.ts'
 
 /** Why some packets to a prefix do not take our route. */
-export type RouteBypassReason =
+export type WhyRouteIsUnused =
   | { readonly type: 'dead' }
   /** Another route overrides ours. `part` says whether it captures all of the tested addresses or only some. */
   | {
@@ -105,7 +105,7 @@ export class EffectiveRouteCache {
     return answers !== undefined && ![...answers.values()].includes(undefined)
   }
 
-  bypass(key: RouteKey): RouteBypassReason | undefined {
+  bypass(key: RouteKey): WhyRouteIsUnused | undefined {
     const answers = [...(this.#answers.get(routeKeyString(key)) ?? [])]
     if (answers.some(([, use]) => use?.type === 'dead')) return { type: 'dead' }
     const taken = answers.filter(([, use]) => use?.type === 'other' || use?.type === 'none')

@@ -16,7 +16,7 @@ import type { PathFinder } from '../paths/path-finder.ts'
 import type { PathTable } from '../paths/paths.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import type { UnderlayInfo } from '../records/record.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import { createThrottledCache, type FirewallDeps } from './firewall.ts'
 import { type KernelResource, matchesObservedState } from './reconciler.ts'
 import type { Router } from './router.ts'
@@ -34,8 +34,8 @@ interface WireguardResourceDeps extends FirewallDeps {
   readonly own: OwnRecord
 }
 
-export function wireguardResource(
-  context: Context,
+export function createWireguardResource(
+  context: AgentContext,
   { router, recheck, finder, own }: WireguardResourceDeps,
 ): KernelResource<DesiredResources['wireguard']> {
   const { encryption, wireguardDevice = '' } = context.config

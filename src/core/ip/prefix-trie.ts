@@ -4,10 +4,10 @@
  */
 
 import { addressBits, type Family } from './address.ts'
-import { contains, type Prefix, type PrefixRange, prefixRange } from './prefix.ts'
+import { contains, type NumericPrefix, type Prefix, toNumericPrefix } from './prefix.ts'
 
 interface Node<V> {
-  readonly prefix: PrefixRange
+  readonly prefix: NumericPrefix
   /** Undefined in nodes that only branch. */
   value: V | undefined
   zero: Node<V> | undefined
@@ -95,14 +95,14 @@ function insert<V>(node: Node<V> | undefined, key: Prefix, value: V): Node<V> {
   const top =
     node?.prefix.length === shared
       ? node
-      : branch(shared === key.length ? key : prefixRange(key.family, key.first, shared), node)
+      : branch(shared === key.length ? key : toNumericPrefix(key.family, key.first, shared), node)
   if (shared === key.length) top.value = value
   else if (bitAt(key, shared)) top.one = insert(top.one, key, value)
   else top.zero = insert(top.zero, key, value)
   return top
 }
 
-function branch<V>(prefix: PrefixRange, below: Node<V> | undefined): Node<V> {
+function branch<V>(prefix: NumericPrefix, below: Node<V> | undefined): Node<V> {
   const isOne = below !== undefined && bitAt(below.prefix, prefix.length)
   const [zero, one] = isOne ? [undefined, below] : [below, undefined]
   return { prefix, value: undefined, zero, one }
@@ -117,14 +117,14 @@ function remove<V>(node: Node<V>, key: Prefix): Node<V> | undefined {
   return node.zero ?? node.one
 }
 
-function bitAt(key: PrefixRange, index: number): boolean {
+function bitAt(key: NumericPrefix, index: number): boolean {
   const shift = addressBits(key.family) - 1 - index
   // Shifting a number instead of a bigint avoids one allocation per step.
   if (key.family === 4) return ((Number(key.first) >>> shift) & 1) === 1
   return ((key.first >> BigInt(shift)) & 1n) === 1n
 }
 
-function sharedLength(a: PrefixRange, b: PrefixRange): number {
+function sharedLength(a: NumericPrefix, b: NumericPrefix): number {
   const most = Math.min(a.length, b.length)
   const difference = a.first ^ b.first
   if (difference === 0n) return most

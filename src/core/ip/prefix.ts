@@ -7,7 +7,7 @@ import { type Address, address, addressBits, type Family, parseAddress } from '.
  * A `Prefix` without the `text` field. Omitting it saves memory, because the string is larger than all the other
  * fields.
  */
-export interface PrefixRange {
+export interface NumericPrefix {
   readonly family: Family
   readonly first: bigint
   readonly last: bigint
@@ -15,18 +15,18 @@ export interface PrefixRange {
   readonly length: number
 }
 
-export interface Prefix extends PrefixRange {
+export interface Prefix extends NumericPrefix {
   /** Canonical text; equal prefixes have equal text, so it serves as the key in maps. */
   readonly text: string
 }
 
 /** Returns the prefix of `length` bits that contains `value`, with the host bits cleared. */
 export function prefix(family: Family, value: bigint, length: number): Prefix {
-  const { first, last } = prefixRange(family, value, length)
+  const { first, last } = toNumericPrefix(family, value, length)
   return { family, first, last, length, text: `${address(family, first).text}/${length}` }
 }
 
-export function prefixRange(family: Family, value: bigint, length: number): PrefixRange {
+export function toNumericPrefix(family: Family, value: bigint, length: number): NumericPrefix {
   const hostBits = BigInt(addressBits(family) - length)
   const first = (value >> hostBits) << hostBits
   return { family, first, last: first | ((1n << hostBits) - 1n), length }
@@ -64,7 +64,7 @@ export function singleAddressPrefix({ family, value, text }: Address): Prefix {
   return { family, first: value, last: value, length, text: `${text}/${length}` }
 }
 
-export const contains = (outer: PrefixRange, inner: PrefixRange): boolean =>
+export const contains = (outer: NumericPrefix, inner: NumericPrefix): boolean =>
   outer.family === inner.family && outer.first <= inner.first && inner.last <= outer.last
 
 export const overlaps = (a: Prefix, b: Prefix): boolean =>

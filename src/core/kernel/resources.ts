@@ -2,7 +2,7 @@
 
 import type { Address } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { HostAddress, LinkAddress, NeighbourProxyConfig } from './route.ts'
+import type { HostAddress, IpAddressOnInterface, NeighbourProxyConfig } from './route.ts'
 import type { NftTableDefinition } from './tables/table.ts'
 
 /** The desired state of each resource other than nftables tables. Undefined means that the resource must not exist. */
@@ -72,7 +72,7 @@ export interface DesiredBridgeState {
   readonly name: string
   readonly addresses: readonly Omit<HostAddress, 'ifindex'>[]
   /** The addresses to remove. This agent added them earlier, to the bridge or to another link. */
-  readonly former: readonly LinkAddress[]
+  readonly former: readonly IpAddressOnInterface[]
   readonly answers: NeighbourProxyConfig
   /**
    * The interface indexes of container ports that are known to have been detached from the bridge. The adapter
@@ -157,11 +157,11 @@ export interface FirewallSurveyRequest {
   /** The WireGuard device, if this host relays traffic for other nodes. */
   readonly relay?: string
   readonly outer: readonly TunnelPortAndFamily[]
-  readonly inbound?: readonly InboundTraffic[]
+  readonly inbound?: readonly InboundFlowToCheck[]
 }
 
 /** Describes TCP and UDP traffic from a container network to a port on this host. */
-export interface InboundTraffic {
+export interface InboundFlowToCheck {
   readonly bridge: string
   readonly from: Prefix
   readonly to: Address

@@ -109,7 +109,7 @@ export interface HostAddress {
 }
 
 /** An IP address on a network interface. The interface is identified by name, because its ifindex may be unknown. */
-export interface LinkAddress {
+export interface IpAddressOnInterface {
   readonly link: string
   readonly address: Address
   readonly length: number

@@ -2,7 +2,7 @@
 
 import type { StoredContainerLists } from '../effect.ts'
 import type { NodeId } from '../records/record.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 
@@ -24,7 +24,7 @@ const pace = { charactersPerMs: 256, charactersMin: 8_192 }
 const retryMs = 5_000
 
 export class PersistedListCache {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #read: (node: NodeId) => StoredContainerLists['lists']
   readonly #timer: Timer
   readonly #dueAt = new Map<NodeId, Millis>()
@@ -34,7 +34,7 @@ export class PersistedListCache {
   #restsUntil: Millis = 0
 
   constructor(
-    context: Context,
+    context: AgentContext,
     stored: readonly StoredContainerLists[],
     read: (node: NodeId) => StoredContainerLists['lists'],
   ) {

@@ -15,10 +15,10 @@ import {
   type LegacyListField,
   type NodeId,
   type NodeRecord,
-  recordOfEntry,
+  recordUnlessTombstone,
 } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { ListSyncMessage } from '../sync-message.ts'
@@ -80,7 +80,7 @@ const textAfterMs = 1_000
 const reportedAfterMs = 30_000
 
 export class ListReplicator {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: ListReplicatorDeps
   readonly #kinds = new Map<string, ReplicatedListDefinition>()
   readonly #pacing: RateLimiterForPublishingLists
@@ -99,7 +99,7 @@ export class ListReplicator {
   #joining: { readonly at: Millis; progressAt: Millis; awaited: ListAwaitingFetch[] } | undefined
   #isInSync = false
 
-  constructor(context: Context, restored: StoredState, deps: ListReplicatorDeps) {
+  constructor(context: AgentContext, restored: StoredState, deps: ListReplicatorDeps) {
     const { self } = context.config
     const { records, peers } = deps
     const { lists: stored = [] } = restored
@@ -117,7 +117,7 @@ export class ListReplicator {
     const others = stored.filter(({ node }) => node !== self)
     // If our stored record has no `lists` field, the last run used an older version of the agent. That version does
     // not update the list files on disk, so ignore them as stale.
-    const former = recordOfEntry(restored.own.entry)
+    const former = recordUnlessTombstone(restored.own.entry)
     for (const { node, lists } of former && !former.lists ? [] : others)
       for (const [name, list] of lists) replicas.restore(node, name, list)
     isRestored = true
@@ -212,11 +212,11 @@ export class ListReplicator {
     if (node === config.self) return
     if (after && haveOnlyContainerListsChanged(change))
       this.#pacing.received(node, rateLimitCostOf(after.envelope), now)
-    if (!recordOfEntry(after)) this.#pacing.forget(node)
+    if (!recordUnlessTombstone(after)) this.#pacing.forget(node)
     // Fetch the node's container lists from the peer that sent its record (`from`). While this node is joining, one
     // peer sends all the records, so pass undefined to spread the fetches over all peers.
     this.#replicas.review(node, this.#context.isInSync ? from : undefined)
-    const isNewSource = recordOfEntry(after)?.lists && !recordOfEntry(before)?.lists
+    const isNewSource = recordUnlessTombstone(after)?.lists && !recordUnlessTombstone(before)?.lists
     if (isNewSource && this.#deps.peers.has(node)) this.#exchange.retryAll()
     this.#context.wake('lists')
   }

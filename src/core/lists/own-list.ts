@@ -3,7 +3,7 @@
  * list, and the lines that were last published.
  */
 
-import type { ListNameAndText, ListVersionHeader } from '../records/record.ts'
+import type { ListVersionHeader, NamedListText } from '../records/record.ts'
 import { diffByIdentity } from '../step/difference.ts'
 import type { Millis } from '../step/rng.ts'
 import {
@@ -19,9 +19,9 @@ import {
   diffListLines,
   keyOfListLine,
   type LineDiff,
-  listLimits,
   type PagedList,
   replaceAllLinesOfList,
+  replicatedListLimits,
   type StringHasher,
   splitPageIntoLines,
   truncateLinesToLimit,
@@ -155,7 +155,7 @@ export class PublishedList {
     }
     if (
       utf8LengthUpperBound(head.added) + utf8LengthUpperBound(head.removed) <=
-      listLimits.changeBytes
+      replicatedListLimits.changeBytes
     )
       return head
     this.#recent.clear()
@@ -167,7 +167,7 @@ export class PublishedList {
     return this.#text
   }
 
-  get extension(): ListNameAndText {
+  get extension(): NamedListText {
     return [this.kind.name, this.text.text]
   }
 

@@ -2,15 +2,15 @@
 
 import type { StoredState } from '../effect.ts'
 import {
-  type Entry,
   type NodeId,
   type NodeRecord,
   readListFromLegacyField,
   recordLimits,
-  recordOfEntry,
+  recordUnlessTombstone,
+  type SignedEntry,
 } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
 import { type ReplicatedListDefinition, withoutInlineDiff } from './list-kind.ts'
 import { PublishedList } from './own-list.ts'
@@ -39,7 +39,7 @@ export interface ListPublisherDeps {
 }
 
 export class ListPublisher {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: ListPublisherDeps
   readonly #timer: Timer
   /** The container lists that this node publishes, most important first. */
@@ -49,12 +49,12 @@ export class ListPublisher {
   readonly #former: { record: NodeRecord | undefined; lists: ReadonlyMap<string, PagedList> }
   #hasTexts = false
 
-  constructor(context: Context, { own, lists = [] }: StoredState, deps: ListPublisherDeps) {
+  constructor(context: AgentContext, { own, lists = [] }: StoredState, deps: ListPublisherDeps) {
     this.#context = context
     this.#deps = deps
     this.#timer = context.timer('own-lists', () => this.#requestRecord())
     const stored = lists.find(({ node }) => node === context.config.self)
-    this.#former = { record: recordOfEntry(own.entry), lists: new Map(stored?.lists) }
+    this.#former = { record: recordUnlessTombstone(own.entry), lists: new Map(stored?.lists) }
   }
 
   get published(): [name: string, list: PagedList][] {
@@ -79,7 +79,7 @@ export class ListPublisher {
    */
   recordChanged({ node, after }: RecordChange): void {
     if (node === this.#context.config.self) return
-    const record = recordOfEntry(after)
+    const record = recordUnlessTombstone(after)
     if (record && !record.lists) this.#older.add(node)
     else if (this.#older.delete(node) && this.#older.size === 0) this.#reportTexts([])
     const lacksTexts = this.#older.size > 0 && !this.#hasTexts
@@ -92,18 +92,18 @@ export class ListPublisher {
    * 1. The lists' recent changes.
    * 2. The copies of the lists that are embedded for older agents, least important first.
    */
-  seal(record: NodeRecord): Entry {
+  seal(record: NodeRecord): SignedEntry {
     const { config, now } = this.#context
     const isChanged = this.#lists.some(({ isPending }) => isPending)
     const heads = this.#lists.map((list) => list.takeHead(now))
     const lists = heads.filter((_, at) => this.#lists[at]?.isShown)
     this.#hasTexts = this.#older.size > 0
     let withText = this.#hasTexts ? this.#lists.filter(({ isShown }) => isShown) : []
-    const sealed = (more: Pick<NodeRecord, 'lists'>): Entry => {
+    const sealed = (more: Pick<NodeRecord, 'lists'>): SignedEntry => {
       const extensions = withText.map(({ extension }) => extension)
       return config.seal({ ...record, ...more, ...(extensions.length > 0 && { extensions }) })
     }
-    const fits = ({ envelope }: Entry) => envelope.length <= recordLimits.recordBytes
+    const fits = ({ envelope }: SignedEntry) => envelope.length <= recordLimits.recordBytes
     let entry = sealed({ lists })
     if (!fits(entry)) entry = sealed({ lists: lists.map(withoutInlineDiff) })
     while (!fits(entry) && withText.length > 0) {

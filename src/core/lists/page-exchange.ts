@@ -11,11 +11,16 @@ import type { NodeId } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import { backoffMs } from '../step/backoff.ts'
 import { TokenBucket } from '../step/bucket.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import { type ListSyncMessage, syncLimits } from '../sync-message.ts'
-import { type ListPage, listLimits, type PagedList, utf8LengthUpperBound } from './pages.ts'
+import {
+  type ListPage,
+  type PagedList,
+  replicatedListLimits,
+  utf8LengthUpperBound,
+} from './pages.ts'
 import type { ListAwaitingFetch, ListReplicas } from './replicas.ts'
 
 type Request = Extract<ListSyncMessage, { type: 'want-pages' }>
@@ -61,13 +66,13 @@ export interface ListPageExchangeDeps {
 }
 
 export class ListPageExchange {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: ListPageExchangeDeps
   readonly #timer: Timer
   readonly #partners = new Map<NodeId, Partner>()
   #lastId = 0
 
-  constructor(context: Context, deps: ListPageExchangeDeps) {
+  constructor(context: AgentContext, deps: ListPageExchangeDeps) {
     this.#context = context
     this.#deps = deps
     this.#timer = context.timer('pages', () => context.wake('lists'))
@@ -111,7 +116,7 @@ export class ListPageExchange {
     const batches = new Map<NodeId, ListAwaitingFetch[]>()
     const hasRoom = (peer: NodeId): boolean =>
       batches.has(peer)
-        ? (batches.get(peer)?.length ?? 0) < listLimits.wants
+        ? (batches.get(peer)?.length ?? 0) < replicatedListLimits.wants
         : awaited + batches.size < requestsMax
     for (const missing of replicas.missing) {
       const dueAt = Math.max(missing.dueAt, replicas.restsUntil(missing.node))
@@ -190,7 +195,7 @@ export class ListPageExchange {
       if (isUnfinished) missing.cuts += 1
       // If the reply was truncated, request the rest immediately. After too many truncated replies, count a failure, so
       // that another peer is tried.
-      if (isUnfinished && missing.cuts % listLimits.pages > 0) missing.dueAt = now
+      if (isUnfinished && missing.cuts % replicatedListLimits.pages > 0) missing.dueAt = now
       else this.#failed(missing)
     }
   }

@@ -11,7 +11,7 @@ import { fnv1aWithFinalizer } from '../text/fnv1a.ts'
 /** A cryptographic hash. */
 export type StringHasher = (text: string) => string
 
-export const listLimits = {
+export const replicatedListLimits = {
   lists: 8,
   pages: 64,
   pageBytes: 32_768,
@@ -45,7 +45,7 @@ export interface LineDiff {
   readonly removed: readonly string[]
 }
 
-const blank: readonly string[] = Array.from({ length: listLimits.pages }, () => '')
+const blank: readonly string[] = Array.from({ length: replicatedListLimits.pages }, () => '')
 
 export const emptyList: PagedList = { root: '', pages: blank, hashes: blank, size: 0 }
 
@@ -159,12 +159,12 @@ export function truncateLinesToLimit(
 export const utf8LengthUpperBound = (text: string): number =>
   text.length + 2 * text.replace(/\p{ASCII}+/gu, '').length
 
-const pageOf = (key: string): number => fnv1aWithFinalizer(key) % listLimits.pages
+const pageOf = (key: string): number => fnv1aWithFinalizer(key) % replicatedListLimits.pages
 
 const byKey = (lines: readonly string[]): Map<string, string> =>
   new Map(lines.map((line) => [keyOfListLine(line), line]))
 
 function pageText(lines: Iterable<string>): string {
-  const sorted = [...lines].sort().slice(0, listLimits.pageLines)
-  return truncateLinesToLimit(sorted, listLimits.pageBytes).join('\n')
+  const sorted = [...lines].sort().slice(0, replicatedListLimits.pageLines)
+  return truncateLinesToLimit(sorted, replicatedListLimits.pageBytes).join('\n')
 }

@@ -15,7 +15,7 @@ import {
 } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import { TokenBucket } from '../step/bucket.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import { type ReplicatedListDefinition, withoutInlineDiff } from './list-kind.ts'
 import {
@@ -91,14 +91,14 @@ export interface ListReplicasDeps {
 export class ListReplicas {
   /** The lists whose pages must be fetched, oldest first. */
   readonly missing = new Set<ListAwaitingFetch>()
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: ListReplicasDeps
   readonly #byNode = new Map<NodeId, NodeLists>()
   /** The partly fetched lists, least recently used first. */
   readonly #drafts = new Map<ListAwaitingFetch, PagedList>()
   #size = 0
 
-  constructor(context: Context, deps: ListReplicasDeps) {
+  constructor(context: AgentContext, deps: ListReplicasDeps) {
     this.#context = context
     this.#deps = deps
   }

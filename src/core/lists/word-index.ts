@@ -5,13 +5,13 @@
 
 import type { NodeId } from '../records/record.ts'
 import { fnv1a } from '../text/fnv1a.ts'
-import { changedPageIndexes, emptyList, listLimits, type PagedList } from './pages.ts'
+import { changedPageIndexes, emptyList, type PagedList, replicatedListLimits } from './pages.ts'
 
 /**
  * Identifies one page (chunk) of a node's list. The node's number in this index and the page number are packed into
  * one integer, which V8 stores without allocating.
  */
-export type PageId = number
+export type ListPageId = number
 
 export interface PublishedListPage {
   readonly node: NodeId
@@ -30,7 +30,7 @@ export class ListPageSearchIndex {
    * Keyed by the word's hash rather than by the word. In V8 a substring references its parent string, so using words
    * as keys would keep outdated pages in memory.
    */
-  readonly #shards: Map<number, PageId | PageId[]>[] = []
+  readonly #shards: Map<number, ListPageId | ListPageId[]>[] = []
 
   constructor(wordsIn: (page: string) => readonly string[]) {
     this.#wordsIn = wordsIn
@@ -48,7 +48,7 @@ export class ListPageSearchIndex {
    * Updates a node's list. An empty list removes the node. Returns the ids of the pages that changed. Once a node is
    * removed, its page ids may be reused for another node.
    */
-  update(node: NodeId, after: PagedList): PageId[] {
+  update(node: NodeId, after: PagedList): ListPageId[] {
     const before = this.listOf(node)
     if (after.root === before.root) return []
     const slot = this.#slots.get(node) ?? this.#freeSlots.pop() ?? this.#lists.length
@@ -56,7 +56,7 @@ export class ListPageSearchIndex {
     if (after.size > 0) this.#slots.set(node, slot)
     else if (this.#slots.delete(node)) this.#freeSlots.push(slot)
     return changedPageIndexes(before, after).map((index) => {
-      const place = slot * listLimits.pages + index
+      const place = slot * replicatedListLimits.pages + index
       const old = this.#hashesIn(before.pages[index] ?? '')
       for (const hash of this.#hashesIn(after.pages[index] ?? ''))
         if (!old.delete(hash)) this.#add(hash, place)
@@ -66,40 +66,45 @@ export class ListPageSearchIndex {
   }
 
   /** Returns every page that contains the word, plus rare false positives from hash collisions. */
-  placesOf(word: string): readonly PageId[] {
+  placesOf(word: string): readonly ListPageId[] {
     const hash = hashOf(word)
     const found = this.#shardOf(hash).get(hash) ?? []
     return typeof found === 'number' ? [found] : found
   }
 
-  placesOfNode(node: NodeId): PageId[] {
-    const first = (this.#slots.get(node) ?? 0) * listLimits.pages
+  placesOfNode(node: NodeId): ListPageId[] {
+    const first = (this.#slots.get(node) ?? 0) * replicatedListLimits.pages
     return this.listOf(node).pages.flatMap((text, index) => (text === '' ? [] : first + index))
   }
 
-  at(place: PageId): PublishedListPage | undefined {
-    const found = this.#lists[Math.floor(place / listLimits.pages)]
-    return found && { node: found.node, text: found.list.pages[place % listLimits.pages] ?? '' }
+  at(place: ListPageId): PublishedListPage | undefined {
+    const found = this.#lists[Math.floor(place / replicatedListLimits.pages)]
+    return (
+      found && {
+        node: found.node,
+        text: found.list.pages[place % replicatedListLimits.pages] ?? '',
+      }
+    )
   }
 
   #hashesIn(page: string): Set<number> {
     return new Set(page === '' ? [] : this.#wordsIn(page).map(hashOf))
   }
 
-  #shardOf(hash: number): Map<number, PageId | PageId[]> {
+  #shardOf(hash: number): Map<number, ListPageId | ListPageId[]> {
     const shard = this.#shards[(hash >>> 0) % shardCount] ?? new Map()
     this.#shards[(hash >>> 0) % shardCount] = shard
     return shard
   }
 
-  #add(hash: number, place: PageId): void {
+  #add(hash: number, place: ListPageId): void {
     const shard = this.#shardOf(hash)
     const found = shard.get(hash)
     if (typeof found === 'object') found.push(place)
     else shard.set(hash, found === undefined ? place : [found, place])
   }
 
-  #remove(hash: number, place: PageId): void {
+  #remove(hash: number, place: ListPageId): void {
     const shard = this.#shardOf(hash)
     const found = shard.get(hash)
     if (typeof found === 'object' && found.length > 1) found.splice(found.indexOf(place), 1)

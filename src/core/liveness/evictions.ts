@@ -15,19 +15,19 @@ import { type ConnectedPeers, fullMeshNodeLimit } from '../records/peers.ts'
 import {
   compareVersions,
   createTombstoneFor,
-  type Entry,
   isRecord,
   type NodeId,
   type NodeRecord,
   recordLimits,
+  type SignedEntry,
   type Tombstone,
 } from '../records/record.ts'
 import type { RecordCache } from '../records/record-cache.ts'
 import { type RecordMap, sortedIndexOf } from '../records/record-map.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import type { EntryWithTtl } from '../sync-message.ts'
+import type { SignedEntryWithTtl } from '../sync-message.ts'
 import { isNodeDown } from './failure-reports.ts'
 import type { HostInventory } from './inventory.ts'
 import type { LivenessTracker, NodeOutage } from './liveness.ts'
@@ -57,13 +57,13 @@ export interface EvictionTrackerDeps {
 
 /** An eviction that has not taken effect yet. The evicted node can still cancel it by showing that it is alive. */
 interface PendingEviction {
-  readonly carried: EntryWithTtl
+  readonly carried: SignedEntryWithTtl
   readonly from: NodeId | undefined
   readonly dueAt: Millis
 }
 
 export class EvictionTracker {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: EvictionTrackerDeps
   readonly #reclaimTimer: Timer
   readonly #evictionTimer: Timer
@@ -71,7 +71,7 @@ export class EvictionTracker {
   /** Nodes that will be evicted unless they show in time that they are alive. */
   readonly pending: ReadonlyMap<NodeId, unknown> = this.#pending
 
-  constructor(context: Context, deps: EvictionTrackerDeps) {
+  constructor(context: AgentContext, deps: EvictionTrackerDeps) {
     this.#context = context
     this.#deps = deps
     this.#reclaimTimer = context.timer('reclaim', () => this.#reclaim())
@@ -106,7 +106,7 @@ export class EvictionTracker {
   /**
    * True if the entry is an eviction that must be held back, because the evicted node may still return and refute it.
    */
-  mustWait({ body }: Entry): boolean {
+  mustWait({ body }: SignedEntry): boolean {
     if (body.kind === 'record' || body.reason === 'left') return false
     const known = this.#deps.records.record(body.origin)
     if (!known || compareVersions(body.version, known.version) < 0) return false
@@ -117,7 +117,7 @@ export class EvictionTracker {
    * Delays an eviction, so that the evicted node has time to show that it is alive. Returns true if the eviction is
    * new and must be forwarded to peers.
    */
-  wait(carried: EntryWithTtl, from: NodeId | undefined): boolean {
+  wait(carried: SignedEntryWithTtl, from: NodeId | undefined): boolean {
     const { records, peers } = this.#deps
     const { now } = this.#context
     const { body, hash } = carried.entry
@@ -182,7 +182,7 @@ export class EvictionTracker {
    * Sends the eviction directly to the nodes that compete with the evicted node for a subnet. Otherwise they might
    * miss the eviction, and give up their subnet to a node that is gone.
    */
-  #sendToHolders(carried: EntryWithTtl): void {
+  #sendToHolders(carried: SignedEntryWithTtl): void {
     const { records, peers } = this.#deps
     const { claims = [] } = records.record(carried.entry.body.origin) ?? {}
     for (const { prefix, holder } of records.record(this.#context.config.self)?.witnessed ?? []) {
@@ -239,7 +239,7 @@ export class EvictionTracker {
   }
 
   /** Returns the records of nodes that have been gone long enough to be evicted. */
-  #overdue(): Entry<NodeRecord>[] {
+  #overdue(): SignedEntry<NodeRecord>[] {
     const { records, peers, liveness } = this.#deps
     return [...liveness.missed]
       .filter((missed) => this.#timeUntilEvictionMs(missed) <= 0)

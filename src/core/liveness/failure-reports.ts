@@ -34,7 +34,7 @@ const quorum = 2
 
 export type NatSitesView = Pick<NatSites, 'canDial' | 'isHidden' | 'openCount'>
 
-export class FailureReports {
+export class FailureReportStore {
   readonly #sites: NatSitesView
   readonly #incarnationOf: (node: NodeId) => number | undefined
   readonly #about = new Map<NodeId, Map<NodeId, FailureReport>>()

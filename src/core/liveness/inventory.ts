@@ -8,13 +8,13 @@ import { isSubnetOfPool, type Pool } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { NodeId } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 
 const seedsMax = 5
 
 export class HostInventory {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #records: RecordMap
   /** Called when the orchestrator has deleted hosts. */
   readonly #deleted: () => void
@@ -28,7 +28,7 @@ export class HostInventory {
    */
   #deletedAt: ReadonlyMap<NodeId, Millis> = new Map()
 
-  constructor(context: Context, records: RecordMap, deleted: () => void) {
+  constructor(context: AgentContext, records: RecordMap, deleted: () => void) {
     this.#context = context
     this.#records = records
     this.#deleted = deleted

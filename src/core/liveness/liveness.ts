@@ -20,16 +20,16 @@ import {
   multiaddrOf,
   type NodeId,
   type NodeRecord,
-  recordOfEntry,
+  recordUnlessTombstone,
 } from '../records/record.ts'
 import type { RecordCache } from '../records/record-cache.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import { NatSites } from '../records/sites.ts'
 import { type Backoff, backoffMs } from '../step/backoff.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import { FailureReports, isHostGone, isNodeDown, type Liveness } from './failure-reports.ts'
+import { FailureReportStore, isHostGone, isNodeDown, type Liveness } from './failure-reports.ts'
 import { PossiblyStaleFailureReports } from './stale-reports.ts'
 import { type PeerProbeResult, RingFailureDetector } from './watch.ts'
 
@@ -90,9 +90,9 @@ export interface NodeOutage {
 
 export class LivenessTracker {
   readonly sites: NatSites
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: LivenessTrackerDeps
-  readonly #observations: FailureReports
+  readonly #observations: FailureReportStore
   readonly #watch: RingFailureDetector
   readonly #watchTimer: Timer
   readonly #suspectTimer: Timer
@@ -111,14 +111,14 @@ export class LivenessTracker {
   /** How often this node has recently denied reports that it is down. Reset after a minute without a denial. */
   #recentRefutations = 0
 
-  constructor(context: Context, deps: LivenessTrackerDeps) {
+  constructor(context: AgentContext, deps: LivenessTrackerDeps) {
     const { records, peers, own, ending, unreachable } = deps
     const { self } = context.config
     const incarnationOf = (node: NodeId) => records.record(node)?.version.incarnation
     this.#context = context
     this.#deps = deps
     this.sites = new NatSites(self, records)
-    this.#observations = new FailureReports(incarnationOf, this.sites)
+    this.#observations = new FailureReportStore(incarnationOf, this.sites)
     this.#watch = new RingFailureDetector(
       {
         self,
@@ -199,8 +199,8 @@ export class LivenessTracker {
   changed(change: RecordChange): void {
     const { node, before, after } = change
     const isMoved = hasUnderlayChanged(change) && this.sites.moved(node)
-    const { observed = [] } = recordOfEntry(after) ?? {}
-    const { observed: publishedBefore = [] } = recordOfEntry(before) ?? {}
+    const { observed = [] } = recordUnlessTombstone(after) ?? {}
+    const { observed: publishedBefore = [] } = recordUnlessTombstone(before) ?? {}
     const isRestarted = before?.body.version.incarnation !== after?.body.version.incarnation
     const isSilent = observed.length + publishedBefore.length === 0
     if (isSilent && !isRestarted && !isMoved && before?.body.kind === after?.body.kind) return

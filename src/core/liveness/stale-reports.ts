@@ -3,9 +3,9 @@
  * that has already recovered. Such a host keeps its routes until this node has dialled it and failed.
  */
 
-import { type NodeId, recordOfEntry } from '../records/record.ts'
+import { type NodeId, recordUnlessTombstone } from '../records/record.ts'
 import type { RecordChange } from '../records/record-map.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Timer } from '../step/timer.ts'
 
@@ -16,7 +16,7 @@ import type { Timer } from '../step/timer.ts'
 const returnMs = 120_000
 
 export class PossiblyStaleFailureReports {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #reevaluate: (node: NodeId) => void
   readonly #timer: Timer
   /**
@@ -27,7 +27,7 @@ export class PossiblyStaleFailureReports {
   /** For each node in `#known`, the incarnation that was reported as down. */
   readonly #reported = new Map<NodeId, number>()
 
-  constructor(context: Context, reevaluate: (node: NodeId) => void) {
+  constructor(context: AgentContext, reevaluate: (node: NodeId) => void) {
     this.#context = context
     this.#reevaluate = reevaluate
     this.#timer = context.timer('doubts', () => {
@@ -50,8 +50,8 @@ export class PossiblyStaleFailureReports {
   }
 
   changed({ before, after }: RecordChange): void {
-    const old = recordOfEntry(before)
-    const record = recordOfEntry(after)
+    const old = recordUnlessTombstone(before)
+    const record = recordUnlessTombstone(after)
     const next = old && { ...old.version, seqno: old.version.seqno + 1 }
     // Skip a record that came by gossip and is the very next version after our copy. It was only just published, so its
     // failure reports cannot be outdated.

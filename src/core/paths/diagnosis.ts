@@ -4,7 +4,7 @@ import type { CoreConfig } from '../config.ts'
 import { type Address, isPrivate } from '../ip/address.ts'
 import type { EncapsulationReason } from '../kernel/route.ts'
 import { isNodeDown, type Liveness } from '../liveness/failure-reports.ts'
-import type { Note, Problem } from '../note.ts'
+import type { LogNote, Problem } from '../note.ts'
 import type { UnderlayInfo } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import { areSeparatedByNat } from '../records/sites.ts'
@@ -14,14 +14,14 @@ import {
   smallestUplinkMtu,
   tunnelEndpointsOf,
 } from './candidates.ts'
-import type { DetectedNat, OffLinkNextHop, PathView } from './findings.ts'
+import type { DetectedNat, OffLinkNextHopDiagnosis, PathView } from './findings.ts'
 import type { Path } from './path.ts'
 
 /** If the remote host can be reached only through a tunnel and no tunnel works, returns the reason. */
 export function diagnoseOffLinkNextHop(
   path: Path,
   here: UnderlayInfo | undefined,
-): Omit<OffLinkNextHop, 'nextHop'> | undefined {
+): Omit<OffLinkNextHopDiagnosis, 'nextHop'> | undefined {
   const { current, lack, state, nat, record } = path
   const port = here?.tunnel?.port ?? 0
   if (here && !current && lack === 'mtu')
@@ -84,7 +84,7 @@ export function findEncryptionProblem(
   return { code: 'relay-missing', node, name, outside: here?.nat?.outside.text ?? '' }
 }
 
-export function pathChangedNote(path: Path, records: RecordMap): Note {
+export function logNoteForPathChange(path: Path, records: RecordMap): LogNote {
   const { mtu } = path
   const wrapped = wrappedOf(path)
   return {

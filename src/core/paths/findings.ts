@@ -22,7 +22,7 @@ export interface DetectedNat {
 }
 
 /** Describes a remote host whose address is not on a directly connected network, so that reaching it needs a tunnel. */
-export interface OffLinkNextHop extends Partial<DetectedNat> {
+export interface OffLinkNextHopDiagnosis extends Partial<DetectedNat> {
   readonly nextHop: string
   /** Why no tunnel is available. Absent if the kernel itself rejected the next hop. */
   readonly lack?: NoTunnelReason

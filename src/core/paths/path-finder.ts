@@ -16,11 +16,11 @@ import type { ConnectedPeers } from '../records/peers.ts'
 import {
   hasUnderlayChanged,
   type NodeId,
-  recordOfEntry,
+  recordUnlessTombstone,
   type UnderlayInfo,
 } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { PathCandidate } from './candidates.ts'
 import { WireguardHandshakeMonitor } from './encryption/handshakes.ts'
 import { NatDetector } from './nat/nat-detection.ts'
@@ -28,7 +28,7 @@ import { RelaySelector } from './nat/relays.ts'
 import { NextHopCache } from './next-hops.ts'
 import type { Path } from './path.ts'
 import { PathTable } from './paths.ts'
-import type { ProbeReadiness } from './probe.ts'
+import type { ReadinessToProbePath } from './probe.ts'
 import { PathProber } from './prober.ts'
 
 export interface PathFinderDeps {
@@ -40,7 +40,7 @@ export interface PathFinderDeps {
   readonly host: HostInterfaces
   routes(): Routes
   /** Checks whether this host's kernel is set up to send and accept probes over the candidate path. */
-  readiness(path: Path, candidate: PathCandidate): ProbeReadiness
+  readiness(path: Path, candidate: PathCandidate): ReadinessToProbePath
   isBusy(): boolean
 }
 
@@ -61,10 +61,10 @@ export class PathFinder {
   readonly handshakes: WireguardHandshakeMonitor
   readonly nat: NatDetector
   readonly relays: RelaySelector
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: PathFinderDeps
 
-  constructor(context: Context, deps: PathFinderDeps) {
+  constructor(context: AgentContext, deps: PathFinderDeps) {
     const { records, peers, store, liveness, host, routes } = deps
     const isOwnAddress = (address: Address) => host.has(address)
     const offerChanged = () => this.offerChanged()
@@ -121,7 +121,9 @@ export class PathFinder {
 
   /** Re-evaluates the routes through a relay when the relay's addresses change. */
   changed({ node, before, after }: RecordChange): void {
-    const isRelay = [before, after].some((entry) => recordOfEntry(entry)?.wireguard?.isRelay)
+    const isRelay = [before, after].some(
+      (entry) => recordUnlessTombstone(entry)?.wireguard?.isRelay,
+    )
     if (isRelay && node !== this.#context.config.self && hasUnderlayChanged({ before, after }))
       this.#reselect(this.paths.prefixesThrough(node))
   }

@@ -8,7 +8,7 @@ import { type ConnectedPeers, fullMeshNodeLimit } from '../records/peers.ts'
 import { agentMultiaddrsOf, type NodeId } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { NatSites } from '../records/sites.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import { commonRelays } from './candidates.ts'
 import type { Path } from './path.ts'
@@ -33,11 +33,11 @@ const dialMs = 120_000
 const waitMs = 3_000
 
 export class PathTestSender {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: PathTestSenderDeps
   #mayDialAt: Millis = 0
 
-  constructor(context: Context, deps: PathTestSenderDeps) {
+  constructor(context: AgentContext, deps: PathTestSenderDeps) {
     this.#context = context
     this.#deps = deps
   }

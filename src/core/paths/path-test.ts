@@ -7,7 +7,7 @@ import type { Millis } from '../step/rng.ts'
 import type { PathCandidate } from './candidates.ts'
 import { MtuSearch, probeBytesMin } from './mtu-search.ts'
 import type { Path } from './path.ts'
-import type { ProbeFailureReason, ProbeReadiness, ProbeReply } from './probe.ts'
+import type { ProbeFailureReason, ProbeReply, ReadinessToProbePath } from './probe.ts'
 
 /**
  * The outcome of testing one way to reach a host. `differs` means that the remote host uses a different way, or does
@@ -30,7 +30,7 @@ export interface PathTestPlan {
 }
 
 export interface PathTestDeps {
-  readiness(test: PathTest): ProbeReadiness
+  readiness(test: PathTest): ReadinessToProbePath
   probe(test: PathTest, sizes: readonly number[]): void
   /** Asks the agent at the other end of the path to take part in the next round of probes. */
   ask(test: PathTest): OutcomeOfRequestingPathTest
@@ -110,7 +110,7 @@ export class PathTest {
     this.result = this.#next(now)
   }
 
-  replied(theirs: ProbeReadiness | 'differs', now: Millis): void {
+  replied(theirs: ReadinessToProbePath | 'differs', now: Millis): void {
     if (this.result || this.#requestedAt === undefined) return
     const isReady = theirs === 'ready' && this.#tools.readiness(this) === 'ready'
     this.dueAt = Math.max(now, this.#requestedAt + (isReady ? roundMs : this.#pauseMs))

@@ -26,7 +26,7 @@ import {
   type NodeRecord,
   type UnderlayInfo,
 } from '../records/record.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import {
   hasCommonIpFamily,
@@ -80,7 +80,7 @@ export class PathTable {
    * IPv4-only host to an IPv6-only host.
    */
   readonly indirect = new Set<Path>()
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #around: PathTableDeps
   readonly #paths = { 4: new Map<NodeId, Path>(), 6: new Map<NodeId, Path>() }
   readonly #byPrefix = new Map<string, Path>()
@@ -94,7 +94,7 @@ export class PathTable {
 
   /** `detours` lists the relays that were in use as fallbacks before the agent restarted. */
   constructor(
-    context: Context,
+    context: AgentContext,
     surroundings: PathTableDeps,
     detours: readonly StoredRelayChoice[],
   ) {

@@ -10,9 +10,9 @@
 import type { PeerProbeResult } from '../liveness/watch.ts'
 import { fullMeshNodeLimit } from '../records/peers.ts'
 import type { NodeId } from '../records/record.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
-import { OverloadTracker } from '../step/overload.ts'
+import { HostOverloadTracker } from '../step/overload.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import { findEncryptionProblem, findPathProblem } from './diagnosis.ts'
@@ -33,14 +33,14 @@ const spreadMs = 100
 export class PathProber {
   readonly tester: PathTester
   readonly responder: PathTestResponder
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: PathTesterDeps
   readonly #schedule: PathTestSchedule
   readonly #timer: Timer
-  readonly #overload = new OverloadTracker()
+  readonly #overload = new HostOverloadTracker()
   #mayStartAt: Millis = 0
 
-  constructor(context: Context, deps: PathTesterDeps) {
+  constructor(context: AgentContext, deps: PathTesterDeps) {
     this.#context = context
     this.#deps = deps
     const outbox = new PathTestSender(context, deps)

@@ -1,15 +1,15 @@
 /** Responds to the path tests that another host's agent has started. */
 
 import type { NodeId } from '../records/record.ts'
-import type { Context } from '../step/context.ts'
-import type { OverloadTracker } from '../step/overload.ts'
+import type { AgentContext } from '../step/context.ts'
+import type { HostOverloadTracker } from '../step/overload.ts'
 import type { Millis } from '../step/rng.ts'
 import { isEncrypted } from './candidates.ts'
 import { detectNat } from './diagnosis.ts'
 import { probeBytesMin } from './mtu-search.ts'
 import type { Path } from './path.ts'
 import type { PathTestSender } from './path-test-sender.ts'
-import type { PathTestMessage, ProbeReadiness } from './probe.ts'
+import type { PathTestMessage, ReadinessToProbePath } from './probe.ts'
 import type { PathTestSchedule } from './test-schedule.ts'
 import type { PathTester, PathTesterDeps } from './tester.ts'
 
@@ -20,23 +20,23 @@ interface PathTestResponderDeps extends PathTesterDeps {
   readonly tester: PathTester
   readonly schedule: PathTestSchedule
   readonly outbox: PathTestSender
-  readonly overload: OverloadTracker
+  readonly overload: HostOverloadTracker
 }
 
 export class PathTestResponder {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: PathTesterDeps
   readonly #tester: PathTester
   readonly #schedule: PathTestSchedule
   readonly #outbox: PathTestSender
-  readonly #overload: OverloadTracker
+  readonly #overload: HostOverloadTracker
   /**
    * For each path, the latest test that this host answered with `unready`. `test` is the test's id, and `since` is
    * when this host first gave that answer.
    */
   readonly #unready = new WeakMap<Path, { readonly test: number; readonly since: Millis }>()
 
-  constructor(context: Context, deps: PathTestResponderDeps) {
+  constructor(context: AgentContext, deps: PathTestResponderDeps) {
     this.#context = context
     this.#deps = deps
     this.#tester = deps.tester
@@ -65,7 +65,10 @@ export class PathTestResponder {
     } else if (path) this.#handleResult(path, step, message)
   }
 
-  #reply(path: Path | undefined, message: PathTestMessage): ProbeReadiness | 'differs' | undefined {
+  #reply(
+    path: Path | undefined,
+    message: PathTestMessage,
+  ): ReadinessToProbePath | 'differs' | undefined {
     const { now } = this.#context
     if (now < this.#overload.until) return path ? this.#putOff(path) : 'unable'
     if (!path || path.isUndecided) return this.#unprepared(path)
@@ -98,7 +101,7 @@ export class PathTestResponder {
    * `unready`. If the kernel's state is still unknown `startMs` after startup, the reply is `unable`. More `unready`
    * replies would make the peer conclude that we have no route to it, although the route may work.
    */
-  #unprepared(path: Path | undefined): ProbeReadiness {
+  #unprepared(path: Path | undefined): ReadinessToProbePath {
     const { now, startedAt } = this.#context
     const isBlind = path !== undefined || !this.#context.isMet('kernel')
     return isBlind && now > startedAt + startMs ? 'unable' : 'unready'
@@ -107,7 +110,7 @@ export class PathTestResponder {
   #follow(
     path: Path,
     { step, candidate: id, mtu, sharesGateway = false }: PathTestMessage,
-  ): ProbeReadiness | 'differs' | undefined {
+  ): ReadinessToProbePath | 'differs' | undefined {
     if (!path.current || !path.subnet) return 'unready'
     this.#deps.paths.chooseProbeAddresses(path)
     if (sharesGateway !== path.sharesGateway) return 'unable'

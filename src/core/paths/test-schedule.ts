@@ -3,7 +3,7 @@
 import type { ConnectedPeers } from '../records/peers.ts'
 import type { NodeId } from '../records/record.ts'
 import { type Backoff, backoffMs } from '../step/backoff.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Path } from './path.ts'
 import type { PathTable } from './paths.ts'
@@ -50,7 +50,7 @@ const similarMax = 4
 const incidentMs = 10_000
 
 export class PathTestSchedule {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #peers: ConnectedPeers
   readonly #paths: PathTable
   /** All testable paths with the time of their last test, oldest first. */
@@ -72,7 +72,7 @@ export class PathTestSchedule {
   #retries = 0
   #incident = { from: 0, until: 0 }
 
-  constructor(context: Context, peers: ConnectedPeers, paths: PathTable) {
+  constructor(context: AgentContext, peers: ConnectedPeers, paths: PathTable) {
     this.#context = context
     this.#peers = peers
     this.#paths = paths

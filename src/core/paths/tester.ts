@@ -15,19 +15,19 @@
 import type { Address } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import { type Backoff, backoffMs } from '../step/backoff.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import { hasCommonPointOfFailure, isEncrypted, type PathCandidate } from './candidates.ts'
-import { pathChangedNote } from './diagnosis.ts'
+import { logNoteForPathChange } from './diagnosis.ts'
 import type { Path } from './path.ts'
 import { PathTest, type PathTestDeps, type PathTestPlan, type PathTestResult } from './path-test.ts'
 import type { PathTestSender, PathTestSenderDeps } from './path-test-sender.ts'
-import type { ProbeBatch, ProbeFailureReason, ProbeReadiness } from './probe.ts'
+import type { ProbeBatch, ProbeFailureReason, ReadinessToProbePath } from './probe.ts'
 import type { PathTestReason, PathTestSchedule } from './test-schedule.ts'
 
 export interface PathTesterDeps extends PathTestSenderDeps {
   /** Checks whether this host's kernel is set up to send and accept probes over the candidate path. */
-  readiness(path: Path, candidate: PathCandidate): ProbeReadiness
+  readiness(path: Path, candidate: PathCandidate): ReadinessToProbePath
   /** True once the subnet's gateway address is configured on this host. */
   hasGateway(subnet: Prefix): boolean
   /** True while this host is still setting up its subnets, routes or devices. */
@@ -61,7 +61,7 @@ const lifetimeMs = { trial: 15_000, former: 2_000, searching: 5_000, doubted: 0,
 type TemporaryCondition = keyof typeof lifetimeMs
 
 export class PathTester {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: PathTesterDeps
   readonly #schedule: PathTestSchedule
   readonly #outbox: PathTestSender
@@ -88,7 +88,7 @@ export class PathTester {
   }
 
   constructor(
-    context: Context,
+    context: AgentContext,
     deps: PathTesterDeps,
     schedule: PathTestSchedule,
     outbox: PathTestSender,
@@ -166,7 +166,8 @@ export class PathTester {
       { path, candidate, purpose: 'check', isJoint: true },
       path.measuredMtu ? 'retry' : 'news',
     )
-    if (former?.id !== candidate.id) this.#context.note(pathChangedNote(path, this.#deps.records))
+    if (former?.id !== candidate.id)
+      this.#context.note(logNoteForPathChange(path, this.#deps.records))
     this.#testSimilarPaths(path, 'retry', (other) =>
       wasSilent ? other.state === 'silent' : other.better.length > 0,
     )
@@ -215,7 +216,7 @@ export class PathTester {
     this.#deps.paths.change(path, () => Object.assign(path, fields))
   }
 
-  readiness(path: Path, candidate: PathCandidate): ProbeReadiness {
+  readiness(path: Path, candidate: PathCandidate): ReadinessToProbePath {
     if (this.refusal(path) !== undefined) return 'unable'
     return this.hasGateway(path) ? this.#deps.readiness(path, candidate) : 'unready'
   }
@@ -255,7 +256,7 @@ export class PathTester {
     if (this.owed.delete(path) || test.isJoint || wasSilent) this.#outbox.sendStep(test, 'works')
     if (wasSilent) this.#testSimilarPaths(path, 'news', (other) => other.isSilent)
     if (mtu !== before) {
-      this.#context.note(pathChangedNote(path, this.#deps.records))
+      this.#context.note(logNoteForPathChange(path, this.#deps.records))
       this.#testSimilarPaths(path, mtu > before ? 'retry' : 'news', (other) => other.mtu === before)
       // The path's MTU has changed. Start a test in which both agents probe, so that the MTU of the reverse direction
       // is measured too.

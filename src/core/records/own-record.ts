@@ -13,14 +13,14 @@ import type { Millis } from '../step/rng.ts'
 import {
   type AdvertisedTunnelSettings,
   type AdvertisedWireguardSettings,
-  type Entry,
-  type EntryBody,
   type LocationBehindNat,
   multiaddrOf,
   type NodeRecord,
   type ProofsOfKeyPossession,
+  type RecordOrTombstone,
   recordLimits,
-  recordOfEntry,
+  recordUnlessTombstone,
+  type SignedEntry,
   type StagedSetting,
   type UnderlayInfo,
 } from './record.ts'
@@ -61,7 +61,7 @@ export class OwnRecord {
    */
   #incarnationsUntil = 0
   #seqno = 0
-  #entry: Entry | undefined
+  #entry: SignedEntry | undefined
   /** Addresses that this host had before its present ones. */
   formerly: readonly Address[]
   moves: number
@@ -87,10 +87,10 @@ export class OwnRecord {
     this.#bootedAtMs = Math.round(now + config.wallOffsetMs)
     this.#entry = restored.entry
     const { entry, incarnation } = restored
-    this.formerly = recordOfEntry(entry)?.formerly ?? []
-    this.moves = recordOfEntry(entry)?.moves ?? 0
-    this.nat = config.publicAddresses?.length ? undefined : recordOfEntry(entry)?.nat
-    const { relays = [], isUserspace = false } = recordOfEntry(entry)?.wireguard ?? {}
+    this.formerly = recordUnlessTombstone(entry)?.formerly ?? []
+    this.moves = recordUnlessTombstone(entry)?.moves ?? 0
+    this.nat = config.publicAddresses?.length ? undefined : recordUnlessTombstone(entry)?.nat
+    const { relays = [], isUserspace = false } = recordUnlessTombstone(entry)?.wireguard ?? {}
     const isRequired = config.encryption?.offer.isRequired ?? false
     this.wireguard = { relays, isUserspace, isRequired }
     this.#raise(Math.max(incarnation, entry?.body.version.incarnation ?? 0) + 1)
@@ -208,7 +208,7 @@ export class OwnRecord {
     this.#raise(this.#incarnation + 1)
   }
 
-  written(entry: Entry): void {
+  written(entry: SignedEntry): void {
     this.#entry = entry
   }
 
@@ -216,7 +216,7 @@ export class OwnRecord {
    * Raises this node's incarnation to override an entry that it did not write, such as an eviction or a clone's record.
    * Returns false, and does nothing, if the last refutation was too recent.
    */
-  refute({ version }: EntryBody, isTwin: boolean, now: Millis): boolean {
+  refute({ version }: RecordOrTombstone, isTwin: boolean, now: Millis): boolean {
     if (now < this.#refuteAgainAt) return false
     this.#raise(Math.max(this.#incarnation, version.incarnation) + 1)
     this.#refutedWith = this.#incarnation

@@ -4,7 +4,7 @@
  */
 
 import type { Effect, OwnNodeState } from '../effect.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 
@@ -23,7 +23,7 @@ interface Held {
 type Reply = Extract<Effect, { type: 'reply' }>
 
 export class OwnStateStore {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #timer: Timer
   readonly #read: () => OwnNodeState
   /** The state on the disk. */
@@ -36,7 +36,7 @@ export class OwnStateStore {
   #writing: { readonly revision: number; readonly own: OwnNodeState } | undefined
   #held: Held[] = []
 
-  constructor(context: Context, stored: OwnNodeState, read: () => OwnNodeState) {
+  constructor(context: AgentContext, stored: OwnNodeState, read: () => OwnNodeState) {
     this.#context = context
     this.#stored = stored
     this.#read = read

@@ -2,11 +2,11 @@
 
 import type { StoredState } from '../effect.ts'
 import type { ProblemReport } from '../event.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import type { EntryWithTtl } from '../sync-message.ts'
-import { haveOnlyContainerListsChanged, recordOfEntry } from './record.ts'
+import type { SignedEntryWithTtl } from '../sync-message.ts'
+import { haveOnlyContainerListsChanged, recordUnlessTombstone } from './record.ts'
 import type { RecordChange, RecordMap } from './record-map.ts'
 
 /**
@@ -25,19 +25,19 @@ const recordsPerWrite = 256
 const retryMs = 5_000
 
 export class RecordCache {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #records: RecordMap
   readonly #storeTimer: Timer
   readonly #tombstoneTimer: Timer
 
-  constructor(context: Context, records: RecordMap) {
+  constructor(context: AgentContext, records: RecordMap) {
     this.#context = context
     this.#records = records
     this.#storeTimer = context.timer('remember', () => this.#store())
     this.#tombstoneTimer = context.timer('tombstone', () => records.collect(context.now))
   }
 
-  restore({ own, known }: StoredState, isRefused: (carried: EntryWithTtl) => boolean): void {
+  restore({ own, known }: StoredState, isRefused: (carried: SignedEntryWithTtl) => boolean): void {
     const { config, now } = this.#context
     const records = this.#records
     const ownEntries = own.entry ? [{ entry: own.entry, remainMs: Number.POSITIVE_INFINITY }] : []
@@ -60,7 +60,8 @@ export class RecordCache {
     // Store the record promptly if the node has started to publish another container list. After a restart, a list is
     // restored only if the stored record names it.
     const hasNewList =
-      (recordOfEntry(after)?.lists?.length ?? 0) > (recordOfEntry(before)?.lists?.length ?? 0)
+      (recordUnlessTombstone(after)?.lists?.length ?? 0) >
+      (recordUnlessTombstone(before)?.lists?.length ?? 0)
     if (haveOnlyContainerListsChanged(change) && !hasNewList) this.#storeTimer.dueIn(listsStoreMs)
     else this.storeSoon(timing.rememberMs)
   }

@@ -8,16 +8,16 @@
 import type { Address } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { Millis } from '../step/rng.ts'
-import type { EntryWithTtl, VersionStamp } from '../sync-message.ts'
+import type { SignedEntryWithTtl, VersionStamp } from '../sync-message.ts'
 import { Digest, textHash } from './digest.ts'
 import {
   compareVersions,
-  type Entry,
-  type EntryBody,
   isSameNatSite,
   type NodeId,
   type NodeRecord,
   type PrefixFencingToken,
+  type RecordOrTombstone,
+  type SignedEntry,
   type SubnetClaim,
   type Tombstone,
 } from './record.ts'
@@ -27,7 +27,7 @@ import {
  * freed the prefix, and is kept even after it expires.
  */
 interface FenceProof extends PrefixFencingToken {
-  readonly proof: Entry
+  readonly proof: SignedEntry
 }
 
 /**
@@ -36,12 +36,12 @@ interface FenceProof extends PrefixFencingToken {
  */
 export interface RecordChange {
   readonly node: NodeId
-  readonly before: Entry | undefined
+  readonly before: SignedEntry | undefined
   /**
    * The node's record or tombstone after the change, or undefined if it was removed. Equal to `before` if the change
    * only marked prefixes as freed.
    */
-  readonly after: Entry | undefined
+  readonly after: SignedEntry | undefined
   readonly fences: readonly Prefix[]
 }
 
@@ -77,7 +77,7 @@ const unlimited: RecordMapLimits = {
 }
 
 export class RecordMap {
-  readonly #entries = new Map<NodeId, Entry>()
+  readonly #entries = new Map<NodeId, SignedEntry>()
   readonly #members = new SortedNodeIds()
   readonly #expiries = new Map<NodeId, Millis>()
   readonly #fences = new Map<string, FenceProof>()
@@ -103,7 +103,7 @@ export class RecordMap {
     this.#limits = limits
   }
 
-  hasRoom(kind: EntryBody['kind']): boolean {
+  hasRoom(kind: RecordOrTombstone['kind']): boolean {
     const { nodes, remembered } = this.#limits
     return kind === 'record' ? this.size < nodes : this.tombstones < remembered
   }
@@ -143,7 +143,7 @@ export class RecordMap {
     return this.#fences.size
   }
 
-  get(origin: NodeId): Entry | undefined {
+  get(origin: NodeId): SignedEntry | undefined {
     return this.#entries.get(origin)
   }
 
@@ -210,11 +210,11 @@ export class RecordMap {
   }
 
   /** Returns all entries, for rebuilding derived state. */
-  entries(): Iterable<Entry> {
+  entries(): Iterable<SignedEntry> {
     return this.#entries.values()
   }
 
-  merge({ entry, remainMs }: EntryWithTtl, now: Millis): MergeResult {
+  merge({ entry, remainMs }: SignedEntryWithTtl, now: Millis): MergeResult {
     const node = entry.body.origin
     const before = this.#entries.get(node)
     const fences = entry.body.kind === 'tombstone' ? this.#raise(entry, entry.body) : []
@@ -235,7 +235,7 @@ export class RecordMap {
   }
 
   /** Removes and returns a node's record or tombstone. Prefixes that a tombstone has freed stay marked as freed. */
-  forget(node: NodeId): Entry | undefined {
+  forget(node: NodeId): SignedEntry | undefined {
     const before = this.#entries.get(node)
     if (!before) return undefined
     this.#replace(node, before, undefined)
@@ -269,14 +269,14 @@ export class RecordMap {
    * Returns an entry with its remaining lifetime, ready to send to a peer. `id` is a node id or a prefix. For a
    * prefix, the entry is the tombstone that last freed the prefix.
    */
-  carried(id: string, now: Millis): EntryWithTtl | undefined {
+  carried(id: string, now: Millis): SignedEntryWithTtl | undefined {
     const fence = this.#fences.get(id)
     if (fence) return { entry: fence.proof, remainMs: this.#remainOf(fence.proof, now) }
     const entry = this.#entries.get(id as NodeId)
     return entry && { entry, remainMs: this.#remainOf(entry, now) }
   }
 
-  allCarried(now: Millis): EntryWithTtl[] {
+  allCarried(now: Millis): SignedEntryWithTtl[] {
     const carried = [...this.#entries.values()].map((entry) => ({
       entry,
       remainMs: this.#remainOf(entry, now),
@@ -302,7 +302,7 @@ export class RecordMap {
     if (oldest) this.forget(oldest)
   }
 
-  #replace(node: NodeId, before: Entry | undefined, after: Entry | undefined): void {
+  #replace(node: NodeId, before: SignedEntry | undefined, after: SignedEntry | undefined): void {
     if (before) this.#digest.toggle(node, before.hash)
     this.#countName(before, -1)
     this.#countName(after, 1)
@@ -319,7 +319,7 @@ export class RecordMap {
     if (record && canAffectSubnetChoice(record)) this.#excluding.set(node, record)
   }
 
-  #countName(entry: Entry | undefined, by: 1 | -1): void {
+  #countName(entry: SignedEntry | undefined, by: 1 | -1): void {
     if (entry?.body.kind !== 'record') return
     const count = (this.#names.get(entry.body.name) ?? 0) + by
     if (count === 0) this.#names.delete(entry.body.name)
@@ -343,14 +343,14 @@ export class RecordMap {
     return undefined
   }
 
-  #remainOf(entry: Entry, now: Millis): number {
+  #remainOf(entry: SignedEntry, now: Millis): number {
     if (entry.body.kind === 'record') return Number.POSITIVE_INFINITY
     const { origin } = entry.body
     if (this.#entries.get(origin)?.hash !== entry.hash) return 0
     return Math.max(0, (this.#expiries.get(origin) ?? 0) - now)
   }
 
-  #raise(proof: Entry, tombstone: Tombstone): Prefix[] {
+  #raise(proof: SignedEntry, tombstone: Tombstone): Prefix[] {
     const changed: Prefix[] = []
     for (const { prefix, fence } of tombstone.fences) {
       const known = this.#fences.get(prefix.text)
@@ -368,7 +368,7 @@ export class RecordMap {
   }
 }
 
-const areTwins = (before: Entry | undefined, entry: Entry): boolean =>
+const areTwins = (before: SignedEntry | undefined, entry: SignedEntry): boolean =>
   before?.body.kind === 'record' &&
   entry.body.kind === 'record' &&
   before.hash !== entry.hash &&
@@ -378,7 +378,7 @@ const areTwins = (before: Entry | undefined, entry: Entry): boolean =>
  * True if `a` replaces `b`, an entry of the same node. The order is total, so all nodes keep the same entry regardless
  * of arrival order.
  */
-export function supersedes(a: Entry, b: Entry): boolean {
+export function supersedes(a: SignedEntry, b: SignedEntry): boolean {
   const order = compareVersions(a.body.version, b.body.version)
   if (order !== 0) return order > 0
   if (a.body.kind !== b.body.kind) return a.body.kind === 'tombstone'
@@ -395,7 +395,7 @@ export const canAffectSubnetChoice = (record: NodeRecord | undefined): boolean =
 const fenceHash = ({ prefix, fence }: PrefixFencingToken): string =>
   textHash(`${prefix.text}#${fence}`)
 
-const stampOf = ({ body, hash }: Entry): VersionStamp => ({
+const stampOf = ({ body, hash }: SignedEntry): VersionStamp => ({
   id: body.origin,
   version: [body.version.incarnation, body.version.seqno],
   hash: hash.slice(0, 16),

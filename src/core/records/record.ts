@@ -88,7 +88,7 @@ export interface AdvertisedTunnelSettings {
 }
 
 /** Lets other nodes find and test a path to the host. */
-export interface AdvertisedPathInfo {
+export interface AdvertisedProbeSettings {
   /**
    * The UDP port on which the host answers path probes. The host listens on the addresses that its containers use as
    * gateways. 0 if it has no gateway address.
@@ -218,7 +218,7 @@ export interface NodeRecord {
   /** The tunnel endpoint through which hosts behind routers reach this host. Absent if there is none. */
   readonly tunnel?: AdvertisedTunnelSettings
   /** What other nodes need to probe their paths to this host. Absent in records of agents that do not test paths. */
-  readonly paths?: AdvertisedPathInfo
+  readonly paths?: AdvertisedProbeSettings
   /**
    * The host's external address, and which group of hosts it can reach directly. Present only if the host is behind
    * NAT.
@@ -242,7 +242,7 @@ export interface NodeRecord {
    * The container lists embedded as plain strings, for older agents that cannot fetch them in pages. Absent if the
    * cluster has no such agent.
    */
-  readonly extensions?: readonly ListNameAndText[]
+  readonly extensions?: readonly NamedListText[]
   /** The node's certificate as the operator signed it. */
   readonly certificate?: Uint8Array
 }
@@ -264,14 +264,14 @@ export interface Tombstone {
    * The record that this tombstone replaces, exactly as its node signed it. The tombstone's `origin`, `version` and
    * `fences` are derived from this record.
    */
-  readonly ended: Entry<NodeRecord>
+  readonly ended: SignedEntry<NodeRecord>
   readonly certificate?: Uint8Array
 }
 
-export type EntryBody = NodeRecord | Tombstone
+export type RecordOrTombstone = NodeRecord | Tombstone
 
 /** A signed record or tombstone. `envelope` holds the exact bytes that its author signed. */
-export interface Entry<B extends EntryBody = EntryBody> {
+export interface SignedEntry<B extends RecordOrTombstone = RecordOrTombstone> {
   readonly body: B
   readonly envelope: Uint8Array
   readonly hash: string
@@ -283,9 +283,10 @@ export type UnderlayInfo = Pick<
   'origin' | 'nextHops' | 'tunnel' | 'paths' | 'nat' | 'wireguard'
 >
 
-export const isRecord = (entry: Entry): entry is Entry<NodeRecord> => entry.body.kind === 'record'
+export const isRecord = (entry: SignedEntry): entry is SignedEntry<NodeRecord> =>
+  entry.body.kind === 'record'
 
-export const recordOfEntry = (entry: Entry | undefined): NodeRecord | undefined =>
+export const recordUnlessTombstone = (entry: SignedEntry | undefined): NodeRecord | undefined =>
   entry?.body.kind === 'record' ? entry.body : undefined
 
 /** True if both records have the same addresses, NAT state and tunnel settings. */
@@ -296,9 +297,9 @@ export const hasSameUnderlay = (a: NodeRecord, b: NodeRecord): boolean =>
 export function hasUnderlayChanged({
   before,
   after,
-}: Record<'before' | 'after', Entry | undefined>): boolean {
-  const was = recordOfEntry(before)
-  const is = recordOfEntry(after)
+}: Record<'before' | 'after', SignedEntry | undefined>): boolean {
+  const was = recordUnlessTombstone(before)
+  const is = recordUnlessTombstone(after)
   return !was || !is || !hasSameUnderlay(was, is)
 }
 
@@ -308,7 +309,7 @@ export interface LegacyListField {
   readonly bytesMax: number
 }
 
-export type ListNameAndText = readonly [name: string, text: string]
+export type NamedListText = readonly [name: string, text: string]
 
 /**
  * Reads a container list in the legacy format: a single string that the record carries for older agents. Returns
@@ -327,9 +328,9 @@ export function readListFromLegacyField(
 export function haveOnlyContainerListsChanged({
   before,
   after,
-}: Record<'before' | 'after', Entry | undefined>): boolean {
-  const was = recordOfEntry(before)
-  const is = recordOfEntry(after)
+}: Record<'before' | 'after', SignedEntry | undefined>): boolean {
+  const was = recordUnlessTombstone(before)
+  const is = recordUnlessTombstone(after)
   if (!was || !is) return false
   if (isEqual(was.lists, is.lists) && isEqual(was.extensions, is.extensions)) return false
   const rest = (record: NodeRecord) => ({
@@ -384,7 +385,7 @@ export function agentMultiaddrsOf({ addresses, paths }: NodeRecord): readonly st
 }
 
 /** Signs a body with this node's key. Pure: the same body and key give the same envelope (Ed25519, RFC 8032). */
-export type EntrySigner = <B extends EntryBody>(body: B) => Entry<B>
+export type EntrySigner = <B extends RecordOrTombstone>(body: B) => SignedEntry<B>
 
 /**
  * Size limits that keep a record far below gossipsub's maximum message size. The decoder rejects records that exceed
@@ -446,7 +447,7 @@ export function compareVersions(a: RecordVersion, b: RecordVersion): number {
  * incrementing its `fence`, a count of how many times the subnet has been freed.
  */
 export function createTombstoneFor(
-  ended: Entry<NodeRecord>,
+  ended: SignedEntry<NodeRecord>,
   by: {
     readonly reason: Tombstone['reason']
     readonly author: NodeId

@@ -8,7 +8,7 @@
  */
 
 import type { Problem } from '../note.ts'
-import type { Context } from '../step/context.ts'
+import type { AgentContext } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Timer } from '../step/timer.ts'
 import type { OwnRecord } from './own-record.ts'
@@ -42,7 +42,7 @@ export interface StagedSettingsDeps {
 const reviewMs = 500
 
 export class StagedSettings {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: StagedSettingsDeps
   readonly #timer: Timer
   /**
@@ -52,7 +52,7 @@ export class StagedSettings {
   readonly #reached: Set<string>
   #waiting: StagedSettingRules[] = []
 
-  constructor(context: Context, deps: StagedSettingsDeps) {
+  constructor(context: AgentContext, deps: StagedSettingsDeps) {
     const { staged = [] } = context.config
     this.#context = context
     this.#deps = deps

@@ -5,7 +5,7 @@
 
 import type { CoreConfig } from '../config.ts'
 import type { Effect, FeatureEffect } from '../effect.ts'
-import type { Note, Problem } from '../note.ts'
+import type { LogNote, Problem } from '../note.ts'
 import type { NodeId } from '../records/record.ts'
 import type { SyncMessage } from '../sync-message.ts'
 import type { AgentView } from '../view.ts'
@@ -51,7 +51,7 @@ export type ProblemsByTopic = Map<string, readonly Problem[]>
 export const flattenProblems = (byTopic: ProblemsByTopic): Problem[] =>
   [...byTopic].sort(([a], [b]) => (a < b ? -1 : 1)).flatMap(([, all]) => all)
 
-export class Context {
+export class AgentContext {
   readonly config: CoreConfig
   readonly rng: Rng
   readonly startedAt: Millis
@@ -115,7 +115,7 @@ export class Context {
     this.emit({ type: 'send', peer, message })
   }
 
-  note(...notes: readonly Note[]): void {
+  note(...notes: readonly LogNote[]): void {
     for (const note of notes) this.emit({ type: 'note', note })
   }
 

@@ -8,7 +8,7 @@ import type { Millis } from './rng.ts'
  */
 const rest = { minMs: 3_000, maxMs: 10_000 }
 
-export class OverloadTracker {
+export class HostOverloadTracker {
   #since: Millis = 0
   #noticedAt: Millis = Number.NEGATIVE_INFINITY
 

@@ -1,15 +1,15 @@
 /** Tracks the ongoing problems that adapters report. */
 
 import type { ProblemReport } from '../event.ts'
-import type { Context } from './context.ts'
+import type { AgentContext } from './context.ts'
 
 export class ReportedProblems {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #matters: (report: ProblemReport) => boolean
   readonly #active = new Map<string, ProblemReport>()
 
   /** `matters` returns false for a problem that is currently harmless and should not be shown. */
-  constructor(context: Context, matters: (report: ProblemReport) => boolean) {
+  constructor(context: AgentContext, matters: (report: ProblemReport) => boolean) {
     this.#context = context
     this.#matters = matters
   }

@@ -10,7 +10,7 @@ import { libp2pTransport } from '../../adapters/libp2p/transport.ts'
 import { DryRunKernel } from '../../adapters/netlink/dry-run-kernel.ts'
 import { Agent } from '../../core/agent.ts'
 import type { StoredState } from '../../core/effect.ts'
-import type { DiscoveredHost, Event } from '../../core/event.ts'
+import type { AgentEvent, DiscoveredHost } from '../../core/event.ts'
 import { firewallTableName } from '../../core/text/device-names.ts'
 import type { AgentView } from '../../core/view.ts'
 import { pollUntil } from '../../ports/clock.ts'
@@ -93,7 +93,7 @@ export async function simulateAgentStart(
     keys.id,
   )
   const discovery = asks ? createDiscovery(deps, { ...options, port: undefined }) : undefined
-  const deliver = (event: Event): void => loop.push(event)
+  const deliver = (event: AgentEvent): void => loop.push(event)
   const runner = new EffectRunner({
     clock: systemClock,
     kernel,

@@ -24,24 +24,24 @@ import { withPodmanLabels } from './podman-labels.ts'
 import {
   checkAddressesStillOwned,
   checkAgainstPrevResult,
-  formatAddResult,
-  formatResultWithDns,
+  formatCniAddResult,
+  formatCniResultWithDns,
   leasesToGarbageCollect,
 } from './wire/answers.ts'
-import { type CniCall, parseCall } from './wire/call.ts'
+import { parseCall, type RawCniCall } from './wire/call.ts'
 import {
   areDifferentNamespaces,
   type HostClockReadings,
-  isLeaseNewerThanCall,
+  isLeaseNewerThanCniCall,
   type UptimeTimestamp,
 } from './wire/call-time.ts'
 import { CniFailure, formatCniFailure, toCniFailure } from './wire/failure.ts'
 import { cniVersionForResponse } from './wire/netconf.ts'
 import {
-  type AddRequest,
-  type CheckRequest,
-  type DelRequest,
-  type GcRequest,
+  type CniAddRequest,
+  type CniCheckRequest,
+  type CniDelRequest,
+  type CniGcRequest,
   parseRequest,
   timestampOfCall,
 } from './wire/request.ts'
@@ -108,7 +108,7 @@ export class CniCallHandler {
         return this.#add(request, call, caller)
       case 'dns': {
         const ours = this.#deps.dns?.settingsFor(this.#held(request.attachment))
-        return caller.answer({ exitCode: 0, text: formatResultWithDns(request.result, ours) })
+        return caller.answer({ exitCode: 0, text: formatCniResultWithDns(request.result, ours) })
       }
       case 'del':
         return this.#del(request, call, caller)
@@ -137,7 +137,7 @@ export class CniCallHandler {
     return new CniFailure('unavailable', found.reason)
   }
 
-  async #add(request: AddRequest, call: CniCall, caller: PluginConnection): Promise<unknown> {
+  async #add(request: CniAddRequest, call: RawCniCall, caller: PluginConnection): Promise<unknown> {
     const key = attachmentKey(request.attachment)
     const mine: PendingAdd = {
       uptimeMs: timestampOfCall(call).uptimeMs,
@@ -163,8 +163,8 @@ export class CniCallHandler {
   }
 
   async #addInTurn(
-    request: AddRequest,
-    call: CniCall,
+    request: CniAddRequest,
+    call: RawCniCall,
     { caller, mine, key }: { caller: PluginConnection; mine: PendingAdd; key: string },
   ): Promise<void> {
     if (this.#isGivenUp(caller, timestampOfCall(call)) || mine.isDeleted) return
@@ -190,9 +190,9 @@ export class CniCallHandler {
 
   /** Allocates the leases for an ADD. Reuses the addresses of the `former` leases where possible. */
   async #allocate(
-    request: AddRequest,
+    request: CniAddRequest,
     former: readonly Lease[],
-    call: CniCall,
+    call: RawCniCall,
   ): Promise<PluginResponse> {
     const { id } = request.attachment
     const isolates = this.#deps.startGate !== undefined
@@ -214,7 +214,10 @@ export class CniCallHandler {
     })
     if (!result.ok) return failed(toCniFailure(result), call)
     const { leases = [] } = result
-    return { exitCode: 0, text: formatAddResult(leases, conf, this.#deps.dns?.settingsFor(leases)) }
+    return {
+      exitCode: 0,
+      text: formatCniAddResult(leases, conf, this.#deps.dns?.settingsFor(leases)),
+    }
   }
 
   async #undo(key: string, attachment: ContainerAttachment): Promise<void> {
@@ -222,7 +225,7 @@ export class CniCallHandler {
     if (await this.#release(attachment)) this.#undone.delete(key)
   }
 
-  async #del(request: DelRequest, call: CniCall, caller: PluginConnection): Promise<void> {
+  async #del(request: CniDelRequest, call: RawCniCall, caller: PluginConnection): Promise<void> {
     const { attachment } = request
     const key = attachmentKey(attachment)
     const moment = timestampOfCall(call)
@@ -274,7 +277,7 @@ export class CniCallHandler {
     }
   }
 
-  #check(request: CheckRequest, call: CniCall): PluginResponse {
+  #check(request: CniCheckRequest, call: RawCniCall): PluginResponse {
     const view = this.#deps.operator.view()
     if (areLeasesUnreadable(view)) return done
     const leases = view.ipam.of(request.attachment)
@@ -284,7 +287,7 @@ export class CniCallHandler {
     )
   }
 
-  async #gc(request: GcRequest, call: UptimeTimestamp): Promise<void> {
+  async #gc(request: CniGcRequest, call: UptimeTimestamp): Promise<void> {
     const now = this.#deps.now()
     const leases = leasesToGarbageCollect(
       request,
@@ -328,7 +331,7 @@ export class CniCallHandler {
 
   #isNewer(attachment: ContainerAttachment, call: UptimeTimestamp): boolean {
     const now = this.#deps.now()
-    return this.#held(attachment).some((lease) => isLeaseNewerThanCall(lease, call, now))
+    return this.#held(attachment).some((lease) => isLeaseNewerThanCniCall(lease, call, now))
   }
 
   /**
@@ -338,7 +341,7 @@ export class CniCallHandler {
    * A placeholder lease reserves an address that an unknown container is using. The agent creates placeholders after
    * it has lost its state.
    */
-  async #end({ attachment, previous }: DelRequest): Promise<boolean> {
+  async #end({ attachment, previous }: CniDelRequest): Promise<boolean> {
     const { ipam } = this.#deps.operator.view()
     const found = previous.flatMap((address) => ipam.at(address) ?? []).filter(isPlaceholderLease)
     const all = [attachment, ...found.map((lease) => lease.attachment)]
@@ -369,12 +372,12 @@ const unfinished = new CniFailure(
   'an earlier DEL of this container and interface is not finished: the agent waits for its disk',
 )
 
-const failed = (failure: CniFailure, call: CniCall): PluginResponse => ({
+const failed = (failure: CniFailure, call: RawCniCall): PluginResponse => ({
   exitCode: 1,
   text: formatCniFailure(failure, cniVersionForResponse(call.config)),
 })
 
-const answerOf = (failure: CniFailure | undefined, call: CniCall): PluginResponse =>
+const answerOf = (failure: CniFailure | undefined, call: RawCniCall): PluginResponse =>
   failure ? failed(failure, call) : done
 
 /** Runs tasks with the same key one after the other, in order. */

@@ -3,7 +3,7 @@
 import { defineProblem, type ReportedProblemFields, warningMessage } from '../../core/codes/code.ts'
 
 declare module '../../core/note.ts' {
-  interface FeatureEventDefinitions {
+  interface FeatureLogEventDefinitions {
     cni: typeof codes
   }
 }

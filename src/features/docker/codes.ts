@@ -10,7 +10,7 @@ import {
 import { formatShortList } from '../../core/text/listed.ts'
 
 declare module '../../core/note.ts' {
-  interface FeatureEventDefinitions {
+  interface FeatureLogEventDefinitions {
     docker: typeof codes
   }
 }

@@ -14,7 +14,7 @@ import { createProblemReporter } from '../../ports/problem-reporter.ts'
 import { KubernetesClient } from './api-server.ts'
 import { KubernetesNodes } from './nodes.ts'
 import { Reflector } from './reflector.ts'
-import { ApiRetryBackoff } from './retries.ts'
+import { KubernetesRetryBackoff } from './retries.ts'
 
 /** Runs a periodic task once, and returns the delay until the next run in ms. */
 type Task = () => Promise<number>
@@ -70,7 +70,7 @@ function markNode(
   nodes: KubernetesNodes,
   { config, operator, reportProblem }: DaemonContext,
 ): Task {
-  const retries = new ApiRetryBackoff('clear NetworkUnavailable', reportProblem, Math.random)
+  const retries = new KubernetesRetryBackoff('clear NetworkUnavailable', reportProblem, Math.random)
   return () => retries.attempt(() => nodes.mark(config.name, () => isFullyReady(operator.view())))
 }
 

@@ -8,7 +8,7 @@ import {
 } from '../../core/codes/code.ts'
 
 declare module '../../core/note.ts' {
-  interface FeatureEventDefinitions {
+  interface FeatureLogEventDefinitions {
     kubernetes: typeof codes
   }
 }

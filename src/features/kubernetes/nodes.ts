@@ -8,8 +8,8 @@ import { shortenNodeName } from '../../core/records/node-name.ts'
 import { isEqual } from '../../core/step/equal.ts'
 import type { KubernetesClient } from './api-server.ts'
 import {
+  type CachedKubernetesObject,
   type KubernetesResourceKind,
-  type ReflectedObject,
   Reflector,
   type ReflectorOptions,
 } from './reflector.ts'
@@ -101,7 +101,7 @@ export class KubernetesNodes {
     this.#patched = own.version
   }
 
-  get #present(): ReflectedObject<KubernetesNode>[] {
+  get #present(): CachedKubernetesObject<KubernetesNode>[] {
     return [...this.#reflector.objects.values()]
   }
 }

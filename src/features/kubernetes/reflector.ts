@@ -12,7 +12,7 @@ import { isEqual } from '../../core/step/equal.ts'
 import type { Millis, Rng } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { type KubernetesClient, KubernetesStatusError, requestTimeoutMs } from './api-server.ts'
-import { ApiRetryBackoff } from './retries.ts'
+import { KubernetesRetryBackoff } from './retries.ts'
 
 interface ApiObject {
   readonly metadata?: ObjectMeta
@@ -27,7 +27,7 @@ export interface KubernetesResourceKind<T extends ApiObject, Facts> {
   readonly factsOf: (object: T) => Facts
 }
 
-export interface ReflectedObject<Facts> {
+export interface CachedKubernetesObject<Facts> {
   readonly facts: Facts
   /** The object's resource version. */
   readonly version: string
@@ -85,8 +85,8 @@ export class Reflector<T extends ApiObject, Facts> {
   readonly #server: KubernetesClient
   readonly #kind: KubernetesResourceKind<T, Facts>
   readonly #options: ReflectorOptions<Facts>
-  readonly #retries: ApiRetryBackoff
-  #objects = new Map<string, ReflectedObject<Facts>>()
+  readonly #retries: KubernetesRetryBackoff
+  #objects = new Map<string, CachedKubernetesObject<Facts>>()
   /**
    * The Kubernetes resource version of our cached objects. The initial '0' tells the API server that any version will
    * do.
@@ -103,11 +103,15 @@ export class Reflector<T extends ApiObject, Facts> {
     this.#server = server
     this.#kind = kind
     this.#options = options
-    this.#retries = new ApiRetryBackoff(`read ${kind.plural}`, options.reportProblem, options.rng)
+    this.#retries = new KubernetesRetryBackoff(
+      `read ${kind.plural}`,
+      options.reportProblem,
+      options.rng,
+    )
   }
 
   /** The mirrored objects, keyed by `name` or `namespace/name`. */
-  get objects(): ReadonlyMap<string, ReflectedObject<Facts>> {
+  get objects(): ReadonlyMap<string, CachedKubernetesObject<Facts>> {
     return this.#objects
   }
 
@@ -210,7 +214,7 @@ export class Reflector<T extends ApiObject, Facts> {
 }
 
 /** Reads the objects once, from the server's cache, which may lag. */
-export async function listObjectsOnce<T extends ApiObject, Facts>(
+export async function listWithoutWatching<T extends ApiObject, Facts>(
   server: KubernetesClient,
   kind: KubernetesResourceKind<T, Facts>,
 ): Promise<Facts[]> {
@@ -223,9 +227,9 @@ async function list<T extends ApiObject, Facts>(
   server: KubernetesClient,
   { path, factsOf }: KubernetesResourceKind<T, Facts>,
   query: string,
-  known?: ReadonlyMap<string, ReflectedObject<Facts>>,
-): Promise<{ objects: Map<string, ReflectedObject<Facts>>; version: string }> {
-  const objects = new Map<string, ReflectedObject<Facts>>()
+  known?: ReadonlyMap<string, CachedKubernetesObject<Facts>>,
+): Promise<{ objects: Map<string, CachedKubernetesObject<Facts>>; version: string }> {
+  const objects = new Map<string, CachedKubernetesObject<Facts>>()
   const take = (object: T): void => {
     const version = object.metadata?.resourceVersion ?? ''
     const key = keyOf(object)

@@ -13,7 +13,7 @@ const failuresMin = 4
 /** The cap on Retry-After, so that a misconfigured proxy cannot stall the agent for a day. */
 const retryAfterMsMax = 300_000
 
-export class ApiRetryBackoff {
+export class KubernetesRetryBackoff {
   readonly #report: (thrown: unknown) => void
   readonly #rng: Rng
   #failures = 0

@@ -15,10 +15,10 @@ import { formatSettingsFile, readSettingsFile } from '../../config/file.ts'
 import type { SettingsSchema } from '../../config/schema.ts'
 import type { LoadedConfig } from '../../config/source.ts'
 import type { Pool } from '../../core/ip/pool.ts'
-import { recordOfEntry } from '../../core/records/record.ts'
+import { recordUnlessTombstone } from '../../core/records/record.ts'
 import { backoffMs, dialBackoff } from '../../core/step/backoff.ts'
 import type { AgentExit } from '../../daemon/hooks.ts'
-import { describeBaseNote } from '../../messages/catalogue.ts'
+import { describeBuiltInLogNote } from '../../messages/catalogue.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import { systemClock } from '../../ports/system-clock.ts'
 import { KubernetesClient, KubernetesStatusError } from './api-server.ts'
@@ -29,7 +29,7 @@ import {
   readDeclaredPodNetwork,
   sizeSubnetsForPods,
 } from './pools.ts'
-import { listObjectsOnce } from './reflector.ts'
+import { listWithoutWatching } from './reflector.ts'
 import { retryAfterDelayMs } from './retries.ts'
 
 /** The Kubernetes-specific default settings. They are applied to a new installation, but not to an existing one. */
@@ -67,7 +67,7 @@ export async function fetchClusterWideSettings(
   const log = createLogger({
     ...loaded.config.log,
     clock: systemClock,
-    describe: describeBaseNote,
+    describe: describeBuiltInLogNote,
   })
   try {
     if (new KubernetesClient(stop).host === '') {
@@ -169,7 +169,7 @@ async function propose(
     ({ key, from }) => key === 'pool' && from === 'environment',
   )
   if (former && (isConfigured || hasOwnPool)) return former
-  const nodes = await listObjectsOnce(server, nodeResourceKind)
+  const nodes = await listWithoutWatching(server, nodeResourceKind)
   if (await isAgentAmong(nodes, port)) {
     // Other agents are running, so do not choose a new address pool. If this node has run before, propose its earlier
     // settings (`former`). A new node does not know the pool in use: it proposes nothing if `isConfigured`, and fails
@@ -234,7 +234,7 @@ async function isAgentAmong(nodes: readonly KubernetesNode[], port: number): Pro
 /** Returns the pools from the node's last run, so that enabling the `kubernetes` setting does not change them. */
 async function storedPools({ stateDir }: Config): Promise<Shared | undefined> {
   const keys = await readIdentity(stateDir)
-  const record = keys && recordOfEntry((await readStoredState(stateDir, keys.id)).own.entry)
+  const record = keys && recordUnlessTombstone((await readStoredState(stateDir, keys.id)).own.entry)
   return record && poolSettings(record.pools)
 }
 

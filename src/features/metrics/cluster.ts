@@ -3,7 +3,7 @@
 import { formatDigestMatch } from '../../api/views.ts'
 import { poolUsage } from '../../core/claims/subnets.ts'
 import { subnetCount } from '../../core/ip/pool.ts'
-import type { ClaimView, NodeView } from '../../core/view.ts'
+import type { NodeView, SubnetClaimView } from '../../core/view.ts'
 import {
   allValuesOfUnion,
   countByLabel,
@@ -26,11 +26,11 @@ const liveness = allValuesOfUnion<NodeView['liveness']>({
   displaced: true,
 })
 const digests = ['equal', 'different', 'unknown']
-const claimStates = allValuesOfUnion<ClaimView['claim']['state']>({
+const claimStates = allValuesOfUnion<SubnetClaimView['claim']['state']>({
   tentative: true,
   confirmed: true,
 })
-const standings = allValuesOfUnion<ClaimView['standing']>({
+const standings = allValuesOfUnion<SubnetClaimView['standing']>({
   winner: true,
   yielding: true,
   fenced: true,

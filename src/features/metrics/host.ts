@@ -10,9 +10,9 @@ import {
   counter,
   gauge,
   histogram,
+  type LogNoteCode,
   type Metric,
   type MetricSample,
-  type NoteCode,
   type ScrapeData,
   samplesByLabel,
 } from './metric.ts'
@@ -45,7 +45,7 @@ const grantors = allValuesOfUnion<LeaseSource>({
   manual: true,
 })
 
-const repairs: Readonly<Record<string, NoteCode>> = {
+const repairs: Readonly<Record<string, LogNoteCode>> = {
   route: 'route-drifted',
   forwarding: 'forwarding-restored',
   firewall: 'firewall-restored',

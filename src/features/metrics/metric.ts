@@ -1,9 +1,9 @@
 /** The definition of a metric: a stable name, and how its values are read. */
 
-import type { Note } from '../../core/note.ts'
+import type { LogNote } from '../../core/note.ts'
 import type { AgentView } from '../../core/view.ts'
 import type { FeatureMetric, MetricSample } from '../../daemon/hooks.ts'
-import type { NoteFormatter } from '../../messages/catalogue.ts'
+import type { LogNoteFormatter } from '../../messages/catalogue.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
 import type { DurationHistogram } from '../../ports/durations.ts'
 import type { TrafficCounters } from '../../ports/traffic.ts'
@@ -25,7 +25,7 @@ export interface ScrapeData
     AgentView,
     'claims' | 'convergence' | 'ipam' | 'kept' | 'nodes' | 'own' | 'problems' | 'root' | 'routes'
   > {
-  readonly describe: NoteFormatter
+  readonly describe: LogNoteFormatter
   readonly notes: Readonly<ReturnType<typeof startCountingLogEvents>['counts']>
   readonly traffic: TrafficCounters
   readonly applied: DurationHistogram
@@ -36,7 +36,7 @@ export interface ScrapeData
   readonly convergedMs: number
 }
 
-export type NoteCode = Note['code']
+export type LogNoteCode = LogNote['code']
 
 type Definition = Pick<Metric, 'help' | 'read'> & Partial<Pick<Metric, 'labels'>>
 
@@ -85,7 +85,7 @@ export function countByLabel<Value extends string, Thing>(
  * removed.
  */
 export function startCountingLogEvents(watch: AgentControl['watch']) {
-  const byCode = new Map<Note['code'], number>()
+  const byCode = new Map<LogNote['code'], number>()
   const down = { 'agent-down': 0, 'host-down': 0, displaced: 0 }
   const counts = { byCode, down, added: 0, removed: 0 }
   const stop = watch((note) => {

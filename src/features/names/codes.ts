@@ -5,7 +5,7 @@ import type { BlockingFirewallRule } from '../../core/kernel/resources.ts'
 import { formatCountedNoun } from '../../core/text/listed.ts'
 
 declare module '../../core/note.ts' {
-  interface FeatureEventDefinitions {
+  interface FeatureLogEventDefinitions {
     names: typeof codes
   }
 }

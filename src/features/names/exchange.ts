@@ -5,8 +5,8 @@ import { createSocket } from 'node:dgram'
 import { connect } from 'node:net'
 import {
   type DnsTransport,
+  dnsHeaderLength,
   frameForTcp,
-  headerBytes,
   isQuery,
   questionEndOffset,
   rcode,
@@ -41,7 +41,7 @@ export function sendQuery(original: Buffer, server: Server, transport: DnsTransp
 }
 
 function isResponseTo(query: Buffer, response: Buffer): boolean {
-  if (response.length < headerBytes || isQuery(response)) return false
+  if (response.length < dnsHeaderLength || isQuery(response)) return false
   if (response.readUInt16BE(0) !== query.readUInt16BE(0)) return false
   // Accept a response without a question section only if it is an error. A server may omit the question if it did not
   // understand the query.
@@ -52,7 +52,7 @@ function isResponseTo(query: Buffer, response: Buffer): boolean {
 
 /** Returns the question section for comparison. Only the name is lower-cased, because the type and class are binary. */
 function questionIn(message: Buffer): string {
-  const question = message.toString('latin1', headerBytes, questionEndOffset(message) ?? 0)
+  const question = message.toString('latin1', dnsHeaderLength, questionEndOffset(message) ?? 0)
   return question.slice(0, -4).toLowerCase() + question.slice(-4)
 }
 

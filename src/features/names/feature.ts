@@ -5,7 +5,7 @@ import {
   defineBooleanSetting,
   defineListSetting,
 } from '../../config/field.ts'
-import { makeParseError, parserAllowingNone, type SettingParser } from '../../config/parsers.ts'
+import { makeParseError, type SettingParser, withNoneKeyword } from '../../config/parsers.ts'
 import { type Address, isLoopback, isUnroutable, parseAddress } from '../../core/ip/address.ts'
 import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'
@@ -30,7 +30,7 @@ const settings = assignSettingsToGroup('Host network', {
     bounds: 'true or false; not with kubernetes or bridge none',
     suggested: 'true',
   }),
-  dnsResolver: defineListSetting(parserAllowingNone(serverAddress), 3, {
+  dnsResolver: defineListSetting(withNoneKeyword(serverAddress), 3, {
     value: 'address',
     defaultText: 'those of /etc/resolv.conf',
     about: 'Resolver for names outside the cluster. `none`: this host has no resolver.',

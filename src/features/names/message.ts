@@ -35,7 +35,7 @@ export const rcode = {
   badVers: 16,
 } as const
 
-export const headerBytes = 12
+export const dnsHeaderLength = 12
 
 const addressType = { 4: 1, 6: 28 } as const
 const optType = 41
@@ -54,18 +54,18 @@ const tcpBytesMax = 65_535
  * Whether a message is a query. Other messages get no response, so that two servers cannot answer each other forever.
  */
 export const isQuery = (bytes: Buffer): boolean =>
-  bytes.length >= headerBytes && bytes.readUInt8(2) < 0x80
+  bytes.length >= dnsHeaderLength && bytes.readUInt8(2) < 0x80
 
 export const rcodeOf = (bytes: Buffer): number => bytes.readUInt8(3) & 0xf
 
 /** Returns where the first question ends, or undefined if it is malformed. */
 export function questionEndOffset(bytes: Buffer): number | undefined {
-  let at = headerBytes
+  let at = dnsHeaderLength
   for (let length = bytes[at]; length !== 0; length = bytes[at]) {
     if (length === undefined || length > labelBytesMax) return undefined
     at += length + 1
   }
-  return at < headerBytes + nameBytesMax && at + 5 <= bytes.length ? at + 5 : undefined
+  return at < dnsHeaderLength + nameBytesMax && at + 5 <= bytes.length ? at + 5 : undefined
 }
 
 /** Decodes a query. If it is malformed or unsupported, returns the encoded error response. */
@@ -102,21 +102,21 @@ function usualQuery(bytes: Buffer, end: number): DnsQuery | undefined {
   const code = bytes.readUInt16BE(end - 4)
   const type = code === addressType[4] ? 'A' : code === addressType[6] ? 'AAAA' : undefined
   const additionals = bytes.readUInt16BE(10)
-  if (!type || bytes.readUInt16BE(end - 2) !== internet || bytes[headerBytes] === 0)
+  if (!type || bytes.readUInt16BE(end - 2) !== internet || bytes[dnsHeaderLength] === 0)
     return undefined
   if (additionals > 1 || bytes.length !== end + additionals * optBytes) return undefined
   const edns = additionals === 1 ? bareOpt(bytes, end) : undefined
   if (additionals === 1 && !edns) return undefined
-  for (let at = headerBytes, dotAt = at; at < end - 5; at += 1) {
+  for (let at = dnsHeaderLength, dotAt = at; at < end - 5; at += 1) {
     const byte = bytes[at] ?? 0
     dotted[at] = at === dotAt ? 0x2e : byte
     if (at === dotAt) dotAt += byte + 1
   }
-  const name = dotted.toString('utf8', headerBytes + 1, end - 5)
+  const name = dotted.toString('utf8', dnsHeaderLength + 1, end - 5)
   return { bytes, end, question: { name, type, class: 'IN' }, edns }
 }
 
-const dotted = Buffer.alloc(headerBytes + nameBytesMax)
+const dotted = Buffer.alloc(dnsHeaderLength + nameBytesMax)
 
 /** Decodes an OPT record of EDNS version 0 without options. Returns undefined for anything else. */
 function bareOpt(bytes: Buffer, at: number): DnsQuery['edns'] {
@@ -210,7 +210,7 @@ const answerOf = (data: DnsRecordData): Buffer =>
   'family' in data
     ? addressRecord(data)
     : Buffer.concat([toQuestion, recordOf('.', data).subarray(1)])
-const toQuestion = Buffer.from([0xc0, headerBytes])
+const toQuestion = Buffer.from([0xc0, dnsHeaderLength])
 
 function addressRecord({ family, value }: Address): Buffer {
   const length = family === 4 ? 4 : 16
@@ -235,7 +235,9 @@ function optRecord(code: number, flags: number): Buffer {
 }
 
 const recordOf = (name: string, data: PtrOrSoaRecordData): Buffer =>
-  packet.encode({ answers: [{ name, ttl: ttlSeconds, ...data } as Answer] }).subarray(headerBytes)
+  packet
+    .encode({ answers: [{ name, ttl: ttlSeconds, ...data } as Answer] })
+    .subarray(dnsHeaderLength)
 
 /**
  * Precomputed because it is needed often. Clients query both address families, so in a single-stack cluster half of all

@@ -6,7 +6,7 @@
 import { readFile } from 'node:fs/promises'
 import { isIP } from 'node:net'
 import { readLinkNames } from '../../api/link-names.ts'
-import type { Event } from '../../core/event.ts'
+import type { AgentEvent } from '../../core/event.ts'
 import { type Address, isLoopback, parseAddress } from '../../core/ip/address.ts'
 import { createProblemReporter } from '../../ports/problem-reporter.ts'
 import { decodeText } from '../../wire/files/text.ts'
@@ -23,7 +23,7 @@ type Read = (path: string) => Promise<ResolvConf | undefined>
 export class HostResolvers {
   readonly #forwarder: Pick<DnsForwarder, 'follow' | 'usable'>
   readonly #setting: readonly string[] | undefined
-  readonly #deliver: (event: Event) => void
+  readonly #deliver: (event: AgentEvent) => void
   readonly #read: Read
   readonly #reportProblem: (reason: string | undefined) => void
   #file: ResolvConf = { nameservers: [], search: [], options: {} }
@@ -33,7 +33,7 @@ export class HostResolvers {
   constructor(
     forwarder: Pick<DnsForwarder, 'follow' | 'usable'>,
     setting: readonly Address[] | undefined,
-    deliver: (event: Event) => void,
+    deliver: (event: AgentEvent) => void,
     read: Read = readResolvConf,
   ) {
     this.#read = read

@@ -19,7 +19,7 @@ import {
   rcode,
   truncateIfTooLong,
 } from './message.ts'
-import { answerFromClusterNames, mayBeClusterName } from './zone.ts'
+import { answerFromContainerNames, mayBeQueryForContainerName } from './zone.ts'
 
 export interface NameResponderDeps {
   readonly view: Pick<AgentView, 'self' | 'ipam' | 'services'>
@@ -84,12 +84,12 @@ export class NameResponder implements DnsResponder {
     const isEarly = this.#isEarly(client)
     const query = decodeQuery(bytes)
     if (Buffer.isBuffer(query)) return query
-    if (known ? isEarly && mayBeClusterName(query.question) : this.#isPending(client))
+    if (known ? isEarly && mayBeQueryForContainerName(query.question) : this.#isPending(client))
       return this.#waiting.during(client, () => this.#respondLater(bytes, client, transport))
     if (!known) return encodeFailure(query, rcode.refused)
     if (query.question.class !== 'IN') return encodeFailure(query, rcode.notImp)
     this.#turn += 1
-    const found = answerFromClusterNames(this.#deps.names, query.question, {
+    const found = answerFromContainerNames(this.#deps.names, query.question, {
       project: known.project,
       turn: this.#turn,
       services: this.#deps.view.services,

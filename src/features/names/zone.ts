@@ -16,7 +16,7 @@ export interface DnsLookupResult {
   readonly zone: string
 }
 
-export interface DnsClientContext {
+export interface InfoAboutDnsClient {
   readonly project: string
   readonly services?: ServicesView | undefined
   /** A counter that changes with each query, to spread clients over the containers that share a name. */
@@ -49,15 +49,15 @@ export const soaRecord: PtrOrSoaRecordData = {
 const deadEndAddresses = ['255.255.255.255', 'ff01::1'].flatMap((text) => parseAddress(text) ?? [])
 
 /** True if answering this DNS question may require looking up the cluster's own names. */
-export function mayBeClusterName({ name, type }: Question): boolean {
+export function mayBeQueryForContainerName({ name, type }: Question): boolean {
   return type === 'PTR' || relativeOf(name.toLowerCase()) !== undefined || isBare(name, type)
 }
 
 /** Answers a question from the cluster's names. Returns undefined if it must be forwarded to the host's resolvers. */
-export function answerFromClusterNames(
+export function answerFromContainerNames(
   names: ContainerNamesView,
   question: Question,
-  asker: DnsClientContext,
+  asker: InfoAboutDnsClient,
 ): DnsLookupResult | undefined {
   const { type } = question
   const name = question.name.toLowerCase()
@@ -118,7 +118,7 @@ function addressRecords(
   names: ContainerNamesView,
   name: string,
   queryType: string,
-  asker: DnsClientContext,
+  asker: InfoAboutDnsClient,
 ): DnsRecordData[] | undefined {
   const all = addressesOf(names, name, asker)
   if (all.length === 0) return undefined
@@ -131,7 +131,7 @@ function addressRecords(
 function addressesOf(
   names: ContainerNamesView,
   name: string,
-  asker: DnsClientContext,
+  asker: InfoAboutDnsClient,
 ): readonly Address[] {
   const { project, services } = asker
   const ofProject =

@@ -1,13 +1,13 @@
 /** The messages that the agent sends to the browser. */
 
 import type * as api from '../../wire/proto/starling.ts'
-import type { CellRange, PoolMapLayout } from './pool-map.ts'
+import type { PoolMapCellRange, PoolMapLayout } from './pool-map.ts'
 
-export interface SnapshotHeader extends Omit<api.StatusResponse, 'uptimeMs'> {
+export interface WebPageStatus extends Omit<api.StatusResponse, 'uptimeMs'> {
   readonly bootedAtMs: number
   readonly pools: readonly PoolMapLayout[]
   /** The total number of rows in each of the snapshot's lists. Long lists are truncated before they are sent. */
-  readonly totals: Readonly<Record<Exclude<keyof SnapshotLists, 'names'>, number>>
+  readonly totals: Readonly<Record<Exclude<keyof WebPageTables, 'names'>, number>>
   readonly problemsTotal: number
   /** The cluster's DNS domain, or an empty string if DNS is off. */
   readonly domain: string
@@ -15,10 +15,10 @@ export interface SnapshotHeader extends Omit<api.StatusResponse, 'uptimeMs'> {
   readonly hasMoreNames: boolean
 }
 
-export type ClaimWithCellRange = api.ClaimInfo & CellRange
+export type ClaimOnPoolMap = api.ClaimInfo & PoolMapCellRange
 
 /** A part of a pool that is excluded because hosts use it for other networks. */
-export interface ExcludedPrefixInfo extends CellRange {
+export interface ExcludedPrefixInfo extends PoolMapCellRange {
   readonly prefix: string
   /** The names of the first few nodes that exclude the prefix. */
   readonly by: readonly string[]
@@ -41,9 +41,9 @@ export interface ServiceRow {
   readonly lan: readonly { readonly address: string; readonly holders: readonly string[] }[]
 }
 
-export type SnapshotLists = {
+export type WebPageTables = {
   readonly nodes: ReadonlyMap<string, api.PeerInfo>
-  readonly claims: ReadonlyMap<string, ClaimWithCellRange>
+  readonly claims: ReadonlyMap<string, ClaimOnPoolMap>
   readonly excluded: ReadonlyMap<string, ExcludedPrefixInfo>
   readonly routes: ReadonlyMap<string, api.RouteInfo>
   readonly leases: ReadonlyMap<string, api.LeaseInfo>
@@ -52,8 +52,8 @@ export type SnapshotLists = {
 }
 
 export interface WebPageSnapshot {
-  readonly head: SnapshotHeader
-  readonly lists: SnapshotLists
+  readonly head: WebPageStatus
+  readonly lists: WebPageTables
 }
 
 export type WebPageLogEvent = Omit<api.EventInfo, 'fields' | 'dropped'>

@@ -28,7 +28,7 @@ export interface PoolMapLayout {
  * The cells that a prefix occupies on the map of an address pool. `pool` is the pool's index, or -1 if no map shows
  * the prefix.
  */
-export interface CellRange {
+export interface PoolMapCellRange {
   readonly pool: number
   readonly at: number
   readonly span: number
@@ -63,7 +63,10 @@ function usedPart({ prefix, subnetLength }: Pool, taken: readonly Prefix[]): Pre
   return part
 }
 
-export function cellRangeOf(pools: readonly PoolMapLayout[], prefix: Prefix): CellRange {
+export function poolMapCellsForPrefix(
+  pools: readonly PoolMapLayout[],
+  prefix: Prefix,
+): PoolMapCellRange {
   for (const [index, { family, first, cellBits, cellLength }] of pools.entries()) {
     if (family !== prefix.family) continue
     const size = BigInt(addressBits(family) - cellLength)

@@ -17,20 +17,20 @@ import {
 import { clusterDomain } from '../../core/addresses/naming.ts'
 import { exclusionsThatApplyToAnyPool } from '../../core/claims/subnets.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
-import type { AgentView, ClaimView, NodeView, RouteView } from '../../core/view.ts'
+import type { AgentView, NodeView, RouteView, SubnetClaimView } from '../../core/view.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
-import type { NoteFormatter } from '../../messages/catalogue.ts'
-import type { TimestampedNote } from '../../ports/telemetry.ts'
+import type { LogNoteFormatter } from '../../messages/catalogue.ts'
+import type { TimestampedLogNote } from '../../ports/telemetry.ts'
 import type * as api from '../../wire/proto/starling.ts'
 import type { ContainerNamesView, ServicesView } from '../offers.ts'
 import type {
-  ClaimWithCellRange,
+  ClaimOnPoolMap,
   ExcludedPrefixInfo,
   NamedContainerRow,
   WebPageLogEvent,
   WebPageSnapshot,
 } from './messages.ts'
-import { cellRangeOf, layOutPoolMap, type PoolMapLayout } from './pool-map.ts'
+import { layOutPoolMap, type PoolMapLayout, poolMapCellsForPrefix } from './pool-map.ts'
 import { RowCache, tableRowsMax } from './rows.ts'
 
 interface HostSide {
@@ -67,7 +67,7 @@ export async function createSnapshotSource({
         return snapshot(view(), host)
       }
     },
-    event: (noted: TimestampedNote): WebPageLogEvent | undefined => {
+    event: (noted: TimestampedLogNote): WebPageLogEvent | undefined => {
       const { fields, dropped, ...event } = toEventInfo(noted, describe)
       return event.level === 'debug' ? undefined : event
     },
@@ -80,10 +80,10 @@ export async function createSnapshotSource({
  * snapshot's objects for table rows that have not changed.
  */
 export function createSnapshotBuilder(
-  describe: NoteFormatter,
+  describe: LogNoteFormatter,
 ): (live: AgentView, host: HostSide) => WebPageSnapshot {
   const nodes = new RowCache<NodeView, api.PeerInfo>()
-  const claims = new RowCache<ClaimView, ClaimWithCellRange>()
+  const claims = new RowCache<SubnetClaimView, ClaimOnPoolMap>()
   const routes = new RowCache<RouteView, api.RouteInfo>()
   let named = namedIn(undefined)
   let served = servedIn(undefined)
@@ -131,7 +131,7 @@ export function createSnapshotBuilder(
             key: ({ claim, origin }) => `${claim.prefix.text} ${origin}`,
             row: (claim) => ({
               ...toClaimInfo(claim),
-              ...cellRangeOf(pools, claim.claim.prefix),
+              ...poolMapCellsForPrefix(pools, claim.claim.prefix),
             }),
           },
         ),
@@ -205,7 +205,7 @@ function exclusionsOf(
         prefix: prefix.text,
         by: names,
         nodes: count + 1,
-        ...cellRangeOf(pools, prefix),
+        ...poolMapCellsForPrefix(pools, prefix),
       })
     }
   }

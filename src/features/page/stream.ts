@@ -3,9 +3,9 @@
  * computed once for all browsers.
  */
 
-import type { Note } from '../../core/note.ts'
+import type { LogNote } from '../../core/note.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { TimestampedNote } from '../../ports/telemetry.ts'
+import type { TimestampedLogNote } from '../../ports/telemetry.ts'
 import {
   type DiffableSnapshot,
   diffSnapshots,
@@ -14,18 +14,18 @@ import {
   serializeSnapshot,
   toSafeJson,
 } from './changes.ts'
-import { ConnectedViewers, type ViewerStream } from './viewers.ts'
+import { ConnectedViewers, type ResponseStreamToBrowser } from './viewers.ts'
 
 export interface WebPageDataSource {
   follow(): () => DiffableSnapshot
   /** Converts a log event to the form that the page shows. Returns undefined if the page omits it. */
-  event(noted: TimestampedNote): object | undefined
+  event(noted: TimestampedLogNote): object | undefined
   /**
    * Returns up to `count` recent log events, oldest first. Each event is added to this history before the `watch`
    * listeners receive it.
    */
-  recent(count: number): readonly TimestampedNote[]
-  watch(listener: (note: Note) => void): () => void
+  recent(count: number): readonly TimestampedLogNote[]
+  watch(listener: (note: LogNote) => void): () => void
   readonly clock: Clock
   readonly wallMs: () => number
   /** Called with unexpected errors, which do not stop the agent. */
@@ -59,7 +59,7 @@ export class WebPageEventStream {
   }
 
   /** Adds a viewer. The response headers must already have been sent. */
-  join(stream: ViewerStream): void {
+  join(stream: ResponseStreamToBrowser): void {
     const { clock } = this.#source
     if (!this.#written) {
       this.#snapshot = this.#source.follow()
@@ -88,7 +88,7 @@ export class WebPageEventStream {
     this.#rest()
   }
 
-  #noted(note: Note): void {
+  #noted(note: LogNote): void {
     if (!this.#written) return
     const event = this.#source.event({ note, timeMs: this.#source.wallMs() })
     if (!event) return

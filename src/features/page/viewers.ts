@@ -5,7 +5,10 @@
 
 import type { ServerResponse } from 'node:http'
 
-export type ViewerStream = Pick<ServerResponse, 'write' | 'destroy' | 'writableLength' | 'on'>
+export type ResponseStreamToBrowser = Pick<
+  ServerResponse,
+  'write' | 'destroy' | 'writableLength' | 'on'
+>
 
 interface Viewer {
   /**
@@ -20,7 +23,7 @@ interface Viewer {
 }
 
 export class ConnectedViewers {
-  readonly #viewers = new Map<ViewerStream, Viewer>()
+  readonly #viewers = new Map<ResponseStreamToBrowser, Viewer>()
   readonly #left: () => void
 
   constructor(left: () => void) {
@@ -31,7 +34,7 @@ export class ConnectedViewers {
     return this.#viewers.size >= viewersMax
   }
 
-  add(stream: ViewerStream, messages: readonly Buffer[]): void {
+  add(stream: ResponseStreamToBrowser, messages: readonly Buffer[]): void {
     const bytes = messages.reduce((sum, { length }) => sum + length, 0)
     const viewer = { bytesMax: bytes + unsentBytesMax, waiting: 0, hasTaken: true }
     this.#viewers.set(stream, viewer)
@@ -65,17 +68,17 @@ export class ConnectedViewers {
   }
 
   /** Disconnects a viewer. The page reconnects automatically and receives a full snapshot. */
-  #drop(stream: ViewerStream): void {
+  #drop(stream: ResponseStreamToBrowser): void {
     stream.destroy()
     this.#remove(stream)
   }
 
-  #remove(stream: ViewerStream): void {
+  #remove(stream: ResponseStreamToBrowser): void {
     if (this.#viewers.delete(stream) && this.#viewers.size === 0) this.#left()
   }
 }
 
-function write(stream: ViewerStream, viewer: Viewer, message: Buffer): void {
+function write(stream: ResponseStreamToBrowser, viewer: Viewer, message: Buffer): void {
   viewer.waiting += 1
   stream.write(message, () => {
     viewer.waiting -= 1

@@ -1,7 +1,7 @@
 /** The failure codes and messages of the podman feature. */
 
 declare module '../../core/note.ts' {
-  interface FeatureEventDefinitions {
+  interface FeatureLogEventDefinitions {
     podman: typeof codes
   }
 }

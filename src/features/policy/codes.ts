@@ -17,7 +17,7 @@ import {
 } from './core/obstacles.ts'
 
 declare module '../../core/note.ts' {
-  interface FeatureEventDefinitions {
+  interface FeatureLogEventDefinitions {
     policy: typeof codes
   }
 }

@@ -7,7 +7,7 @@ import {
   deleteConntrackEntries,
 } from '../../adapters/netlink/conntrack.ts'
 import { netfilterSocketProtocol } from '../../adapters/netlink/rtnetlink.ts'
-import { RequestSocket } from '../../adapters/netlink/socket.ts'
+import { NetlinkRequestSocket } from '../../adapters/netlink/socket.ts'
 import { type Address, address } from '../../core/ip/address.ts'
 import type { Pool } from '../../core/ip/pool.ts'
 import { containsAddress } from '../../core/ip/prefix.ts'
@@ -29,7 +29,7 @@ export class ConntrackCleaner {
   /** For each leased address whose old connections could not be removed, the error message. */
   readonly #errors = new Map<string, string>()
   readonly #callbacks: ConntrackCallbacks
-  #opened: RequestSocket | undefined
+  #opened: NetlinkRequestSocket | undefined
   readonly #pools: readonly Pool[]
   /**
    * The pending removals. They are deduplicated by address, so the queue stays bounded even if leases arrive faster
@@ -83,8 +83,8 @@ export class ConntrackCleaner {
   }
 
   /** The netlink socket, opened on first use. Throws if the kernel lacks the nfnetlink module. */
-  get #socket(): RequestSocket {
-    this.#opened ??= new RequestSocket(65_536, { protocol: netfilterSocketProtocol })
+  get #socket(): NetlinkRequestSocket {
+    this.#opened ??= new NetlinkRequestSocket(65_536, { protocol: netfilterSocketProtocol })
     return this.#opened
   }
 

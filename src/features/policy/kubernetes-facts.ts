@@ -25,7 +25,7 @@ export const extractNamespaceLabels = ({ metadata }: core.Namespace): PackedKeyV
   packKeyValues(Object.entries(metadata?.labels ?? {}))
 
 /** Returns a function that reduces a Pod to the fields that policy needs. `node` is this node's name. */
-export function createPodConverter(node: string): (pod: core.Pod) => Pod {
+export function createPodFieldExtractor(node: string): (pod: core.Pod) => Pod {
   // Pods with the same namespace, labels and named ports share one object. A small cache is enough, because the API
   // server lists a workload's replicas next to each other.
   const profiles = new QuickLRU<string, SharedPodAttributes>({ maxSize: 4_096 })

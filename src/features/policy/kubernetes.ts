@@ -10,7 +10,7 @@ import { podAddressesOf } from './core/pod-index.ts'
 import type { KubernetesObjectChange } from './core/pods.ts'
 import {
   convertNetworkPolicy,
-  createPodConverter,
+  createPodFieldExtractor,
   extractNamespaceLabels,
 } from './kubernetes-facts.ts'
 
@@ -68,7 +68,7 @@ export function watchPolicyObjects({
     return reflector
   }
   const pods = reflect(
-    { plural: 'Pods', path: '/api/v1/pods', factsOf: createPodConverter(config.name) },
+    { plural: 'Pods', path: '/api/v1/pods', factsOf: createPodFieldExtractor(config.name) },
     (key, after) => ({ kind: 'pod', key, after }),
   )
   const namespaces = reflect(

@@ -7,7 +7,7 @@ import { existsSync } from 'node:fs'
 import { solicitNeighbours } from '../../adapters/netlink/neighbours.ts'
 import { BridgePortReader, formatMac } from '../../adapters/netlink/port-reader.ts'
 import { dumpNeighbours } from '../../adapters/netlink/reader.ts'
-import { RequestSocket } from '../../adapters/netlink/socket.ts'
+import { NetlinkRequestSocket } from '../../adapters/netlink/socket.ts'
 import type { Lease } from '../../core/addresses/lease.ts'
 import { type Address, address } from '../../core/ip/address.ts'
 import { containsAddress, type Prefix } from '../../core/ip/prefix.ts'
@@ -29,7 +29,7 @@ const answerMs = 20
 
 export function watchBridgeLinks(context: DaemonContext): { read(): void; close(): Promise<void> } {
   const { config, operator, clock, deliver, wallMs, kernel } = context
-  const socket = new RequestSocket(65_536)
+  const socket = new NetlinkRequestSocket(65_536)
   const reader = new BridgePortReader(socket, { clock, knownLinks: kernel.knownLinks })
   let cancel = (): void => {}
   let isClosed = false
@@ -75,7 +75,7 @@ export function watchBridgeLinks(context: DaemonContext): { read(): void; close(
 const lastSeen = new WeakMap<LinkDetails, ObservedBridgePort>()
 
 interface LinkSources {
-  readonly socket: RequestSocket
+  readonly socket: NetlinkRequestSocket
   readonly reader: BridgePortReader
   readonly name: string
 }
@@ -142,7 +142,7 @@ async function readLinks(
 }
 
 async function askNeighbours(
-  socket: RequestSocket,
+  socket: NetlinkRequestSocket,
   ifindex: number,
   addresses: readonly Address[],
 ): Promise<ObservedBridgeAndPorts['answers']> {
@@ -166,7 +166,7 @@ async function askNeighbours(
  * They come from the host's neighbour table. A machine appears there once it has resolved the host as its gateway.
  */
 async function addressesBehind(
-  socket: RequestSocket,
+  socket: NetlinkRequestSocket,
   ports: readonly LinkDetails[],
   subnets: readonly Prefix[],
 ): Promise<Map<number, string[]>> {

@@ -6,7 +6,7 @@
 import type { MessageWriter } from '../../adapters/netlink/message.ts'
 import { BridgePortReader, formatMac } from '../../adapters/netlink/port-reader.ts'
 import { linkAttribute, messageType } from '../../adapters/netlink/rtnetlink.ts'
-import type { RequestSocket } from '../../adapters/netlink/socket.ts'
+import type { NetlinkRequestSocket } from '../../adapters/netlink/socket.ts'
 import type { Lease } from '../../core/addresses/lease.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import type { ObservedBridgeState } from './core/container-observations.ts'
@@ -16,7 +16,7 @@ const portData = 5
 const hairpinMode = 4
 
 export class BridgePortsForServices {
-  readonly #socket: RequestSocket
+  readonly #socket: NetlinkRequestSocket
   readonly #reader: BridgePortReader
   readonly #name: string
   readonly #leases: () => readonly Lease[]
@@ -28,7 +28,7 @@ export class BridgePortsForServices {
    */
   #absent: readonly string[]
 
-  constructor(socket: RequestSocket, { config, operator, clock, kernel }: DaemonContext) {
+  constructor(socket: NetlinkRequestSocket, { config, operator, clock, kernel }: DaemonContext) {
     this.#socket = socket
     this.#reader = new BridgePortReader(socket, { clock, knownLinks: kernel.knownLinks })
     this.#name = config.bridge

@@ -12,7 +12,7 @@ import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
 import { quoteShellWord } from '../../core/text/shell-word.ts'
 
 declare module '../../core/note.ts' {
-  interface FeatureEventDefinitions {
+  interface FeatureLogEventDefinitions {
     services: typeof codes
   }
 }

@@ -3,7 +3,7 @@
 import { setMaxListeners } from 'node:events'
 import { deleteConntrackEntries } from '../../adapters/netlink/conntrack.ts'
 import { netfilterSocketProtocol } from '../../adapters/netlink/rtnetlink.ts'
-import { RequestSocket } from '../../adapters/netlink/socket.ts'
+import { NetlinkRequestSocket } from '../../adapters/netlink/socket.ts'
 import { isEqual } from '../../core/step/equal.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import { runRepeatedly, sleep } from '../../ports/clock.ts'
@@ -29,7 +29,7 @@ export async function startServiceAdapters(context: DaemonContext): Promise<Runn
     const report = createProblemReporter(reportProblem, { code: 'services-failed', subject })
     return coalesceRuns(() => task().then(() => report(undefined), report))
   }
-  const socket = new RequestSocket(65_536)
+  const socket = new NetlinkRequestSocket(65_536)
   const bridge = new BridgePortsForServices(socket, context)
   let facts = await bridge.read([]).catch(() => ({ mac: '', absent: [] as readonly string[] }))
   let macs: readonly string[] = []
@@ -41,13 +41,13 @@ export async function startServiceAdapters(context: DaemonContext): Promise<Runn
     if (!isEqual(before, facts)) deliver({ type: 'bridge-read', ...facts })
   })
 
-  let conntrack: RequestSocket | undefined
+  let conntrack: NetlinkRequestSocket | undefined
   let requested: ConntrackCleanupRequest | undefined
   let swept: ConntrackCleanupRequest | undefined
   const sweep = guarded('move connections away from a container', async () => {
     const request = requested
     if (!request || request === swept) return
-    conntrack ??= new RequestSocket(65_536, { protocol: netfilterSocketProtocol })
+    conntrack ??= new NetlinkRequestSocket(65_536, { protocol: netfilterSocketProtocol })
     // Normally, scan only the conntrack entries that have NAT. But if the service rules now cover new addresses, scan
     // all entries: a flow that began before its address was covered has no NAT.
     const isTranslated = request.coverage === swept?.coverage

@@ -3,7 +3,7 @@
 import grpc from '@grpc/grpc-js'
 import { CallRefusedError, unwrapCommandResult } from '../../api/grpc-handlers.ts'
 import type { ContainerAttachment, Lease } from '../../core/addresses/lease.ts'
-import type { Command } from '../../core/event.ts'
+import type { AgentCommand } from '../../core/event.ts'
 import { type Address, type Family, parseAddress } from '../../core/ip/address.ts'
 import { gatewayOf, type Pool, subnetAt, subnetCount } from '../../core/ip/pool.ts'
 import { contains, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
@@ -193,7 +193,7 @@ export class StellarNetwork {
     return this.#forward(record, method, { ...request, node: record.origin })
   }
 
-  async #command(command: Command): Promise<void> {
+  async #command(command: AgentCommand): Promise<void> {
     unwrapCommandResult(await this.#operator.command(command))
   }
 

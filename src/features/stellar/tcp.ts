@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import type { Server } from 'node:net'
 import grpc from '@grpc/grpc-js'
-import type { TcpServiceBinding } from '../../api/service.ts'
+import type { GrpcTcpListener } from '../../api/service.ts'
 import { SocketError } from '../../api/socket.ts'
 import type { SettingValuesOf } from '../../config/field.ts'
 import type { ListenEndpoint } from '../../config/parsers.ts'
@@ -16,7 +16,7 @@ import type { StellarSettings } from './feature.ts'
 export type GrpcOverTcpSettings = Partial<SettingValuesOf<StellarSettings>>
 
 /** Throws a SocketError if a certificate cannot be read. */
-export function listenOnTcp(at: ListenEndpoint, settings: GrpcOverTcpSettings): TcpServiceBinding {
+export function listenOnTcp(at: ListenEndpoint, settings: GrpcOverTcpSettings): GrpcTcpListener {
   const { grpcCertFile: certificate, grpcKeyFile: key, grpcClientCaFile: clientCa } = settings
   const place = { host: at.host.text, port: at.port }
   const listen = async (listener: Server) => {

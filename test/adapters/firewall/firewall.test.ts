@@ -19,7 +19,7 @@ import {
   runProgram,
   tryRunProgram,
 } from '../../../src/adapters/firewall/program.ts'
-import { ManagedTable } from '../../../src/adapters/firewall/table.ts'
+import { ManagedNftTable } from '../../../src/adapters/firewall/table.ts'
 import { NftablesListener } from '../../../src/adapters/netlink/nftables-listener.ts'
 import type { DesiredResources } from '../../../src/core/kernel/resources.ts'
 import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
@@ -243,7 +243,7 @@ function table(): void {
 
   test('is not told again about unchanged elements', async () => {
     const written: string[] = []
-    const table = new ManagedTable(['inet starling'], (words, input = '') => {
+    const table = new ManagedNftTable(['inet starling'], (words, input = '') => {
       written.push(input)
       return runProgram(words, input)
     })

@@ -4,7 +4,7 @@ import type { TestContext } from 'node:test'
 import type { Libp2pOptions } from '../../../src/adapters/libp2p/options.ts'
 import { libp2pTransport } from '../../../src/adapters/libp2p/transport.ts'
 import type { GossipVerdict, WantedPeer } from '../../../src/core/effect.ts'
-import type { Entry, NodeId, NodeRecord } from '../../../src/core/records/record.ts'
+import type { NodeId, NodeRecord, SignedEntry } from '../../../src/core/records/record.ts'
 import { systemClock } from '../../../src/ports/system-clock.ts'
 import { emptyTrafficCounters } from '../../../src/ports/traffic.ts'
 import type { Transport, TransportEvent } from '../../../src/ports/transport.ts'
@@ -125,7 +125,7 @@ export class TestNode {
     })
   }
 
-  entry(seqno: number, name = 'node'): Entry {
+  entry(seqno: number, name = 'node'): SignedEntry {
     return createEntrySigner(this.keys)(makeNodeRecord(this.id, seqno, name))
   }
 }

@@ -7,7 +7,7 @@ import { once } from 'node:events'
 import { test } from 'node:test'
 import { until } from '../../../simulations/lab/poll.ts'
 import { prefixOf } from '../../../simulations/literal.ts'
-import { ManagedTable } from '../../../src/adapters/firewall/table.ts'
+import { ManagedNftTable } from '../../../src/adapters/firewall/table.ts'
 import { TrafficActivityReader } from '../../../src/adapters/netlink/activity.ts'
 import { trafficActivityTable } from '../../../src/core/kernel/tables/activity.ts'
 import { rerunInNamespace } from './in-namespace.ts'
@@ -49,7 +49,7 @@ if (await rerunInNamespace(import.meta.url)) {
     const reader = new TrafficActivityReader(83)
     t.after(() => reader.close())
     await assert.rejects(reader.read([4]), /ENOENT/)
-    const table = new ManagedTable(['inet starling-paths'])
+    const table = new ManagedNftTable(['inet starling-paths'])
     await table.keep(contents)
     const seen = new Set<string>()
     for (const [from, to, port] of [

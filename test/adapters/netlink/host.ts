@@ -9,12 +9,12 @@ import { promisify } from 'node:util'
 import { until } from '../../../simulations/lab/poll.ts'
 import { NetlinkKernel } from '../../../src/adapters/netlink/kernel.ts'
 import { NetlinkRouteWriter } from '../../../src/adapters/netlink/route-writer.ts'
-import { RequestSocket } from '../../../src/adapters/netlink/socket.ts'
+import { NetlinkRequestSocket } from '../../../src/adapters/netlink/socket.ts'
 import type { UplinkOptions } from '../../../src/adapters/netlink/uplink.ts'
 import { type Address, parseAddress } from '../../../src/core/ip/address.ts'
 import { type Prefix, parsePrefix } from '../../../src/core/ip/prefix.ts'
 import type { RouteChange, RouteChangeResult, RouteKey } from '../../../src/core/kernel/route.ts'
-import type { Kernel, KernelRouteScope } from '../../../src/ports/kernel.ts'
+import type { Kernel, RoutesOfInterest } from '../../../src/ports/kernel.ts'
 import type {
   ExternalKernelEditor,
   ExternalRoute,
@@ -24,7 +24,7 @@ import type {
 const execute = promisify(execFile)
 
 export const uplinkName = 'uplink0'
-export const routeScopeForTests: KernelRouteScope = {
+export const routesOfInterestInTests: RoutesOfInterest = {
   table: 254,
   protocol: 83,
   interest: [prefixOf('172.16.0.0/12'), prefixOf('fd00:10::/40')],
@@ -37,12 +37,12 @@ export async function ip(command: string): Promise<string> {
 
 /** Simulates another program that writes routes with the given route protocol, as fast as the adapter does. */
 export class ExternalRouteWriter {
-  readonly #socket = new RequestSocket(512)
+  readonly #socket = new NetlinkRequestSocket(512)
   readonly #writer: NetlinkRouteWriter
 
   constructor(protocol: number) {
     this.#writer = new NetlinkRouteWriter(this.#socket, {
-      table: routeScopeForTests.table,
+      table: routesOfInterestInTests.table,
       protocol,
     })
   }
@@ -128,7 +128,7 @@ export function makeKernel(uplink: Partial<UplinkOptions> = {}, reader?: string)
   return new NetlinkKernel({
     reader,
     node: 'test',
-    scope: routeScopeForTests,
+    scope: routesOfInterestInTests,
     uplink: {
       nextHops: [],
       bridge: 'starling0',
@@ -146,7 +146,7 @@ async function removeHost(): Promise<void> {
   // Flushing fails if the routing table is empty, because the kernel then has no such table. Use `ipBatch`, which
   // ignores failures.
   for (const family of [4, 6] as const) {
-    await ipBatch([`route flush table main proto ${routeScopeForTests.protocol}`], family)
+    await ipBatch([`route flush table main proto ${routesOfInterestInTests.protocol}`], family)
   }
 }
 
@@ -172,7 +172,7 @@ const hand: ExternalKernelEditor = {
 }
 
 function routeText({ prefix, via, metric, protocol, table }: ExternalRoute): string {
-  const number = protocol === 'ours' ? routeScopeForTests.protocol : 'static'
+  const number = protocol === 'ours' ? routesOfInterestInTests.protocol : 'static'
   return `${prefix} via ${via} proto ${number}${metric === undefined ? '' : ` metric ${metric}`}${table === undefined ? '' : ` table ${table}`}`
 }
 

@@ -19,10 +19,10 @@ import { encodeRouteChange } from '../../../src/adapters/netlink/route-message.t
 import { messageType } from '../../../src/adapters/netlink/rtnetlink.ts'
 import {
   prefixToMapKey,
-  RouteScopeFilter,
-  serializeKernelScope,
+  RelevantRouteFilter,
+  serializeRoutesOfInterest,
 } from '../../../src/adapters/netlink/scope.ts'
-import { addressOf, prefixOf, routeScopeForTests } from './host.ts'
+import { addressOf, prefixOf, routesOfInterestInTests } from './host.ts'
 
 const ownPort = 77
 
@@ -48,7 +48,7 @@ function route(reported: Reported): Buffer {
     writer,
     reported.type === 'add' ? { type: 'add', key, target } : { type: 'remove', key },
     {
-      table: reported.table ?? routeScopeForTests.table,
+      table: reported.table ?? routesOfInterestInTests.table,
       protocol: reported.protocol ?? 4,
     },
   )
@@ -88,7 +88,7 @@ class GatewayProbe {
     this.#sieve.order = {
       ownPort,
       readsRoutes: true,
-      scope: serializeKernelScope(routeScopeForTests),
+      scope: serializeRoutesOfInterest(routesOfInterestInTests),
       watched,
     }
   }
@@ -125,8 +125,8 @@ function hopsOf(...messages: Buffer[]): GatewayProbe {
 }
 
 function textsOf(news: NotificationBatch, watched: readonly string[] = []): string[] {
-  const { protocol } = routeScopeForTests
-  const filter = new RouteScopeFilter(serializeKernelScope(routeScopeForTests))
+  const { protocol } = routesOfInterestInTests
+  const filter = new RelevantRouteFilter(serializeRoutesOfInterest(routesOfInterestInTests))
   for (const key of watched) filter.watch(key)
   return decodeNotifications(news.notifications, {
     interner: new AddressInterner(),
@@ -164,7 +164,7 @@ test('a route equal to or inside the interest is kept, and an owned one anywhere
     route({ type: 'add', prefix: '172.16.0.0/12' }),
     route({ type: 'add', prefix: '172.31.255.255/32' }),
     route({ type: 'add', prefix: 'fd00:10:ff:1::/64', via: 'fd00:1::1' }),
-    route({ type: 'add', prefix: '192.168.0.0/16', protocol: routeScopeForTests.protocol }),
+    route({ type: 'add', prefix: '192.168.0.0/16', protocol: routesOfInterestInTests.protocol }),
   )
   assert.deepEqual(textsOf(way.take()), [
     '0 route-added 172.16.0.0/12 10.0.1.71',
@@ -191,7 +191,7 @@ test('a route in another table is kept, because a rule may lead there', () => {
 })
 
 test('own writes are counted, not kept, and mark what follows them', () => {
-  const own = { port: ownPort, protocol: routeScopeForTests.protocol } as const
+  const own = { port: ownPort, protocol: routesOfInterestInTests.protocol } as const
   const way = hopsOf(
     route({ type: 'add', prefix: '172.16.8.0/22' }),
     route({ type: 'add', seq: 41, ...own }),

@@ -12,11 +12,11 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { nativeMonitorPath } from '../../../src/adapters/netlink/monitor.ts'
-import type { MonitorConfig } from '../../../src/adapters/netlink/monitor-config.ts'
-import { encodeMonitorConfig } from '../../../src/adapters/netlink/monitor-config.ts'
-import { MonitorProcess } from '../../../src/adapters/netlink/monitor-process.ts'
+import type { NetlinkMonitorConfig } from '../../../src/adapters/netlink/monitor-config.ts'
+import { encodeNetlinkMonitorConfig } from '../../../src/adapters/netlink/monitor-config.ts'
+import { NetlinkMonitorProcess } from '../../../src/adapters/netlink/monitor-process.ts'
 import { messageType } from '../../../src/adapters/netlink/rtnetlink.ts'
-import { prefixToMapKey, serializeKernelScope } from '../../../src/adapters/netlink/scope.ts'
+import { prefixToMapKey, serializeRoutesOfInterest } from '../../../src/adapters/netlink/scope.ts'
 import type { KernelChange, RouteChange, RouteKey } from '../../../src/core/kernel/route.ts'
 import type { KernelFixture } from '../../conformance/kernel.ts'
 import {
@@ -29,7 +29,7 @@ import {
   kernelMonitorPid,
   makeHost,
   prefixOf,
-  routeScopeForTests,
+  routesOfInterestInTests,
 } from './host.ts'
 import { rerunInNamespace } from './in-namespace.ts'
 import { RouteModel } from './model.ts'
@@ -82,7 +82,7 @@ function suite(reader: string): void {
     await apply(own.map(add))
     const pid = pidOfMonitor()
     process.kill(pid, 'SIGSTOP')
-    const ours = new ExternalRouteWriter(routeScopeForTests.protocol)
+    const ours = new ExternalRouteWriter(routesOfInterestInTests.protocol)
     const alien = new ExternalRouteWriter(4)
     context.after(() => Promise.all([ours.stop(), alien.stop()]))
     const keys = hostRouteKeys(12_500)
@@ -216,17 +216,17 @@ function readers(): void {
 
   test('both pass on and count the same', async () => {
     const host = await makeHost()
-    const config: MonitorConfig = {
+    const config: NetlinkMonitorConfig = {
       ownPort: 1,
       readsRoutes: true,
-      scope: serializeKernelScope(routeScopeForTests),
+      scope: serializeRoutesOfInterest(routesOfInterestInTests),
       watched: ['192.168.7.0/24', 'fd00:99::/64'].map((text) => prefixToMapKey(prefixOf(text))),
     }
     const output = [nativeMonitorPath(), ''].map((program) => ({ program, texts: [] as string[] }))
     const processes = output.map(
       ({ program, texts }) =>
-        new MonitorProcess(program, {
-          order: () => encodeMonitorConfig(config),
+        new NetlinkMonitorProcess(program, {
+          order: () => encodeNetlinkMonitorConfig(config),
           message: (message) => {
             const { type, seq, data, start, end } = message
             const isForeign = type === messageType.noop

@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import { until } from '../../../simulations/lab/poll.ts'
 import { NetlinkKernel } from '../../../src/adapters/netlink/kernel.ts'
 import { BridgePortReader } from '../../../src/adapters/netlink/port-reader.ts'
-import { RequestSocket } from '../../../src/adapters/netlink/socket.ts'
+import { NetlinkRequestSocket } from '../../../src/adapters/netlink/socket.ts'
 import { ip, ipBatch, makeHost } from './host.ts'
 import { rerunInNamespace } from './in-namespace.ts'
 
@@ -18,7 +18,7 @@ if (await rerunInNamespace(import.meta.url))
     const host = await makeHost()
     const { kernel } = host
     assert.ok(kernel instanceof NetlinkKernel)
-    const socket = new RequestSocket(65_536)
+    const socket = new NetlinkRequestSocket(65_536)
     const script = ['sh', '-c', 'echo there; exec sleep 1000']
     const containers = spawn('unshare', ['--net', ...script], {
       stdio: ['ignore', 'pipe', 'inherit'],

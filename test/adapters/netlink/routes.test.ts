@@ -19,7 +19,7 @@ import {
   kernelMonitorPid,
   makeHost,
   prefixOf,
-  routeScopeForTests,
+  routesOfInterestInTests,
 } from './host.ts'
 import { rerunInNamespace } from './in-namespace.ts'
 import { RouteModel } from './model.ts'
@@ -195,7 +195,7 @@ function suite(): void {
     // Multiplicative steps visit keys and actions in a mixed but fixed order.
     for (let i = 1; i <= 4_000; i += 1) {
       const { prefix } = keys[(i * 7_919) % keys.length] ?? { prefix: prefixOf('172.16.0.0/32') }
-      const protocol = i % 3 === 0 ? 'static' : String(routeScopeForTests.protocol)
+      const protocol = i % 3 === 0 ? 'static' : String(routesOfInterestInTests.protocol)
       const action = (i * 31) % 5 < 2 ? 'add' : 'del'
       meddling.push(`route ${action} ${prefix.text} via 10.0.1.80 proto ${protocol}`)
     }
@@ -233,7 +233,7 @@ function suite(): void {
   })
 
   test('50,000 changes by another process all arrive, or are reported as missed', async (context) => {
-    const ours = new ExternalRouteWriter(routeScopeForTests.protocol)
+    const ours = new ExternalRouteWriter(routesOfInterestInTests.protocol)
     const alien = new ExternalRouteWriter(4)
     context.after(() => Promise.all([ours.stop(), alien.stop()]))
     await apply(hostRouteKeys(50).map((key) => add(key)))

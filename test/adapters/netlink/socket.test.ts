@@ -4,9 +4,12 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { encodeLinkQuery } from '../../../src/adapters/netlink/link-message.ts'
 import { MessageWriter } from '../../../src/adapters/netlink/message.ts'
-import { type NetlinkRequestBatch, RequestSocket } from '../../../src/adapters/netlink/socket.ts'
+import {
+  type NetlinkRequestBatch,
+  NetlinkRequestSocket,
+} from '../../../src/adapters/netlink/socket.ts'
 
-function dump(socket: RequestSocket, visit: NetlinkRequestBatch['visit']): Promise<void> {
+function dump(socket: NetlinkRequestSocket, visit: NetlinkRequestBatch['visit']): Promise<void> {
   const writer = new MessageWriter(64)
   const seq = socket.reserve(1)
   writer.seq = seq
@@ -15,7 +18,7 @@ function dump(socket: RequestSocket, visit: NetlinkRequestBatch['visit']): Promi
 }
 
 /** The kernel never answers NOOP messages. */
-function ask(socket: RequestSocket): Promise<void> {
+function ask(socket: NetlinkRequestSocket): Promise<void> {
   const writer = new MessageWriter(64)
   const seq = socket.reserve(1)
   writer.seq = seq
@@ -29,7 +32,7 @@ function ask(socket: RequestSocket): Promise<void> {
 }
 
 test('a missing answer is a failure, and the next exchange works on the same port', async () => {
-  const socket = new RequestSocket(32_768, { timeoutMs: 20 })
+  const socket = new NetlinkRequestSocket(32_768, { timeoutMs: 20 })
   const { port } = socket
   await assert.rejects(ask(socket), { code: 'ETIMEDOUT' })
   let links = 0
@@ -42,7 +45,7 @@ test('a missing answer is a failure, and the next exchange works on the same por
 })
 
 test('a visitor that throws fails only its own exchange', async () => {
-  const socket = new RequestSocket(32_768)
+  const socket = new NetlinkRequestSocket(32_768)
   const failing = dump(socket, () => {
     throw new Error('unreadable')
   })
@@ -57,7 +60,7 @@ test('a visitor that throws fails only its own exchange', async () => {
 })
 
 test('an answer longer than the buffer is a failure', async () => {
-  const socket = new RequestSocket(64)
+  const socket = new NetlinkRequestSocket(64)
   await assert.rejects(
     dump(socket, () => undefined),
     { code: 'EMSGSIZE' },
@@ -66,7 +69,7 @@ test('an answer longer than the buffer is a failure', async () => {
 })
 
 test('exchanges in progress when the socket closes are cancelled, and so are later ones', async () => {
-  const socket = new RequestSocket(32_768)
+  const socket = new NetlinkRequestSocket(32_768)
   const first = ask(socket)
   const second = ask(socket)
   const closed = socket.close()

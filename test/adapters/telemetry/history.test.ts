@@ -2,14 +2,14 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { createNoteHistory } from '../../../src/adapters/telemetry/notes.ts'
+import { createBufferOfRecentLogNotes } from '../../../src/adapters/telemetry/notes.ts'
 
-const names = (count: number, history: ReturnType<typeof createNoteHistory>) =>
+const names = (count: number, history: ReturnType<typeof createBufferOfRecentLogNotes>) =>
   history.last(count).map(({ note, timeMs }) => ['name' in note && note.name, timeMs])
 
 test('the last events are remembered with their time, oldest first, up to a limit', () => {
   let now = 0
-  const history = createNoteHistory(() => now, 3)
+  const history = createBufferOfRecentLogNotes(() => now, 3)
   const send = (name: string) => {
     now += 10
     history.note({ code: 'bridge-failed', name, error: '' })

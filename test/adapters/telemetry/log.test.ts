@@ -7,8 +7,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, test } from 'node:test'
 import { createLogger, type Log, type LogOptions } from '../../../src/adapters/telemetry/log.ts'
-import { createNoteFanOut } from '../../../src/adapters/telemetry/notes.ts'
-import type { Note } from '../../../src/core/note.ts'
+import { createLogNoteBroadcaster } from '../../../src/adapters/telemetry/notes.ts'
+import type { LogNote } from '../../../src/core/note.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import type { Clock } from '../../../src/ports/clock.ts'
 import { messageCatalogue } from '../../product.ts'
@@ -66,8 +66,8 @@ const lines = (): Record<string, unknown>[] =>
     .map((line) => JSON.parse(line) as Record<string, unknown>)
 
 const node = '12D3KooWA' as NodeId
-const joined: Note = { code: 'node-joined', node, name: 'b' }
-const drifted = (index: number): Note => ({
+const joined: LogNote = { code: 'node-joined', node, name: 'b' }
+const drifted = (index: number): LogNote => ({
   code: 'route-drifted',
   prefix: `10.0.${index}.0/24`,
   by: 'removed',
@@ -199,13 +199,13 @@ describe('a burst', () => {
 describe('the fan-out', () => {
   test('passes each event to every sink and watcher, until they stop', () => {
     const received: string[] = []
-    const out = createNoteFanOut(
+    const out = createLogNoteBroadcaster(
       [{ note: ({ code }) => received.push(`log ${code}`) }],
       (thrown) => {
         throw thrown
       },
     )
-    const listener = ({ code }: Note): void => {
+    const listener = ({ code }: LogNote): void => {
       received.push(`watch ${code}`)
     }
     const stop = out.watch(listener)
@@ -225,7 +225,7 @@ describe('the fan-out', () => {
   test('continues if one listener throws', () => {
     const lost: unknown[] = []
     const received: string[] = []
-    const out = createNoteFanOut([], (thrown) => lost.push(thrown))
+    const out = createLogNoteBroadcaster([], (thrown) => lost.push(thrown))
     out.watch(() => {
       throw new Error('broken')
     })

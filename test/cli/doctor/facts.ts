@@ -5,7 +5,7 @@
 
 import { knownFact } from '../../../src/adapters/doctor/fact.ts'
 import { availabilityByModule } from '../../../src/adapters/doctor/modules.ts'
-import type { HostRoute } from '../../../src/adapters/doctor/routes.ts'
+import type { RouteOnHost } from '../../../src/adapters/doctor/routes.ts'
 import { toClaimInfo, toPeerInfo, toStatusResponse } from '../../../src/api/views.ts'
 import type { AgentFacts, DoctorFacts, DoctorSettings } from '../../../src/cli/doctor/check.ts'
 import { messageCatalogue } from '../../product.ts'
@@ -31,7 +31,7 @@ export const makeHostRoute = (
   prefix: string,
   link: string,
   { isOnLink = true, protocol = 2 }: { isOnLink?: boolean; protocol?: number | undefined } = {},
-): HostRoute => ({ prefix: prefixOf(prefix), link, isOnLink, protocol, metric: 0 })
+): RouteOnHost => ({ prefix: prefixOf(prefix), link, isOnLink, protocol, metric: 0 })
 
 export function agentFacts(): AgentFacts {
   const view = healthyView()

@@ -14,7 +14,11 @@ import type {
 import type { ReservedRange } from '../../../src/core/addresses/reserve.ts'
 import type { CommandResult, Effect } from '../../../src/core/effect.ts'
 import type { Address, Family } from '../../../src/core/ip/address.ts'
-import { Context, flattenProblems, type ProblemsByTopic } from '../../../src/core/step/context.ts'
+import {
+  AgentContext,
+  flattenProblems,
+  type ProblemsByTopic,
+} from '../../../src/core/step/context.ts'
 import { addressOf, makeCoreConfig, prefixOf, testNode } from '../fixtures.ts'
 
 export interface AllocationOptions {
@@ -27,7 +31,7 @@ export interface AllocationOptions {
 
 export class AllocatorFixture {
   readonly #problems: ProblemsByTopic = new Map()
-  context: Context
+  context: AgentContext
   bootId = 'boot'
   readonly table = new LeaseTable()
   /** The lease changes of the store write that is in progress, if any. */
@@ -149,10 +153,15 @@ export class AllocatorFixture {
     return formatAllocationResult(this.answer(question))
   }
 
-  #open(now: number): Context {
+  #open(now: number): AgentContext {
     const own = { reserve: this.#reserve, wallOffsetMs: 1e12, bootId: this.bootId }
     this.#problems.clear()
-    return new Context({ ...makeCoreConfig(testNode(1)), ...own }, this.#rng, now, this.#problems)
+    return new AgentContext(
+      { ...makeCoreConfig(testNode(1)), ...own },
+      this.#rng,
+      now,
+      this.#problems,
+    )
   }
 
   #make(stored: StoredLeases | string): Ipam {

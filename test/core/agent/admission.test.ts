@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { Command } from '../../../src/core/event.ts'
+import type { AgentCommand } from '../../../src/core/event.ts'
 import { createTombstoneFor as endOf, isRecord } from '../../../src/core/records/record.ts'
 import {
   certificateFor,
@@ -52,7 +52,7 @@ function cluster(
   return { table: testCluster, hosts }
 }
 
-function asked(testCluster: TestCluster, host: TestHost, command: Command): string {
+function asked(testCluster: TestCluster, host: TestHost, command: AgentCommand): string {
   const id = host.command(command)
   testCluster.settle()
   const result = host.replies.get(id)

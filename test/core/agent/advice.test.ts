@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { CommandResult } from '../../../src/core/effect.ts'
-import type { Command } from '../../../src/core/event.ts'
+import type { AgentCommand } from '../../../src/core/event.ts'
 import { messages } from '../../product.ts'
 import { type NodeFixture, nodesInIdOrder } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
@@ -23,7 +23,7 @@ function cluster(
   })
 }
 
-function asked(testCluster: TestCluster, host: TestHost, command: Command): CommandResult {
+function asked(testCluster: TestCluster, host: TestHost, command: AgentCommand): CommandResult {
   const id = host.command(command)
   testCluster.pass(5_000)
   const result = host.replies.get(id)

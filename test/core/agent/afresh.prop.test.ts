@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import { formatIpRoute } from '../../../src/core/kernel/route-text.ts'
-import type { Entry } from '../../../src/core/records/record.ts'
+import type { SignedEntry } from '../../../src/core/records/record.ts'
 import { fc } from '../../seed.ts'
 import { addressOf, makeClaim, makeRecord, makeTombstone, prefixOf, testNode } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
@@ -49,7 +49,7 @@ it('next hops, tunnels and evictions equal those built afresh', () => {
     fc.property(fc.array(change, { maxLength: 16 }), (changes) => {
       const grown = started()
       const afresh = started()
-      const latest = new Map<number, readonly Entry[]>()
+      const latest = new Map<number, readonly SignedEntry[]>()
       for (const [
         seqno,
         { index, kind, lan, isClaiming, extras, offer, pauseMs },
@@ -62,7 +62,7 @@ it('next hops, tunnels and evictions equal those built afresh', () => {
           extras: extras.map(prefixOf),
           ...(offer && { tunnel: { port: 4790, ...offer } }),
         })
-        const entries: Entry[] = [node.seal(record)]
+        const entries: SignedEntry[] = [node.seal(record)]
         const author = kind === 'left' ? node : testNode(400)
         if (kind !== 'record')
           entries.push(author.seal({ ...makeTombstone(record), reason: kind, author: author.id }))

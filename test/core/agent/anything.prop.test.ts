@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { Command, Event } from '../../../src/core/event.ts'
+import type { AgentCommand, AgentEvent } from '../../../src/core/event.ts'
 import type { KernelDump, KernelRoute, RouteTarget } from '../../../src/core/kernel/route.ts'
-import type { Entry, NodeId } from '../../../src/core/records/record.ts'
+import type { NodeId, SignedEntry } from '../../../src/core/records/record.ts'
 import { fc } from '../../seed.ts'
 import { anySyncMessage } from '../../wire/arbitraries.ts'
 import { anyEntry, anyOverlappingSubnet, anyPrefix, plainObjectArbitrary } from '../arbitraries.ts'
@@ -86,14 +86,14 @@ const command = fc.oneof(
 
 /** Something that happens to a host. Gossip and commands go through its harness, because they need an id. */
 type Happening =
-  | { readonly type: 'event'; readonly event: Event }
-  | { readonly type: 'hear'; readonly entry: Entry; readonly from: NodeId }
-  | { readonly type: 'ask'; readonly command: Command }
+  | { readonly type: 'event'; readonly event: AgentEvent }
+  | { readonly type: 'hear'; readonly entry: SignedEntry; readonly from: NodeId }
+  | { readonly type: 'ask'; readonly command: AgentCommand }
   | { readonly type: 'slow'; readonly slow: boolean }
   | { readonly type: 'restart' }
   | { readonly type: 'pass'; readonly ms: number }
 
-const event = fc.oneof<fc.Arbitrary<Event>[]>(
+const event = fc.oneof<fc.Arbitrary<AgentEvent>[]>(
   plainObjectArbitrary({
     type: fc.constant('peer-connected' as const),
     peer,
@@ -124,7 +124,7 @@ const event = fc.oneof<fc.Arbitrary<Event>[]>(
       error: fc.constantFrom(undefined, 'EROFS'),
     }),
   }),
-  fc.constantFrom<Event>({ type: 'seeds-are-self' }, { type: 'deadline' }),
+  fc.constantFrom<AgentEvent>({ type: 'seeds-are-self' }, { type: 'deadline' }),
 )
 
 const happening: fc.Arbitrary<Happening> = fc.oneof(

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { Entry } from '../../../src/core/records/record.ts'
+import type { SignedEntry } from '../../../src/core/records/record.ts'
 import {
   makeClaim,
   makeRecord,
@@ -169,7 +169,7 @@ describe('agents that compare', () => {
     const { table, hosts } = chain()
     const [first] = hosts
     const node = testNode(800)
-    const bad: Entry = node.seal(makeRecord(node, { claims: [makeClaim('172.20.0.0/24')] }))
+    const bad: SignedEntry = node.seal(makeRecord(node, { claims: [makeClaim('172.20.0.0/24')] }))
     first.push({ type: 'peer-connected', peer: node.id, address: 'x' })
     for (let times = 0; times < 3; times += 1) first.gossip(bad, node.id)
     table.settle()

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import type { Effect, OwnNodeState } from '../../../src/core/effect.ts'
-import type { Event } from '../../../src/core/event.ts'
+import type { AgentEvent } from '../../../src/core/event.ts'
 import { type Address, addressBits } from '../../../src/core/ip/address.ts'
 import { gatewayOf } from '../../../src/core/ip/pool.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
@@ -25,7 +25,7 @@ export class AgentInvariantChecker {
     this.#stored = stored
   }
 
-  observe(event: Event, effects: readonly Effect[]): void {
+  observe(event: AgentEvent, effects: readonly Effect[]): void {
     if (event.type === 'command') {
       this.#unanswered.add(event.id)
       const { type } = event.command

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { Entry } from '../../../src/core/records/record.ts'
+import type { SignedEntry } from '../../../src/core/records/record.ts'
 import {
   makeClaim,
   makeRecord,
@@ -25,7 +25,7 @@ interface Scene {
 const at = (seqno: number) => ({ version: { incarnation: 1, seqno } })
 
 /** Entries from some time in the life of a cluster: moves, conflicts, a leave and an eviction. */
-function history(): Entry[] {
+function history(): SignedEntry[] {
   const [first, second, third, fourth] = [601, 602, 603, 604].map(testNode) as [
     NodeFixture,
     NodeFixture,

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it, mock } from 'node:test'
 import type { CommandResult } from '../../../src/core/effect.ts'
-import type { Command } from '../../../src/core/event.ts'
+import type { AgentCommand } from '../../../src/core/event.ts'
 import {
   createTombstoneFor as endOf,
   isRecord,
@@ -45,7 +45,7 @@ function cluster(
 function asked(
   testCluster: TestCluster,
   host: TestHost,
-  command: Command,
+  command: AgentCommand,
 ): CommandResult | undefined {
   const id = host.command(command)
   testCluster.settle()

@@ -25,7 +25,7 @@ import type {
   GossipVerdict,
   StoredState,
 } from '../../../src/core/effect.ts'
-import type { Command, Event } from '../../../src/core/event.ts'
+import type { AgentCommand, AgentEvent } from '../../../src/core/event.ts'
 import type { Address } from '../../../src/core/ip/address.ts'
 import type {
   DesiredResources,
@@ -35,9 +35,9 @@ import type {
 import type { KernelChange, RouteChange } from '../../../src/core/kernel/route.ts'
 import type { NftTableDefinition as NftTable } from '../../../src/core/kernel/tables/table.ts'
 import type { PeerProbeResult } from '../../../src/core/liveness/watch.ts'
-import type { Note, Problem } from '../../../src/core/note.ts'
+import type { LogNote, Problem } from '../../../src/core/note.ts'
 import type { AgentConfig } from '../../../src/core/parts.ts'
-import type { Entry, NodeId } from '../../../src/core/records/record.ts'
+import type { NodeId, SignedEntry } from '../../../src/core/records/record.ts'
 import type { Millis } from '../../../src/core/step/rng.ts'
 import type { AsyncResult } from '../../../src/ports/async-result.ts'
 import type { Clock } from '../../../src/ports/clock.ts'
@@ -87,7 +87,7 @@ export interface DeliveryFaults {
 
 export interface RecordedStep {
   readonly at: Millis
-  readonly event: Event
+  readonly event: AgentEvent
   readonly effects: readonly Effect[]
 }
 
@@ -98,10 +98,10 @@ export class TestHost {
   readonly kernel: FakeKernel
   readonly #cluster: TestCluster
   readonly #options: TestHostOptions
-  readonly #awaitingValidation = new Map<number, { entry: Entry; from: NodeId }>()
+  readonly #awaitingValidation = new Map<number, { entry: SignedEntry; from: NodeId }>()
   #agent: Agent
   #contract: AgentInvariantChecker
-  #inbox: Event[] = []
+  #inbox: AgentEvent[] = []
   #loop: EventLoop
   /** Callbacks that the event loop has deferred with `soon`. */
   #soon: (() => void)[] = []
@@ -131,7 +131,7 @@ export class TestHost {
   disorder: DeliveryFaults = {}
   probes: FakeProbeSender | undefined
   /** A filter that drops every event for which it returns true. */
-  loses: (event: Event) => boolean = () => false
+  loses: (event: AgentEvent) => boolean = () => false
   #isEarlier = false
 
   constructor(cluster: TestCluster, node: NodeFixture, options: TestHostOptions) {
@@ -194,18 +194,18 @@ export class TestHost {
     return this.start()
   }
 
-  push(event: Event): this {
+  push(event: AgentEvent): this {
     if (!this.loses(event)) this.#inbox.push(event)
     return this
   }
 
   /** Delivers signed node records or tombstones to the agent, as gossip from another node. */
-  receive(...entries: readonly Entry[]): this {
+  receive(...entries: readonly SignedEntry[]): this {
     for (const entry of entries) this.gossip(entry, testNode(999).id)
     return this
   }
 
-  gossip(entry: Entry, from: NodeId): void {
+  gossip(entry: SignedEntry, from: NodeId): void {
     this.#ids += 1
     this.#awaitingValidation.set(this.#ids, { entry, from })
     this.push({ type: 'gossip-received', id: this.#ids, from, entry })
@@ -216,7 +216,7 @@ export class TestHost {
   }
 
   /** Sends a command. Returns the id under which its result will appear in `replies`. */
-  command(command: Command): number {
+  command(command: AgentCommand): number {
     this.#ids += 1
     this.push({ type: 'command', id: this.#ids, command })
     return this.#ids
@@ -256,10 +256,10 @@ export class TestHost {
       .filter((effect) => effect.type === type) as Extract<FeatureEffect, { type: T }>[]
   }
 
-  notes<C extends Note['code']>(code: C): Extract<Note, { code: C }>[] {
+  notes<C extends LogNote['code']>(code: C): Extract<LogNote, { code: C }>[] {
     return this.effects
       .flatMap((effect) => (effect.type === 'note' ? [effect.note] : []))
-      .filter((note) => note.code === code) as Extract<Note, { code: C }>[]
+      .filter((note) => note.code === code) as Extract<LogNote, { code: C }>[]
   }
 
   of<T extends Effect['type']>(type: T): Extract<Effect, { type: T }>[] {
@@ -298,8 +298,8 @@ export class TestHost {
       )
   }
 
-  #step(event: Event, now: Millis): Effect[] {
-    const step = (each: Event) => this.#agent.step(each, now)
+  #step(event: AgentEvent, now: Millis): Effect[] {
+    const step = (each: AgentEvent) => this.#agent.step(each, now)
     const effects = this.#isEarlier ? handleEventAsLegacyAgent(event, step) : step(event)
     this.#contract.observe(event, effects)
     this.steps.push({ at: now, event, effects })
@@ -453,10 +453,10 @@ export class TestHost {
     }
   }
 
-  #arranged(events: readonly Event[]): Event[] {
+  #arranged(events: readonly AgentEvent[]): AgentEvent[] {
     const { duplicate, shuffle } = this.disorder
     if (!duplicate && !shuffle) return [...events]
-    const isWord = ({ type }: Event) => type === 'gossip-received' || type === 'sync-received'
+    const isWord = ({ type }: AgentEvent) => type === 'gossip-received' || type === 'sync-received'
     const word = events.filter(isWord)
     const rest = events.filter((event) => !isWord(event))
     const again = duplicate ? word.map((event) => this.#again(event)) : []
@@ -465,7 +465,7 @@ export class TestHost {
   }
 
   /** Duplicates an event. Duplicated gossip gets a new id, because it is validated separately. */
-  #again(event: Event): Event {
+  #again(event: AgentEvent): AgentEvent {
     if (event.type !== 'gossip-received') return event
     this.#ids += 1
     this.#awaitingValidation.set(this.#ids, event)

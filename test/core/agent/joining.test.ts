@@ -6,7 +6,7 @@ import type { StoredState } from '../../../src/core/effect.ts'
 import { answerRequestForEntries } from '../../../src/core/gossip/anti-entropy-messages.ts'
 import type { KernelRoute } from '../../../src/core/kernel/route.ts'
 import { digestBucketOf } from '../../../src/core/records/digest.ts'
-import type { Entry } from '../../../src/core/records/record.ts'
+import type { SignedEntry } from '../../../src/core/records/record.ts'
 import { RecordMap } from '../../../src/core/records/record-map.ts'
 import { syncLimits, type VersionStamp } from '../../../src/core/sync-message.ts'
 import {
@@ -30,13 +30,13 @@ const ownedRoute = (prefix: string, nextHop: string): KernelRoute => ({
   owned: true,
 })
 
-const knowing = (...entries: readonly Entry[]): StoredState => ({
+const knowing = (...entries: readonly SignedEntry[]): StoredState => ({
   own: { entry: undefined, incarnation: 0, announced: [], gateways: [] },
   known: entries.map((entry) => ({ entry, remainMs: never })),
   leases: { leases: [], resting: [] },
 })
 
-const subnetOf = (node: NodeFixture, index: number): Entry =>
+const subnetOf = (node: NodeFixture, index: number): SignedEntry =>
   node.seal(makeRecord(node, { claims: [makeClaim(`172.16.${index * 4}.0/22`)] }))
 
 describe('an agent that has not joined', () => {

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { KernelRoute, RouteTarget } from '../../../src/core/kernel/route.ts'
-import type { Entry } from '../../../src/core/records/record.ts'
+import type { SignedEntry } from '../../../src/core/records/record.ts'
 import type { KernelEvent } from '../../../src/ports/kernel.ts'
 import { describe as describeNote } from '../../product.ts'
 import {
@@ -360,7 +360,7 @@ describe('a next hop that is not on-link', () => {
 })
 
 describe('an announced prefix', () => {
-  const announced = (text: string): Entry =>
+  const announced = (text: string): SignedEntry =>
     subnetOf(other, theirs.text, {
       version: { incarnation: 1, seqno: 2 },
       extras: [prefixOf(text)],

@@ -7,7 +7,7 @@ import type { UnderlayConditions } from '../../../simulations/sim/underlay.ts'
 import type { Effect } from '../../../src/core/effect.ts'
 import { address } from '../../../src/core/ip/address.ts'
 import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
-import { type NodeRecord, recordOfEntry } from '../../../src/core/records/record.ts'
+import { type NodeRecord, recordUnlessTombstone } from '../../../src/core/records/record.ts'
 import { describe as describeNote } from '../../product.ts'
 import { makeLeaseRequest } from '../addresses/allocator-fixture.ts'
 import { addressOf, defaultPool, makeClaim, makeRecord, prefixOf, testNode } from '../fixtures.ts'
@@ -541,7 +541,7 @@ it('a newcomer that is slow to write its gateway causes no silence, and is teste
 
 it('a trial follows the other host to its new address', () => {
   const { table, a, b } = pair({ checksSources: true })
-  const record = recordOfEntry(b.stored.own.entry)
+  const record = recordUnlessTombstone(b.stored.own.entry)
   assert.ok(record)
   b.end()
   const ask = (step: 'try' | 'check') => {

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { Entry } from '../../../src/core/records/record.ts'
+import type { SignedEntry } from '../../../src/core/records/record.ts'
 import { makeClaim, makeRecord, type NodeFixture, nodesInIdOrder } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
@@ -25,13 +25,13 @@ function returned(): [TestCluster, TestHost] {
 }
 
 /** The records in which c and d report b. The host has their first ones. */
-function reports(seqno = 2): Entry[] {
+function reports(seqno = 2): SignedEntry[] {
   const observed = [{ node: b.id, incarnation: 1, observer: 1, state: 'host-down' }] as const
   const version = { incarnation: 1, seqno }
   return [c, d].map((watcher) => watcher.seal(makeRecord(watcher, { version, observed })))
 }
 
-function compare(host: TestHost, entries: readonly Entry[]): void {
+function compare(host: TestHost, entries: readonly SignedEntry[]): void {
   const carried = entries.map((entry) => ({ entry, remainMs: Number.POSITIVE_INFINITY }))
   const message = { type: 'delta', carried, want: [], last: true } as const
   host.push({ type: 'sync-received', peer: c.id, message })

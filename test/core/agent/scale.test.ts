@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { Entry, NodeId, NodeRecord } from '../../../src/core/records/record.ts'
+import type { NodeId, NodeRecord, SignedEntry } from '../../../src/core/records/record.ts'
 import { countExecutedCodeBlocks } from '../../steps.ts'
 import { addressOf, makeClaim, makeRecord, poolOf, prefixOf, testNode } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
@@ -11,7 +11,7 @@ const count = 4_095
 const pools = [poolOf('172.16.0.0/12', 24)]
 
 /** Entries are not signed, because that would cost more than what is measured. Ids look like real ones. */
-function entryOf(index: number, seqno: number): Entry {
+function entryOf(index: number, seqno: number): SignedEntry {
   const number = (index * 2_654_435_761) >>> 0
   const origin = `12D3KooW${number.toString(36).padStart(44, 'x')}` as NodeId
   const hash = (number ^ (seqno << 8)).toString(16).replace('-', '').padStart(64, '7')
@@ -32,7 +32,7 @@ describe(`an agent among ${count} others`, () => {
   // The invented nodes have no hosts that could be dialled.
   cluster.answers = () => 'unknown'
   let id = 0
-  const receive = (entry: Entry): void => {
+  const receive = (entry: SignedEntry): void => {
     id += 1
     host.agent.step({ type: 'gossip-received', id, from: entry.body.origin, entry }, cluster.now)
   }

@@ -1,9 +1,9 @@
 /** Prints an agent's steps as text: one line per event, one indented line per effect. */
 
 import type { Effect } from '../../../src/core/effect.ts'
-import type { Event } from '../../../src/core/event.ts'
+import type { AgentEvent } from '../../../src/core/event.ts'
 import type { RouteChange, RouteTarget } from '../../../src/core/kernel/route.ts'
-import type { EntryBody, NodeId } from '../../../src/core/records/record.ts'
+import type { NodeId, RecordOrTombstone } from '../../../src/core/records/record.ts'
 import type { SyncMessage } from '../../../src/core/sync-message.ts'
 import type { RecordedStep } from './harness.ts'
 
@@ -22,7 +22,7 @@ export function formatTranscript(
   return text
 }
 
-function eventText(event: Event): string {
+function eventText(event: AgentEvent): string {
   switch (event.type) {
     case 'gossip-received':
       return `gossip from ${event.from}: ${bodyText(event.entry.body)}`
@@ -84,7 +84,7 @@ function effectText(effect: Effect): string {
   }
 }
 
-function bodyText(body: EntryBody): string {
+function bodyText(body: RecordOrTombstone): string {
   const { origin, version } = body
   const at = `${origin} ${version.incarnation}.${version.seqno}`
   if (body.kind === 'tombstone') return `${at} ${body.reason}`

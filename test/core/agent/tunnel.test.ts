@@ -7,7 +7,7 @@ import { gatewayOf } from '../../../src/core/ip/pool.ts'
 import { outermostPrefixes } from '../../../src/core/ip/prefix.ts'
 import { formatIpRoute } from '../../../src/core/kernel/route-text.ts'
 import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
-import type { Entry, NodeRecord } from '../../../src/core/records/record.ts'
+import type { NodeRecord, SignedEntry } from '../../../src/core/records/record.ts'
 import {
   addressOf,
   defaultPool,
@@ -28,7 +28,7 @@ const tunnel = { device: 'starling-x', id: 83, port: 4790, isAlways: false }
 const offer = { port: 4790, isAlways: false, hasGateway: true }
 const encap = `encap ip id 83 src ${a.nextHop.text} dst 10.9.0.1 ttl 64 dev starling-x src 172.16.0.1`
 
-const wordOf = (more: Partial<NodeRecord> = {}): Entry =>
+const wordOf = (more: Partial<NodeRecord> = {}): SignedEntry =>
   far.seal(
     makeRecord(far, {
       claims: [makeClaim('172.16.20.0/22')],
@@ -39,7 +39,7 @@ const wordOf = (more: Partial<NodeRecord> = {}): Entry =>
   )
 
 function apart(
-  entry: Entry = wordOf(),
+  entry: SignedEntry = wordOf(),
   options: TestHostOptions = {},
 ): { table: TestCluster; host: TestHost } {
   const cluster = new TestCluster()

@@ -8,9 +8,9 @@ import type { CoreConfig } from '../../../src/core/config.ts'
 import { packAddresses } from '../../../src/core/ip/address-list.ts'
 import { type Prefix, singleAddressPrefix } from '../../../src/core/ip/prefix.ts'
 import { ConnectedPeers } from '../../../src/core/records/peers.ts'
-import type { Entry, NodeRecord } from '../../../src/core/records/record.ts'
+import type { NodeRecord, SignedEntry } from '../../../src/core/records/record.ts'
 import { RecordMap } from '../../../src/core/records/record-map.ts'
-import { Context } from '../../../src/core/step/context.ts'
+import { AgentContext } from '../../../src/core/step/context.ts'
 import { fc } from '../../seed.ts'
 import {
   certificateFor,
@@ -44,7 +44,7 @@ const config: CoreConfig = {
 
 /** The state that an agent derives from records. Its limits are low, so that some records give way to others. */
 class Derived {
-  readonly context = new Context(config, () => 0, 0, new Map())
+  readonly context = new AgentContext(config, () => 0, 0, new Map())
   readonly trust: TrustStore
   readonly records: RecordMap
   readonly cluster: ClusterState
@@ -64,7 +64,7 @@ class Derived {
     )
   }
 
-  receive(entry: Entry): void {
+  receive(entry: SignedEntry): void {
     const { origin, kind } = entry.body
     const isRefused = this.trust.refuses(entry.body, tombstoneMs, this.context.wallMs)
     const hasRoom = this.records.get(origin) || this.records.hasRoom(kind)
@@ -114,7 +114,7 @@ class Derived {
 const node = fc.constantFrom(...nodes)
 const serial = fc.integer({ min: 1, max: 3 })
 
-const record: fc.Arbitrary<Entry<NodeRecord>> = plainObjectArbitrary({
+const record: fc.Arbitrary<SignedEntry<NodeRecord>> = plainObjectArbitrary({
   node,
   seqno: fc.integer({ min: 1, max: 9 }),
   claimed: fc.constantFrom(...subnets),

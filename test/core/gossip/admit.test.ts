@@ -2,11 +2,11 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { decideEntryAdmission } from '../../../src/core/gossip/receiver.ts'
+import { validateReceivedEntry } from '../../../src/core/gossip/receiver.ts'
 import {
-  type Entry,
-  type EntryBody,
   type NodeRecord,
+  type RecordOrTombstone,
+  type SignedEntry,
   versionNumberLimits,
 } from '../../../src/core/records/record.ts'
 import {
@@ -24,11 +24,11 @@ const author = testNode(2)
 const record = makeRecord(node, { claims: [makeClaim('172.16.4.0/22', { fence: 2 })] })
 
 function judge(
-  body: EntryBody,
-  more: { known?: EntryBody; alive?: boolean; isFull?: boolean } = {},
+  body: RecordOrTombstone,
+  more: { known?: RecordOrTombstone; alive?: boolean; isFull?: boolean } = {},
 ) {
-  const known: Entry | undefined = more.known && node.seal(more.known)
-  const admission = decideEntryAdmission(author.seal(body), {
+  const known: SignedEntry | undefined = more.known && node.seal(more.known)
+  const admission = validateReceivedEntry(author.seal(body), {
     cluster: testClusterName,
     known,
     hasRoom: () => more.isFull !== true,

@@ -7,11 +7,15 @@ import {
   answerDigestProbe,
   answerRequestForEntries,
   answerVersionSummary,
-  digestProbeMessage,
+  buildDigestProbeMessage,
 } from '../../../src/core/gossip/anti-entropy-messages.ts'
-import type { Entry } from '../../../src/core/records/record.ts'
+import type { SignedEntry } from '../../../src/core/records/record.ts'
 import { RecordMap } from '../../../src/core/records/record-map.ts'
-import { type EntryWithTtl, type SyncMessage, syncLimits } from '../../../src/core/sync-message.ts'
+import {
+  type SignedEntryWithTtl,
+  type SyncMessage,
+  syncLimits,
+} from '../../../src/core/sync-message.ts'
 import { decodeMessage, encodeMessage } from '../../../src/wire/codec.ts'
 import { fc } from '../../seed.ts'
 import { anyEntry } from '../arbitraries.ts'
@@ -20,12 +24,12 @@ import { makeClaim, makeRecord, makeTombstone, testNode } from '../fixtures.ts'
 const tombstoneMs = 60_000
 const never = Number.POSITIVE_INFINITY
 
-const carried = (entry: Entry): EntryWithTtl => ({
+const carried = (entry: SignedEntry): SignedEntryWithTtl => ({
   entry,
   remainMs: entry.body.kind === 'record' ? never : tombstoneMs,
 })
 
-function setOf(entries: readonly Entry[]): RecordMap {
+function setOf(entries: readonly SignedEntry[]): RecordMap {
   const set = new RecordMap(tombstoneMs)
   for (const entry of entries) set.merge(carried(entry), 0)
   return set
@@ -44,7 +48,7 @@ function compare(a: RecordMap, b: RecordMap): Exchange {
   const send = (from: RecordMap, to: RecordMap, messages: readonly SyncMessage[]) => {
     for (const message of messages) pending.push({ to, from, message })
   }
-  send(a, b, [digestProbeMessage(a)])
+  send(a, b, [buildDigestProbeMessage(a)])
   for (let item = pending.shift(); item; item = pending.shift()) {
     const packed = encodeMessage(item.message)
     const decoded = decodeMessage(packed)

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { selectOverlayNeighbours } from '../../../src/core/gossip/overlay.ts'
+import { selectGossipNeighbours } from '../../../src/core/gossip/overlay.ts'
 import { fullMeshNodeLimit } from '../../../src/core/records/peers.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import { nodesInIdOrder } from '../fixtures.ts'
@@ -12,7 +12,7 @@ const idsOf = (count: number): NodeId[] => nodesInIdOrder(count).map(({ id }) =>
 type Graph = ReadonlyMap<NodeId, ReadonlySet<NodeId>>
 
 const graphOf = (members: readonly NodeId[]): Graph =>
-  new Map(members.map((self) => [self, new Set(selectOverlayNeighbours(self, members))]))
+  new Map(members.map((self) => [self, new Set(selectGossipNeighbours(self, members))]))
 
 /** Returns the number of steps from the first member to each one that can be reached. */
 function distances(graph: Graph): Map<NodeId, number> {
@@ -34,7 +34,7 @@ describe('the overlay', () => {
       const members = idsOf(count)
       for (const self of members) {
         assert.deepEqual(
-          selectOverlayNeighbours(self, members),
+          selectGossipNeighbours(self, members),
           members.filter((id) => id !== self),
         )
       }
@@ -69,10 +69,10 @@ describe('the overlay', () => {
     const members = idsOf(100)
     const [self] = members
     assert.ok(self)
-    const expected = selectOverlayNeighbours(self, members)
-    assert.deepEqual(selectOverlayNeighbours(self, [...members].reverse()), expected)
+    const expected = selectGossipNeighbours(self, members)
+    assert.deepEqual(selectGossipNeighbours(self, [...members].reverse()), expected)
     assert.deepEqual(
-      selectOverlayNeighbours(self, [...members.slice(1), ...members.slice(1)]),
+      selectGossipNeighbours(self, [...members.slice(1), ...members.slice(1)]),
       expected,
     )
   })

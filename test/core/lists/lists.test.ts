@@ -2,11 +2,11 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { Event } from '../../../src/core/event.ts'
+import type { AgentEvent } from '../../../src/core/event.ts'
 import type { Base, FeaturePartFactory } from '../../../src/core/feature-part.ts'
 import { defineLineBasedList } from '../../../src/core/lists/list-kind.ts'
 import { allLinesOfList, type PagedList } from '../../../src/core/lists/pages.ts'
-import { type NodeId, recordOfEntry } from '../../../src/core/records/record.ts'
+import { type NodeId, recordUnlessTombstone } from '../../../src/core/records/record.ts'
 import { encodeMessage } from '../../../src/wire/codec.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from '../agent/harness.ts'
 import { makeRecord, type NodeFixture, nodesInIdOrder, testNode } from '../fixtures.ts'
@@ -76,7 +76,7 @@ function known(host: TestHost, origin: TestHost): string[] {
   return list ? allLinesOfList(list).sort() : []
 }
 
-const isPages = (event: Event): boolean =>
+const isPages = (event: AgentEvent): boolean =>
   event.type === 'sync-received' && event.message.type === 'pages'
 
 const requestsOf = (host: TestHost): number =>
@@ -307,7 +307,7 @@ describe('a joining node', () => {
 
 describe('beside an agent that knows no pages', () => {
   const hasText = (host: TestHost) =>
-    recordOfEntry(host.of('publish').at(-1)?.entry)?.extensions !== undefined
+    recordUnlessTombstone(host.of('publish').at(-1)?.entry)?.extensions !== undefined
 
   it('lists reach it and come from it, and records lose their texts after its upgrade', () => {
     const [cluster, a, b] = chain({}, { isEarlier: true })

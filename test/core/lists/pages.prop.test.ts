@@ -10,8 +10,8 @@ import {
   diffListLines,
   emptyList,
   keyOfListLine,
-  listLimits,
   replaceAllLinesOfList,
+  replicatedListLimits,
   splitPageIntoLines,
 } from '../../../src/core/lists/pages.ts'
 import { ListPageSearchIndex } from '../../../src/core/lists/word-index.ts'
@@ -69,7 +69,10 @@ it('lines beyond the limit of a page are counted, and return when there is room'
   const all = Array.from({ length: 20_000 }, (_, at) => `k${at}`)
   const own = ownList()
   own.set(all)
-  assert.equal(own.leftOut, all.length - listLimits.pages * listLimits.pageLines)
+  assert.equal(
+    own.leftOut,
+    all.length - replicatedListLimits.pages * replicatedListLimits.pageLines,
+  )
   own.set(all.slice(10_000))
   assert.deepEqual([own.leftOut, own.current], [0, listOf(all.slice(10_000))])
 })

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { FailureReports, type Liveness } from '../../../src/core/liveness/failure-reports.ts'
+import { FailureReportStore, type Liveness } from '../../../src/core/liveness/failure-reports.ts'
 import type { FailureReport, NodeFailureState, NodeId } from '../../../src/core/records/record.ts'
 import { fc } from '../../seed.ts'
 import { nodesInIdOrder } from '../fixtures.ts'
@@ -21,7 +21,7 @@ const everybody = [a, b, c, d, x, y]
 class Cluster {
   readonly incarnations = new Map<NodeId, number>(everybody.map((node) => [node, 1]))
   readonly published = new Map<NodeId, FailureReport[]>()
-  readonly observations = new FailureReports((node) => this.incarnations.get(node), {
+  readonly observations = new FailureReportStore((node) => this.incarnations.get(node), {
     canDial: () => true,
     isHidden: () => false,
     openCount: everybody.length,

@@ -6,10 +6,10 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { Prefix } from '../../../src/core/ip/prefix.ts'
-import type { Entry } from '../../../src/core/records/record.ts'
+import type { SignedEntry } from '../../../src/core/records/record.ts'
 import type { RecordChange } from '../../../src/core/records/record-map.ts'
 import { RecordMap, supersedes } from '../../../src/core/records/record-map.ts'
-import type { EntryWithTtl } from '../../../src/core/sync-message.ts'
+import type { SignedEntryWithTtl } from '../../../src/core/sync-message.ts'
 import { syncLimits } from '../../../src/core/sync-message.ts'
 import { fc } from '../../seed.ts'
 import { countExecutedCodeBlocks } from '../../steps.ts'
@@ -19,12 +19,12 @@ import { makeClaim, makeRecord, makeTombstone, prefixOf, testNode } from '../fix
 const tombstoneMs = 60_000
 const never = Number.POSITIVE_INFINITY
 
-const carried = (entry: Entry, remainMs = tombstoneMs): EntryWithTtl => ({
+const carried = (entry: SignedEntry, remainMs = tombstoneMs): SignedEntryWithTtl => ({
   entry,
   remainMs: entry.body.kind === 'record' ? never : remainMs,
 })
 
-function setOf(entries: readonly Entry[]): RecordMap {
+function setOf(entries: readonly SignedEntry[]): RecordMap {
   const set = new RecordMap(tombstoneMs)
   for (const entry of entries) set.merge(carried(entry), 0)
   return set
@@ -278,7 +278,7 @@ describe('a record set of 4096 nodes', () => {
   })
 
   /** Signing would cost more than what is measured. */
-  function entryOf(origin: Entry['body']['origin'], seqno: number): Entry {
+  function entryOf(origin: SignedEntry['body']['origin'], seqno: number): SignedEntry {
     const body = { ...makeRecord(testNode(1)), origin, version: { incarnation: 1, seqno } }
     const hash = (seqno * 2 ** 20 + origin.charCodeAt(20)).toString(16).padStart(64, '7')
     return { body, envelope: new Uint8Array(), hash }

@@ -14,8 +14,12 @@ import { hostContainerInspector } from '../../../src/adapters/host/containers.ts
 import { Ipam } from '../../../src/core/addresses/ipam.ts'
 import type { Lease, LeaseChange } from '../../../src/core/addresses/lease.ts'
 import type { CommandResult } from '../../../src/core/effect.ts'
-import type { Command } from '../../../src/core/event.ts'
-import { Context, flattenProblems, type ProblemsByTopic } from '../../../src/core/step/context.ts'
+import type { AgentCommand } from '../../../src/core/event.ts'
+import {
+  AgentContext,
+  flattenProblems,
+  type ProblemsByTopic,
+} from '../../../src/core/step/context.ts'
 import { listenForCni } from '../../../src/features/cni/listener.ts'
 import type { AgentControl } from '../../../src/ports/agent-control.ts'
 import type { ClosableListener } from '../../../src/ports/listener.ts'
@@ -37,7 +41,7 @@ export class CniListenerFixture {
   readonly table = new LeaseTable()
   readonly reports: string[] = []
   /** The commands that the listener has sent to the agent, oldest first. */
-  readonly commands: Command[] = []
+  readonly commands: AgentCommand[] = []
   /** While true, disk writes stay pending. */
   isHeld = false
   /** If set, simulates damaged storage: when the agent next starts, loading the leases fails with this reason. */
@@ -168,10 +172,10 @@ export class CniListenerFixture {
     return reply
   }
 
-  #open(): Context {
+  #open(): AgentContext {
     const config = { ...makeCoreConfig(testNode(1)), wallOffsetMs, bootId: hostBootId }
     this.#problems.clear()
-    return new Context(config, () => 0, performance.now(), this.#problems)
+    return new AgentContext(config, () => 0, performance.now(), this.#problems)
   }
 
   #make(): Ipam {

@@ -9,7 +9,7 @@ import {
   type LeaseRequest,
 } from '../../../src/core/addresses/lease.ts'
 import type { CommandResult } from '../../../src/core/effect.ts'
-import type { Command } from '../../../src/core/event.ts'
+import type { AgentCommand } from '../../../src/core/event.ts'
 import { type Address, address } from '../../../src/core/ip/address.ts'
 import { gatewayOf } from '../../../src/core/ip/pool.ts'
 import { containsAddress, type Prefix } from '../../../src/core/ip/prefix.ts'
@@ -18,7 +18,7 @@ import type { AgentControl } from '../../../src/ports/agent-control.ts'
 import { healthyView } from '../../cli/fake-agent.ts'
 
 export class FakeAgentControl implements AgentControl {
-  readonly commands: Command[] = []
+  readonly commands: AgentCommand[] = []
   readonly leases = new Map<string, Lease>()
   subnets: readonly Prefix[]
   /** If set, the result of every command. */
@@ -53,7 +53,7 @@ export class FakeAgentControl implements AgentControl {
     }
   }
 
-  async command(command: Command): Promise<CommandResult> {
+  async command(command: AgentCommand): Promise<CommandResult> {
     this.commands.push(command)
     if (this.refusal) return this.refusal
     if (command.type === 'allocate') return this.#allocate(command.request)

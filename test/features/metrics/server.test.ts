@@ -7,7 +7,7 @@ import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { after, before, beforeEach, describe, it } from 'node:test'
 import { parsePrefix } from '../../../src/core/ip/prefix.ts'
-import type { Note } from '../../../src/core/note.ts'
+import type { LogNote } from '../../../src/core/note.ts'
 import type { AgentView } from '../../../src/core/view.ts'
 import { serveMetrics } from '../../../src/features/metrics/server.ts'
 import { addDurationToHistogram, emptyHistogram } from '../../../src/ports/durations.ts'
@@ -26,10 +26,10 @@ let server: ClosableListener
 let view: AgentView
 let kernelWaitMs: number | undefined
 let now = 1_000
-const listeners = new Set<(note: Note) => void>()
+const listeners = new Set<(note: LogNote) => void>()
 const traffic = emptyTrafficCounters()
 const applied = emptyHistogram([1, 10])
-const report = (note: Note): void => {
+const report = (note: LogNote): void => {
   for (const listener of listeners) listener(note)
 }
 

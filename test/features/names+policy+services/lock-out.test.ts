@@ -12,7 +12,7 @@ import { uplinkAddressesOf } from '../../../simulations/sim/make-host.ts'
 import { defaultScenarioPool } from '../../../simulations/sim/scenario.ts'
 import { placeHostsBehindOneRouter } from '../../../simulations/sim/sites.ts'
 import { SimulatedWorld } from '../../../simulations/sim/world.ts'
-import type { Command } from '../../../src/core/event.ts'
+import type { AgentCommand } from '../../../src/core/event.ts'
 import { seed as firstSeed } from '../../seed.ts'
 import { featureParts, serviceBackendFixture } from './parts.ts'
 
@@ -34,13 +34,13 @@ const layouts: readonly Layout[] = [
   { name: 'with encryption', tables: ['killSwitch'], arrange: placeHostsBehindOneRouter },
 ]
 
-const startContainer = (job: string): Command => ({
+const startContainer = (job: string): AgentCommand => ({
   type: 'allocate',
   request: { ...leaseRequest(job), ...serviceBackendFixture(job) },
 })
 
 /** Each makes other hosts update some tables, whose next update then has to wait. */
-const recentChanges: Readonly<Record<string, Command>> = {
+const recentChanges: Readonly<Record<string, AgentCommand>> = {
   'announced a prefix': { type: 'announce', prefix: prefixOf('10.99.0.0/24') },
   'added a service': startContainer('blog'),
 }
@@ -73,7 +73,7 @@ function placesWith({ kernel }: SimulatedHost, traces: readonly string[]): strin
     .sort()
 }
 
-function assertLockedOut(layout: Layout, recentChange: Command, seed: number): void {
+function assertLockedOut(layout: Layout, recentChange: AgentCommand, seed: number): void {
   const swarm = startCluster(layout, seed)
   const host = swarm.host(0)
   const stolen = swarm.host(2)

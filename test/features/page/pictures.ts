@@ -11,7 +11,7 @@ import { explainPrefix } from '../../../src/api/explain-node.ts'
 import { toEventInfo } from '../../../src/api/views.ts'
 import type { NodeHealth } from '../../../src/core/health.ts'
 import type { Liveness } from '../../../src/core/liveness/failure-reports.ts'
-import type { Note } from '../../../src/core/note.ts'
+import type { LogNote } from '../../../src/core/note.ts'
 import type { AgentView, NodeView, RouteView } from '../../../src/core/view.ts'
 import { serveWebPage } from '../../../src/features/page/server.ts'
 import { createSnapshotBuilder } from '../../../src/features/page/snapshot.ts'
@@ -41,7 +41,7 @@ const thousand = troubled(makeClusterView({ nodes: 1_024, ...busy, excluded: [] 
 const pool4096 = { prefix: defaultPool.prefix, subnetLength: 24 }
 const many = troubled(makeClusterView({ nodes: 3_000, pool: pool4096, ...busy, excluded: [] }))
 
-const notes: readonly Note[] = [
+const notes: readonly LogNote[] = [
   { code: 'in-sync', by: 'peer' },
   { code: 'claim-confirmed', prefix: '172.16.0.0/22', afterMs: 2_004 },
   { code: 'routes-written', added: 63, removed: 0 },

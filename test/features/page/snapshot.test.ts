@@ -5,8 +5,8 @@ import { describe, test } from 'node:test'
 import { explainPrefix } from '../../../src/api/explain-node.ts'
 import {
   buildPoolMapCells,
-  describeCell,
-  ipPrefixOfCell,
+  describePoolMapCell,
+  prefixOfPoolMapCell,
 } from '../../../src/features/page/browser/cells.ts'
 import {
   applySnapshotChange,
@@ -20,7 +20,7 @@ import {
   serializeSnapshot,
   toSafeJson,
 } from '../../../src/features/page/changes.ts'
-import { cellRangeOf, layOutPoolMap } from '../../../src/features/page/pool-map.ts'
+import { layOutPoolMap, poolMapCellsForPrefix } from '../../../src/features/page/pool-map.ts'
 import { createSnapshotBuilder } from '../../../src/features/page/snapshot.ts'
 import { summarizeStatus } from '../../../src/messages/status/verdict.ts'
 import { defaultPool, makeClusterView } from '../../cli/cluster-view.ts'
@@ -154,7 +154,7 @@ describe('the map', () => {
     const page = pageOf(view)
     const cells = cellsIn(page)
     const pool = page.head?.pools[0]
-    const text = (at: number) => pool && cells[at] && describeCell(pool, at, cells[at])
+    const text = (at: number) => pool && cells[at] && describePoolMapCell(pool, at, cells[at])
     assert.equal(text(1), '172.16.4.0/22, host down, node-1')
     assert.equal(text(6), '172.16.24.0/22, contested, node-6, and 1 more')
     assert.equal(text(16), '172.16.64.0/22, excluded, by node-0')
@@ -185,7 +185,7 @@ describe('the map', () => {
     const placeOfLast = (claims: View['claims']) => {
       const { head, lists } = snapshot({ ...all, claims }, { links: new Map(), inabilities: [] })
       return [
-        head.pools.map((pool) => ipPrefixOfCell(pool, 0)).join(),
+        head.pools.map((pool) => prefixOfPoolMapCell(pool, 0)).join(),
         [...lists.claims.values()].at(-1)?.at,
       ]
     }
@@ -197,19 +197,23 @@ describe('the map', () => {
     const pool = { prefix: prefixOf('fd00::/40'), subnetLength: 64 }
     const near = layOutPoolMap(pool, [prefixOf('fd00:0:0:7::/64')])
     assert.deepEqual([near.cellBits, near.cellLength, near.subnets], [5, 64, '16777216'])
-    assert.equal(ipPrefixOfCell(near, 7), 'fd00:0:0:7::/64')
+    assert.equal(prefixOfPoolMapCell(near, 7), 'fd00:0:0:7::/64')
     const far = layOutPoolMap(pool, ['fd00::/64', 'fd00:0:0:ffff::/64'].map(prefixOf))
     assert.deepEqual([far.cellBits, far.cellLength], [12, 60])
-    const last = cellRangeOf([far], prefixOf('fd00:0:0:ffff::/64'))
+    const last = poolMapCellsForPrefix([far], prefixOf('fd00:0:0:ffff::/64'))
     assert.deepEqual(last, { pool: 0, at: 4_095, span: 1 })
-    assert.equal(ipPrefixOfCell(far, 4_095), 'fd00:0:0:fff0::/60')
+    assert.equal(prefixOfPoolMapCell(far, 4_095), 'fd00:0:0:fff0::/60')
   })
 
   test('clips what lies partly outside all pools, and leaves out the rest', () => {
     const pools = [layOutPoolMap(defaultPool, [])]
-    assert.deepEqual(cellRangeOf(pools, prefixOf('172.0.0.0/8')), { pool: 0, at: 0, span: 32 })
-    assert.deepEqual(cellRangeOf(pools, prefixOf('10.0.0.0/8')).pool, -1)
-    assert.deepEqual(cellRangeOf(pools, prefixOf('172.32.0.0/22')).pool, -1)
+    assert.deepEqual(poolMapCellsForPrefix(pools, prefixOf('172.0.0.0/8')), {
+      pool: 0,
+      at: 0,
+      span: 32,
+    })
+    assert.deepEqual(poolMapCellsForPrefix(pools, prefixOf('10.0.0.0/8')).pool, -1)
+    assert.deepEqual(poolMapCellsForPrefix(pools, prefixOf('172.32.0.0/22')).pool, -1)
   })
 })
 

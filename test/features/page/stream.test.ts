@@ -6,12 +6,12 @@
 import assert from 'node:assert/strict'
 import { EventEmitter } from 'node:events'
 import { beforeEach, describe, test } from 'node:test'
-import type { Note } from '../../../src/core/note.ts'
+import type { LogNote } from '../../../src/core/note.ts'
 import type { DiffableSnapshot } from '../../../src/features/page/changes.ts'
 import { WebPageEventStream } from '../../../src/features/page/stream.ts'
 import {
+  type ResponseStreamToBrowser,
   unsentBytesMax,
-  type ViewerStream,
   viewersMax,
 } from '../../../src/features/page/viewers.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
@@ -48,8 +48,8 @@ let asked: number
 /** How long it takes to create a snapshot. */
 let costMs: number
 let failures: unknown[]
-let note: (note: Note) => void
-let noted: Note[]
+let note: (note: LogNote) => void
+let noted: LogNote[]
 let stream: WebPageEventStream
 
 beforeEach(() => {
@@ -86,7 +86,7 @@ const boardWith = (text: string): DiffableSnapshot => ({
 })
 
 function join(viewer = new Viewer()): Viewer {
-  stream.join(viewer as unknown as ViewerStream)
+  stream.join(viewer as unknown as ResponseStreamToBrowser)
   return viewer
 }
 

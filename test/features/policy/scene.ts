@@ -17,7 +17,7 @@ import {
 } from '../../../src/features/policy/core/pods.ts'
 import {
   convertNetworkPolicy,
-  createPodConverter,
+  createPodFieldExtractor,
   extractNamespaceLabels,
 } from '../../../src/features/policy/kubernetes-facts.ts'
 import { addressOf, prefixOf } from '../../core/fixtures.ts'
@@ -62,7 +62,7 @@ export class PolicyCompilerFixture {
 
   constructor(index: 0 | 1) {
     this.#index = index
-    this.#readPod = createPodConverter(`n${index}`)
+    this.#readPod = createPodFieldExtractor(`n${index}`)
   }
 
   show({ namespaces, pods, policies }: KubernetesClusterState): void {

@@ -8,7 +8,7 @@ import type { LabHost } from '../../../simulations/lab/host.ts'
 import { addNamespace } from '../../../simulations/lab/iproute.ts'
 import type { Lab } from '../../../simulations/lab/topology.ts'
 import { runProgram } from '../../../src/adapters/firewall/program.ts'
-import { ManagedTable } from '../../../src/adapters/firewall/table.ts'
+import { ManagedNftTable } from '../../../src/adapters/firewall/table.ts'
 import { buildPolicyTable } from '../../../src/features/policy/core/connection-rules.ts'
 import type { PolicyRuleInputs } from '../../../src/features/policy/core/layout.ts'
 import { runShellCommand } from '../../e2e/lab.ts'
@@ -24,7 +24,7 @@ export type PodPlacement = Pick<TestPod, 'addresses' | 'node'>
 interface StageHost {
   readonly host: LabHost
   readonly node: PolicyCompilerFixture
-  readonly table: ManagedTable
+  readonly table: ManagedNftTable
 }
 
 const gateways = ['169.254.1.1', 'fd00:2::1']
@@ -86,7 +86,7 @@ export class PolicyTestbed {
       for each in ${gateways.join(' ')}; do ip addr add $each dev pods; done
       ip addr add fd00:3::${index + 1}/64 dev eth0 nodad`,
     )
-    const table = new ManagedTable(['inet stage', 'bridge stage'], (words, script = '') => {
+    const table = new ManagedNftTable(['inet stage', 'bridge stage'], (words, script = '') => {
       if (/^(flush|delete) table/m.test(script)) this.wholeWrites += 1
       return runProgram(['ip', 'netns', 'exec', host.namespace, ...words], script)
     })

@@ -13,7 +13,7 @@ import { type AgentApiServer, serveApi } from '../../../src/api/server.ts'
 import { buildGrpcServiceDefinition } from '../../../src/api/service.ts'
 import { SocketError } from '../../../src/api/socket.ts'
 import { service } from '../../../src/features/stellar/agent.ts'
-import { describeBaseNote } from '../../../src/messages/catalogue.ts'
+import { describeBuiltInLogNote } from '../../../src/messages/catalogue.ts'
 import type { AgentControl } from '../../../src/ports/agent-control.ts'
 import {
   addressOf,
@@ -109,7 +109,7 @@ function serve(
     settings: [],
     features: [],
     offers: {},
-    describe: describeBaseNote,
+    describe: describeBuiltInLogNote,
     recent: () => [],
     clock: realClock,
   })

@@ -14,8 +14,14 @@ import {
   type NetlinkRequestEncoder,
   walkAttributes,
 } from '../message.ts'
-import { familyNumber, familyOf, headerBytes, messageFlag, messageType } from '../rtnetlink.ts'
-import { chunksOf, errorName, NetlinkError, RequestSocket } from '../socket.ts'
+import {
+  familyNumber,
+  familyOf,
+  messageFlag,
+  messageType,
+  netlinkHeaderLength,
+} from '../rtnetlink.ts'
+import { chunksOf, errorName, NetlinkError, NetlinkRequestSocket } from '../socket.ts'
 import type { WireguardControl, WireguardDeviceSettings, WireguardDeviceState } from './control.ts'
 
 const protocolGeneric = 16
@@ -39,7 +45,7 @@ const batch = { peers: 32, prefixes: 16 } as const
 
 export class KernelWireguardControl implements WireguardControl {
   readonly #name: string
-  readonly #socket = new RequestSocket(32_768, { protocol: protocolGeneric })
+  readonly #socket = new NetlinkRequestSocket(32_768, { protocol: protocolGeneric })
   #familyId = 0
 
   constructor(name: string) {
@@ -109,7 +115,9 @@ export class KernelWireguardControl implements WireguardControl {
     await this.#socket.request(write, (message) => {
       const { type, data, start, end } = message
       if (type !== messageType.error && type !== messageType.done)
-        parts.push(new Map(attributesIn(Buffer.from(data.subarray(start + headerBytes + 4, end)))))
+        parts.push(
+          new Map(attributesIn(Buffer.from(data.subarray(start + netlinkHeaderLength + 4, end)))),
+        )
       else if (errnoOf(message) > 0)
         throw new NetlinkError(errorName(errnoOf(message)), `cannot read ${this.#name}`)
     })

@@ -20,10 +20,10 @@ export interface ConfigForTrafficActivityTable {
   readonly probePort: number
 }
 
-/** The network addresses of the prefixes that had traffic in the last `activityWindowSeconds`. */
+/** The network addresses of the prefixes that had traffic in the last `recentTrafficWindowSeconds`. */
 export type PrefixesWithRecentTraffic = Readonly<Record<'sent' | 'heard', readonly Address[]>>
 
-export const activityWindowSeconds = 5
+export const recentTrafficWindowSeconds = 5
 /** The size limit of each set. When a set is full, the kernel adds no prefix until an entry expires. */
 const prefixesMax = 16_384
 
@@ -48,7 +48,7 @@ function contentsOf({
     sets: directions.flatMap(({ name }) =>
       families.map((v) => ({
         name: `${name}${v}`,
-        type: `type ipv${v}_addr; size ${prefixesMax}; flags dynamic, timeout; timeout ${activityWindowSeconds}s`,
+        type: `type ipv${v}_addr; size ${prefixesMax}; flags dynamic, timeout; timeout ${recentTrafficWindowSeconds}s`,
         elements: [],
       })),
     ),

@@ -1,7 +1,7 @@
 /** Checks encrypted paths that cannot be probed, using WireGuard's counters of received bytes. */
 
 import type { WireguardPeerRxBytes } from '../../kernel/resources.ts'
-import type { Context } from '../../step/context.ts'
+import type { AgentContext } from '../../step/context.ts'
 import type { Millis } from '../../step/rng.ts'
 import type { Path } from '../path.ts'
 import type { PathTable } from '../paths.ts'
@@ -26,11 +26,11 @@ interface Seen {
 }
 
 export class WireguardHandshakeMonitor {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #paths: PathTable
   #seen = new Map<string, Seen>()
 
-  constructor(context: Context, paths: PathTable) {
+  constructor(context: AgentContext, paths: PathTable) {
     this.#context = context
     this.#paths = paths
   }

@@ -1,7 +1,7 @@
 /** Types for the steps that a packet takes through one host, as `starling explain` shows them. */
 
 /** The result of one step. `unknown` means that the step could not be checked. */
-export type StepVerdict = 'ok' | 'wrong' | 'unknown'
+export type TraceStepVerdict = 'ok' | 'wrong' | 'unknown'
 
 export interface TraceStep {
   readonly code:
@@ -18,14 +18,14 @@ export interface TraceStep {
     | 'lease'
     | 'neighbour'
     | 'reply'
-  readonly verdict: StepVerdict
+  readonly verdict: TraceStepVerdict
   readonly message: string
   readonly mend: string
 }
 
 export const makeTraceStep = (
   code: TraceStep['code'],
-  verdict: StepVerdict,
+  verdict: TraceStepVerdict,
   message: string,
   fix = '',
 ): TraceStep => ({
@@ -45,7 +45,7 @@ export interface TraceHop {
 }
 
 export interface TraceConclusion {
-  readonly verdict: StepVerdict
+  readonly verdict: TraceStepVerdict
   readonly message: string
   readonly mend: string
 }

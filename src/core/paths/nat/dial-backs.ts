@@ -3,14 +3,14 @@
  * Comparing addresses is not enough, because a NAT may forward the port.
  */
 
-import type { Event } from '../../event.ts'
+import type { AgentEvent } from '../../event.ts'
 import { type Address, address, includesAddress, isPrivate } from '../../ip/address.ts'
 import type { OwnRecord } from '../../records/own-record.ts'
 import type { ConnectedPeers } from '../../records/peers.ts'
 import { agentMultiaddrsOf, type NodeId, type NodeRecord } from '../../records/record.ts'
 import type { RecordMap } from '../../records/record-map.ts'
 import { type Backoff, backoffMs } from '../../step/backoff.ts'
-import type { Context } from '../../step/context.ts'
+import type { AgentContext } from '../../step/context.ts'
 import type { Millis } from '../../step/rng.ts'
 import type { Timer } from '../../step/timer.ts'
 import { tunnelEndpointsOf } from '../candidates.ts'
@@ -54,13 +54,13 @@ interface Dials {
 }
 
 export class DialBackProber {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: DialBackProberDeps
   readonly #timer: Timer
   readonly #dials = new Map<NodeId, Dials>()
   #mayRepeatAt: Millis = 0
 
-  constructor(context: Context, deps: DialBackProberDeps) {
+  constructor(context: AgentContext, deps: DialBackProberDeps) {
     this.#context = context
     this.#deps = deps
     this.#timer = context.timer('dial-back', () => this.#repeat())
@@ -82,7 +82,7 @@ export class DialBackProber {
     this.#dials.delete(peer)
   }
 
-  answered({ peer, addresses, answer }: Extract<Event, { type: 'dialled-back' }>): void {
+  answered({ peer, addresses, answer }: Extract<AgentEvent, { type: 'dialled-back' }>): void {
     const dials = this.#dials.get(peer)
     const from = this.#deps.peers.ipOf(peer)
     if (!dials || !from) return

@@ -4,10 +4,10 @@
  */
 
 import { type Address, includesAddress } from '../../ip/address.ts'
-import { type NodeId, recordOfEntry } from '../../records/record.ts'
+import { type NodeId, recordUnlessTombstone } from '../../records/record.ts'
 import type { RecordChange } from '../../records/record-map.ts'
 import { inferExternalAddress } from '../../records/sites.ts'
-import type { Context } from '../../step/context.ts'
+import type { AgentContext } from '../../step/context.ts'
 import { isEqual } from '../../step/equal.ts'
 import type { Millis } from '../../step/rng.ts'
 import type { Timer } from '../../step/timer.ts'
@@ -37,7 +37,7 @@ const reviewMs = 20_000
 export class NatDetector {
   readonly dialBacks: DialBackProber
   readonly site: NatSiteIdAllocator
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: NatDetectorDeps
   readonly #timer: Timer
   /**
@@ -48,7 +48,7 @@ export class NatDetector {
   #openSince: Millis | undefined
   #presumesAt = Number.POSITIVE_INFINITY
 
-  constructor(context: Context, deps: NatDetectorDeps) {
+  constructor(context: AgentContext, deps: NatDetectorDeps) {
     this.dialBacks = new DialBackProber(context, deps)
     this.site = new NatSiteIdAllocator(context, deps)
     this.#context = context
@@ -76,7 +76,7 @@ export class NatDetector {
    */
   changed({ node, before, after }: RecordChange): void {
     const [was, is] = [before, after]
-      .map(recordOfEntry)
+      .map(recordUnlessTombstone)
       .map((one) => `${one?.version.incarnation} ${one?.addresses}`)
     if (was !== is) this.dialBacks.forget(node)
     this.met(node)

@@ -12,7 +12,7 @@ import type { LivenessTracker } from '../../liveness/liveness.ts'
 import type { OwnRecord } from '../../records/own-record.ts'
 import { type NodeId, recordLimits } from '../../records/record.ts'
 import type { RecordMap } from '../../records/record-map.ts'
-import type { Context } from '../../step/context.ts'
+import type { AgentContext } from '../../step/context.ts'
 import { isEqual } from '../../step/equal.ts'
 import type { Timer } from '../../step/timer.ts'
 import { ipFamiliesOf } from '../candidates.ts'
@@ -35,11 +35,11 @@ export interface RelaySelectorDeps {
 const reviewMs = 100
 
 export class RelaySelector {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: RelaySelectorDeps
   readonly #timer: Timer
 
-  constructor(context: Context, deps: RelaySelectorDeps) {
+  constructor(context: AgentContext, deps: RelaySelectorDeps) {
     this.#context = context
     this.#deps = deps
     this.#timer = context.timer('relays', () => this.review())

@@ -14,7 +14,7 @@ import {
 } from '../../records/record.ts'
 import { areSeparatedByNat } from '../../records/sites.ts'
 import { TokenBucket } from '../../step/bucket.ts'
-import type { Context } from '../../step/context.ts'
+import type { AgentContext } from '../../step/context.ts'
 import { isEqual } from '../../step/equal.ts'
 import type { Timer } from '../../step/timer.ts'
 import { tunnelEndpointsOf } from '../candidates.ts'
@@ -42,7 +42,7 @@ const abandonedNumbersMax = 16
 const numbers = { min: 2 ** 30, max: 2 ** 52, count: 2 ** 31, step: 2 ** 16 }
 
 export class NatSiteIdAllocator {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: NatDetectorDeps
   readonly #timer: Timer
   /**
@@ -56,7 +56,7 @@ export class NatSiteIdAllocator {
    */
   readonly #splits = new TokenBucket({ burst: 3, perMinute: 1 })
 
-  constructor(context: Context, deps: NatDetectorDeps) {
+  constructor(context: AgentContext, deps: NatDetectorDeps) {
     this.#context = context
     this.#deps = deps
     this.#timer = context.timer('former sites', () => this.#keepFormer())

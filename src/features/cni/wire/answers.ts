@@ -6,12 +6,20 @@ import { gatewayOf } from '../../../core/ip/pool.ts'
 import { containsAddress, parseInterfaceAddress } from '../../../core/ip/prefix.ts'
 import type { AgentView } from '../../../core/view.ts'
 import { asObject, type JsonObject, quoteAndTruncate } from '../../../wire/files/foreign-json.ts'
-import { type HostClockReadings, isLeaseNewerThanCall, type UptimeTimestamp } from './call-time.ts'
+import {
+  type HostClockReadings,
+  isLeaseNewerThanCniCall,
+  type UptimeTimestamp,
+} from './call-time.ts'
 import { CniFailure } from './failure.ts'
-import { type CniDns, isVersionAtLeast, type Netconf, type RouteSpec } from './netconf.ts'
+import { type CniDns, type CniNetworkConfig, isVersionAtLeast, type RouteSpec } from './netconf.ts'
 
 /** Formats the leases of one attachment as an ADD result in the requested CNI version. */
-export function formatAddResult(leases: readonly Lease[], conf: Netconf, ours?: CniDns): string {
+export function formatCniAddResult(
+  leases: readonly Lease[],
+  conf: CniNetworkConfig,
+  ours?: CniDns,
+): string {
   const { version } = conf
   const dns = merged(conf.dns, ours)
   const routes = conf.routes ?? defaultRoutes(leases)
@@ -24,7 +32,7 @@ export function formatAddResult(leases: readonly Lease[], conf: Netconf, ours?: 
 }
 
 /** Adds the agent's DNS settings to the result of the earlier plugins in the CNI chain, and formats it. */
-export const formatResultWithDns = (result: JsonObject, ours: CniDns | undefined): string =>
+export const formatCniResultWithDns = (result: JsonObject, ours: CniDns | undefined): string =>
   `${JSON.stringify({ ...result, dns: merged(asObject(result.dns) ?? {}, ours) })}\n`
 
 /**
@@ -134,7 +142,7 @@ export function checkAgainstPrevResult(
  * The attachments that GC must keep, as `ID\0IFNAME`. Undefined if the runtime sent no list, in which case nothing is
  * collected.
  */
-export type ValidAttachments = ReadonlySet<string> | undefined
+export type AttachmentsStillInUse = ReadonlySet<string> | undefined
 
 /**
  * The JSON keys under which a GC call lists the attachments to keep. The second is an older name that libcni also
@@ -143,7 +151,7 @@ export type ValidAttachments = ReadonlySet<string> | undefined
 const keys = ['cni.dev/valid-attachments', 'cni.dev/attachments'] as const
 
 /** Parses the list of attachments in a GC call. Null counts as empty, because that is how Go encodes an empty list. */
-export function parseValidAttachments(json: JsonObject): ValidAttachments | CniFailure {
+export function parseValidAttachments(json: JsonObject): AttachmentsStillInUse | CniFailure {
   const present = keys.filter((key) => key in json)
   if (present.length === 0) return undefined
   const valid = new Set<string>()
@@ -166,7 +174,7 @@ export function parseValidAttachments(json: JsonObject): ValidAttachments | CniF
  * leases granted after the call was made.
  */
 export function leasesToGarbageCollect(
-  { network, valid }: { readonly network: string; readonly valid: ValidAttachments },
+  { network, valid }: { readonly network: string; readonly valid: AttachmentsStillInUse },
   leases: readonly Lease[],
   call: UptimeTimestamp,
   now: HostClockReadings,
@@ -177,7 +185,7 @@ export function leasesToGarbageCollect(
       lease.attachment.door === 'cni' &&
       lease.attachment.network === network &&
       !valid.has(keyOf(lease.attachment.id, lease.attachment.ifname)) &&
-      !isLeaseNewerThanCall(lease, call, now),
+      !isLeaseNewerThanCniCall(lease, call, now),
   )
 }
 

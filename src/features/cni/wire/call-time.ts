@@ -20,7 +20,7 @@ export interface HostClockReadings extends UptimeTimestamp {
  * True if the lease is newer than the CNI call, so the call cannot refer to it. Always true for a call made before the
  * last reboot. The comparison allows for 20 ms of clock granularity.
  */
-export function isLeaseNewerThanCall(
+export function isLeaseNewerThanCniCall(
   lease: Lease,
   call: UptimeTimestamp,
   now: HostClockReadings,

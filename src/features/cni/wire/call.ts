@@ -5,7 +5,7 @@
 
 import { decodeText } from '../../../wire/files/text.ts'
 
-export interface CniCall {
+export interface RawCniCall {
   readonly entries: ReadonlyMap<string, string>
   readonly config: string
 }
@@ -17,7 +17,7 @@ export const cniCallBytesMax = 1_310_720
  * Parses a call: `KEY=VALUE\0` for each environment variable, one more `\0`, and then the plugin's stdin. Returns
  * undefined if the format is wrong.
  */
-export function parseCall(body: Uint8Array): CniCall | undefined {
+export function parseCall(body: Uint8Array): RawCniCall | undefined {
   const entries = new Map<string, string>()
   const decoder = new TextDecoder()
   for (let from = 0; ; ) {

@@ -11,7 +11,7 @@ import {
 import { parseJson } from '../../../wire/files/json.ts'
 import { CniFailure } from './failure.ts'
 
-export interface Netconf {
+export interface CniNetworkConfig {
   readonly version: CniVersion
   /** The network's name, or an empty string if it has none. */
   readonly network: string
@@ -44,7 +44,7 @@ export function cniVersionForResponse(config: string): CniVersion {
   return isCniVersion(version) ? version : '1.0.0'
 }
 
-export function parseNetconf(config: string): Netconf | CniFailure {
+export function parseCniNetworkConfig(config: string): CniNetworkConfig | CniFailure {
   const json = jsonIn(config)
   if (json instanceof CniFailure) return json
   const version = versionOf(json)

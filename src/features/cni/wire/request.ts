@@ -5,20 +5,20 @@ import type { Address } from '../../../core/ip/address.ts'
 import { asObject, type JsonObject, quoteAndTruncate } from '../../../wire/files/foreign-json.ts'
 import {
   type AddressesInPrevResult,
+  type AttachmentsStillInUse,
   parsePrevResultAddresses,
   parseValidAttachments,
-  type ValidAttachments,
 } from './answers.ts'
-import type { CniCall } from './call.ts'
+import type { RawCniCall } from './call.ts'
 import type { UptimeTimestamp } from './call-time.ts'
 import { type ContainerDescription, parseContainerDescription } from './description.ts'
 import { CniFailure, rewordNotFoundErrors } from './failure.ts'
 import {
+  type CniNetworkConfig,
   descriptionOfValidCniName,
   isCniName,
   isVersionAtLeast,
-  type Netconf,
-  parseNetconf,
+  parseCniNetworkConfig,
 } from './netconf.ts'
 import {
   type AddressRequest,
@@ -28,9 +28,9 @@ import {
   stableContainerName,
 } from './requested.ts'
 
-export interface AddRequest extends ContainerDescription {
+export interface CniAddRequest extends ContainerDescription {
   readonly type: 'add'
-  readonly conf: Netconf
+  readonly conf: CniNetworkConfig
   readonly attachment: ContainerAttachment
   readonly name: string
   /** The container's MAC address, or an empty string if the plugin could not read it. */
@@ -43,46 +43,46 @@ export interface AddRequest extends ContainerDescription {
  * A CNI ADD call that only inserts the agent's DNS settings into the result. Before version 1.2, the `bridge` plugin
  * drops the DNS settings from the IPAM result, so starling's plugin runs a second time in the chain to restore them.
  */
-export interface AddDnsSettingsRequest {
+export interface CniRequestForDnsSettings {
   readonly type: 'dns'
   readonly attachment: ContainerAttachment
   readonly result: JsonObject
 }
 
-export interface DelRequest {
+export interface CniDelRequest {
   readonly type: 'del'
   readonly attachment: ContainerAttachment
   /** The container's addresses according to the runtime. Empty if its namespace is gone. */
   readonly previous: readonly Address[]
 }
 
-export interface CheckRequest {
+export interface CniCheckRequest {
   readonly type: 'check'
   readonly attachment: ContainerAttachment
   readonly previous: AddressesInPrevResult
 }
 
-export interface GcRequest {
+export interface CniGcRequest {
   readonly type: 'gc'
   readonly network: string
-  readonly valid: ValidAttachments
+  readonly valid: AttachmentsStillInUse
 }
 
 export type CniRequest =
-  | AddRequest
-  | AddDnsSettingsRequest
-  | DelRequest
-  | CheckRequest
-  | GcRequest
+  | CniAddRequest
+  | CniRequestForDnsSettings
+  | CniDelRequest
+  | CniCheckRequest
+  | CniGcRequest
   | { readonly type: 'status' }
 
-export function parseRequest(call: CniCall): CniRequest | CniFailure {
+export function parseRequest(call: RawCniCall): CniRequest | CniFailure {
   const command = call.entries.get('CNI_COMMAND') ?? ''
   const parsed = parse(command, call)
   return command === 'DEL' && parsed instanceof CniFailure ? rewordNotFoundErrors(parsed) : parsed
 }
 
-export function timestampOfCall({ entries }: CniCall): UptimeTimestamp {
+export function timestampOfCall({ entries }: RawCniCall): UptimeTimestamp {
   const uptimeMs = Number(entries.get('STARLING_UPTIME_MS'))
   return {
     bootId: entries.get('STARLING_BOOT_ID') ?? '',
@@ -95,7 +95,7 @@ export function timestampOfCall({ entries }: CniCall): UptimeTimestamp {
 /** The version of the protocol between the plugin and the agent. */
 const protocol = '1'
 
-function parse(command: string, call: CniCall): CniRequest | CniFailure {
+function parse(command: string, call: RawCniCall): CniRequest | CniFailure {
   if (call.entries.get('STARLING_PROTOCOL') !== protocol) {
     const message = 'the plugin starling-ipam has a different version from the agent'
     return new CniFailure('environment', `${message}: starling cni install replaces it`)
@@ -108,7 +108,7 @@ function parse(command: string, call: CniCall): CniRequest | CniFailure {
   if (missing.length > 0) {
     return new CniFailure('environment', `${command} needs ${missing.join(', ')}`)
   }
-  const conf = parseNetconf(call.config)
+  const conf = parseCniNetworkConfig(call.config)
   if (conf instanceof CniFailure) return conf
   const least =
     command === 'CHECK' ? '0.4.0' : ['GC', 'STATUS'].includes(command) ? '1.1.0' : '0.1.0'
@@ -134,7 +134,7 @@ function parse(command: string, call: CniCall): CniRequest | CniFailure {
  * Returns the addresses in a DEL's `prevResult`. Returns none if the container's network namespace is gone, because
  * the addresses may belong to another container by now. Invalid data is ignored, so that it cannot make a DEL fail.
  */
-function addressesOf({ entries }: CniCall, { json }: Netconf): readonly Address[] {
+function addressesOf({ entries }: RawCniCall, { json }: CniNetworkConfig): readonly Address[] {
   if (!entries.get('STARLING_NETNS')) return []
   const previous = parsePrevResultAddresses(json)
   return previous instanceof CniFailure ? [] : (previous ?? [])
@@ -149,8 +149,8 @@ const variables: ReadonlyMap<string, readonly string[]> = new Map([
 ])
 
 function attachmentOf(
-  { entries }: CniCall,
-  { network }: Netconf,
+  { entries }: RawCniCall,
+  { network }: CniNetworkConfig,
 ): ContainerAttachment | CniFailure {
   const id = entries.get('CNI_CONTAINERID') ?? ''
   const ifname = entries.get('CNI_IFNAME') ?? ''
@@ -175,10 +175,10 @@ const isInterface = (text: string): boolean =>
   text !== '..'
 
 function add(
-  call: CniCall,
-  conf: Netconf,
+  call: RawCniCall,
+  conf: CniNetworkConfig,
   attachment: ContainerAttachment,
-): AddRequest | CniFailure {
+): CniAddRequest | CniFailure {
   const given: CniArguments = parseCniArguments(call.entries.get('CNI_ARGS') ?? '')
   const requested = requestedAddresses(conf.json, given)
   if (requested instanceof CniFailure) return requested
@@ -204,20 +204,23 @@ function add(
 }
 
 function dns(
-  { json }: Netconf,
+  { json }: CniNetworkConfig,
   attachment: ContainerAttachment,
-): AddDnsSettingsRequest | CniFailure {
+): CniRequestForDnsSettings | CniFailure {
   const result = asObject(json.prevResult)
   if (result) return { type: 'dns', attachment, result }
   return new CniFailure('config', 'addsDns needs prevResult: put this plugin after bridge')
 }
 
-function check(conf: Netconf, attachment: ContainerAttachment): CheckRequest | CniFailure {
+function check(
+  conf: CniNetworkConfig,
+  attachment: ContainerAttachment,
+): CniCheckRequest | CniFailure {
   const previous = parsePrevResultAddresses(conf.json)
   return previous instanceof CniFailure ? previous : { type: 'check', attachment, previous }
 }
 
-function gc(conf: Netconf): GcRequest | CniFailure {
+function gc(conf: CniNetworkConfig): CniGcRequest | CniFailure {
   const valid = parseValidAttachments(conf.json)
   return valid instanceof CniFailure ? valid : { type: 'gc', network: conf.network, valid }
 }

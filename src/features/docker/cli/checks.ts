@@ -2,11 +2,11 @@
 
 import { parseIptablesTable } from '../../../adapters/firewall/iptables-variants.ts'
 import {
-  type CheckFindings,
   type DoctorCheck,
   type DoctorFacts,
   evaluateFactIfKnown,
   failureFinding,
+  type OneOrMoreFindings,
   okFinding,
   warningFinding,
 } from '../../../cli/doctor/check.ts'
@@ -83,7 +83,7 @@ export const checks: readonly DoctorCheck<DockerCheckFacts>[] = [
  * Looks for drop rules in Docker's nftables chains. The chains are found by name, because Docker jumps to them through
  * verdict maps, which starling's firewall rule evaluator cannot follow.
  */
-function checkNftChains({ forwarding, setup: { bridge } }: DoctorFacts): CheckFindings {
+function checkNftChains({ forwarding, setup: { bridge } }: DoctorFacts): OneOrMoreFindings {
   return evaluateFactIfKnown(forwarding, "Docker's tables of nftables", (bases) => {
     const dropping = bases
       .filter(({ table }) => table === 'docker-bridges')
@@ -120,7 +120,7 @@ function checkDropRules(
   what: string,
   table: string,
   concerns: (found: Record<'chain' | 'rule', string>) => boolean,
-): CheckFindings {
+): OneOrMoreFindings {
   return evaluateFactIfKnown(iptables, "Docker's rules", (all) => {
     const found = all
       .flatMap(({ saved }) => [...parseIptablesTable(saved, table).rules])

@@ -2,10 +2,10 @@
 
 import {
   type ActualAndWantedProperty,
-  assertNetworkMatches,
-  type NetworkParameters,
+  assertNetworkHasWantedSettings,
+  type ContainerNetworkParameters,
   printOutcomeOfCreatingNetwork,
-  withNetworkParameters,
+  withContainerNetworkParameters,
 } from '../../../cli/network-parameters.ts'
 import { type CommonOptions, reportFailure } from '../../../cli/session.ts'
 import { rootlessDockerMessage } from '../dockerd.ts'
@@ -16,7 +16,7 @@ import {
   type DockerNetwork,
 } from '../engine.ts'
 
-export const ipamDriver = 'starling'
+export const ipamDriverName = 'starling'
 
 export interface DockerOptions extends CommonOptions {
   readonly dockerHost: string
@@ -25,9 +25,12 @@ export interface DockerOptions extends CommonOptions {
 }
 
 export const createDockerNetwork = (name: string, options: DockerOptions): Promise<number> =>
-  withNetworkParameters(name, options, (place) => onBridge(place, options))
+  withContainerNetworkParameters(name, options, (place) => onBridge(place, options))
 
-async function onBridge(place: NetworkParameters, options: DockerOptions): Promise<number> {
+async function onBridge(
+  place: ContainerNetworkParameters,
+  options: DockerOptions,
+): Promise<number> {
   const engine = createDockerClient(options.dockerHost)
   const version = await (options.print ? versionOrRecent(engine) : engine.version())
   if (!place.subnets.some((subnet) => !subnet.includes(':')) && !canLackIPv4(version)) {
@@ -66,7 +69,7 @@ async function versionOrRecent(engine: DockerEngine): Promise<string> {
 async function make(
   engine: DockerEngine,
   wanted: DockerNetwork,
-  place: NetworkParameters,
+  place: ContainerNetworkParameters,
   options: DockerOptions,
 ): Promise<number> {
   const { name } = wanted
@@ -79,7 +82,7 @@ async function make(
   const networks = await engine.networks()
   const existing = networks.find((each) => each.name === name)
   if (existing) {
-    assertNetworkMatches('docker', place, pairActualAndWantedProperties(existing, wanted))
+    assertNetworkHasWantedSettings('docker', place, pairActualAndWantedProperties(existing, wanted))
     return printOutcomeOfCreatingNetwork(
       options,
       place,
@@ -121,7 +124,7 @@ function refusal(message: string): string {
   }
   const isUnknown = /plugin.*not found|unable to find|could not resolve ipam driver/i.test(message)
   if (!isUnknown) return message
-  return `${message}: start the agent with --docker-plugin /run/docker/plugins/${ipamDriver}.sock`
+  return `${message}: start the agent with --docker-plugin /run/docker/plugins/${ipamDriverName}.sock`
 }
 
 const option = (name: string): string => `com.docker.network.bridge.${name}`
@@ -132,7 +135,7 @@ const dockerMtu = 1_500
 
 /** Returns the Docker network that this host needs. `version` is dockerd's version. */
 export function desiredDockerNetwork(
-  facts: NetworkParameters & { readonly version: string },
+  facts: ContainerNetworkParameters & { readonly version: string },
 ): DockerNetwork {
   const { name, bridge, subnets, version, mtu = dockerMtu } = facts
   const families = ([4, 6] as const).filter((family) =>
@@ -144,7 +147,7 @@ export function desiredDockerNetwork(
   return {
     name,
     driver: 'bridge',
-    ipamDriver,
+    ipamDriver: ipamDriverName,
     subnets,
     families,
     options: new Map([

@@ -23,7 +23,7 @@ import {
 } from '../dockerd.ts'
 import { createDockerClient, type DockerEngine, DockerEngineError } from '../engine.ts'
 import type { DockerSettings } from '../feature.ts'
-import { ipamDriver } from './network-command.ts'
+import { ipamDriverName } from './network-command.ts'
 
 export const runtime: ContainerRuntime<DockerSettings> = {
   name: 'Docker',
@@ -50,7 +50,7 @@ async function find({ dockerPlugin }: Config): Promise<RuntimeSetupPlan | false>
     const networks = await engine.networks()
     if (!dockerPlugin) return { skipped: 'the setting dockerPlugin is off' }
     // Reuse an existing network's name, because Docker allows only one network per bridge.
-    const own = networks.find((each) => each.ipamDriver === ipamDriver)
+    const own = networks.find((each) => each.ipamDriver === ipamDriverName)
     return { command: ['docker', 'network', own?.name ?? defaultNetworkName] }
   } catch (thrown) {
     if (!(thrown instanceof DockerEngineError)) throw thrown

@@ -11,7 +11,7 @@ import { allLinesOfList } from '../../../core/lists/pages.ts'
 import { ListPageSearchIndex } from '../../../core/lists/word-index.ts'
 import { isHostGone } from '../../../core/liveness/failure-reports.ts'
 import type { NodeId } from '../../../core/records/record.ts'
-import type { Context } from '../../../core/step/context.ts'
+import type { AgentContext } from '../../../core/step/context.ts'
 import { fastFlatMap } from '../../../core/step/memoized.ts'
 import type { ContainerNamesAndAddresses, ContainerNamesView, NameQuery } from '../../offers.ts'
 import { isLocalClient } from './local-networks.ts'
@@ -36,12 +36,12 @@ const containersMax = 128
  */
 const goldenRatio = (1 + Math.sqrt(5)) / 2
 
-export const createFeatureCore = (context: Context, base: Base): FeaturePart =>
+export const createFeatureCore = (context: AgentContext, base: Base): FeaturePart =>
   new Names(context, base)
 
 class Names implements FeaturePart, ContainerNamesView {
   readonly view = { names: this }
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #base: Base
   readonly #redirect: DnsRedirector
   readonly #list: PublishedList
@@ -51,7 +51,7 @@ class Names implements FeaturePart, ContainerNamesView {
   #revision = 0
   #listed: readonly ContainerLeases[] | undefined
 
-  constructor(context: Context, base: Base) {
+  constructor(context: AgentContext, base: Base) {
     this.#context = context
     this.#base = base
     this.#redirect = new DnsRedirector(context, base.kernel)

@@ -8,9 +8,9 @@ import type { KernelAccessForFeatures } from '../../../core/host/feature-kernel.
 import { nftTableResource } from '../../../core/host/firewall.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { gatewayOf } from '../../../core/ip/pool.ts'
-import type { InboundTraffic } from '../../../core/kernel/resources.ts'
+import type { InboundFlowToCheck } from '../../../core/kernel/resources.ts'
 import type { HostAddress } from '../../../core/kernel/route.ts'
-import type { Context } from '../../../core/step/context.ts'
+import type { AgentContext } from '../../../core/step/context.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import { type NetworkOfDnsClients, networksContainingClients } from './local-networks.ts'
 import { dnsRedirectTable } from './table.ts'
@@ -46,7 +46,7 @@ export class DnsRedirector {
    */
   #clientNetworks: (addresses: readonly HostAddress[]) => NetworkOfDnsClients[] = () => []
 
-  constructor(context: Context, kernel: KernelAccessForFeatures) {
+  constructor(context: AgentContext, kernel: KernelAccessForFeatures) {
     const { bridge } = context.config
     this.#bridge = bridge
     this.#kernel = kernel
@@ -80,7 +80,7 @@ export class DnsRedirector {
     this.#kernel.wake()
   }
 
-  #queries(): InboundTraffic[] {
+  #queries(): InboundFlowToCheck[] {
     const others = this.#clientNetworks(this.#kernel.interfaces.routableAddresses())
     return this.#kernel.subnets.flatMap((subnet) =>
       [{ bridge: this.#bridge, from: subnet }, ...others]

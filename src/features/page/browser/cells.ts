@@ -2,7 +2,7 @@
 
 import { addressBits } from '../../../core/ip/address.ts'
 import { prefix } from '../../../core/ip/prefix.ts'
-import type { ClaimWithCellRange, ExcludedPrefixInfo, SnapshotLists } from '../messages.ts'
+import type { ClaimOnPoolMap, ExcludedPrefixInfo, WebPageTables } from '../messages.ts'
 import type { PoolMapLayout } from '../pool-map.ts'
 import type { ClientSnapshot } from './snapshot.ts'
 
@@ -19,12 +19,12 @@ export const cellStates = [
   'excluded',
   'free',
 ] as const
-export type CellState = (typeof cellStates)[number]
+export type PoolMapCellState = (typeof cellStates)[number]
 
 export interface PoolCell {
-  readonly state: CellState
+  readonly state: PoolMapCellState
   /** The claims in this cell, winning claim first. */
-  readonly claims: readonly ClaimWithCellRange[]
+  readonly claims: readonly ClaimOnPoolMap[]
   readonly excluded: ExcludedPrefixInfo | undefined
   /** The name of a node that held this subnet earlier, while the page was open. Empty if there was none. */
   readonly former: string
@@ -38,7 +38,7 @@ export function buildPoolMapCells(
     former,
   }: Pick<ClientSnapshot, 'former'> & {
     readonly pools: readonly PoolMapLayout[]
-    readonly lists: Pick<SnapshotLists, 'nodes' | 'claims' | 'excluded'>
+    readonly lists: Pick<WebPageTables, 'nodes' | 'claims' | 'excluded'>
   },
 ): readonly PoolCell[] {
   const message = pools[pool]
@@ -47,7 +47,7 @@ export function buildPoolMapCells(
   const excluded = placed(lists.excluded, pool)
   return Array.from({ length: 2 ** message.cellBits }, (_, at) => {
     const here = (claims.get(at) ?? []).toSorted(winnerFirst)
-    const gone = former.size === 0 ? '' : (former.get(ipPrefixOfCell(message, at)) ?? '')
+    const gone = former.size === 0 ? '' : (former.get(prefixOfPoolMapCell(message, at)) ?? '')
     const [exclusion] = excluded.get(at) ?? []
     const states = here.map((claim) => stateOf(claim, lists))
     if (isContested(here)) states.push('contested')
@@ -58,23 +58,26 @@ export function buildPoolMapCells(
   })
 }
 
-export function ipPrefixOfCell({ family, first, cellLength }: PoolMapLayout, at: number): string {
+export function prefixOfPoolMapCell(
+  { family, first, cellLength }: PoolMapLayout,
+  at: number,
+): string {
   const size = BigInt(addressBits(family) - cellLength)
   return prefix(family, BigInt(first) + (BigInt(at) << size), cellLength).text
 }
 
 /** Describes a cell, such as `172.16.4.0/22, confirmed, node-7`. */
-export function describeCell(message: PoolMapLayout, at: number, cell: PoolCell): string {
+export function describePoolMapCell(message: PoolMapLayout, at: number, cell: PoolCell): string {
   const { claims, excluded, former, state } = cell
   const [claim] = claims
-  const parts = [ipPrefixOfCell(message, at), cellStateLabels[state]]
+  const parts = [prefixOfPoolMapCell(message, at), cellStateLabels[state]]
   if (claim) parts.push(claim.name, claims.length > 1 ? `and ${claims.length - 1} more` : '')
   else if (excluded) parts.push(`by ${excluded.by.join(', ')}`)
   else if (former !== '') parts.push(`of ${former}`)
   return parts.filter((part) => part !== '').join(', ')
 }
 
-export const cellStateLabels: Readonly<Record<CellState, string>> = {
+export const cellStateLabels: Readonly<Record<PoolMapCellState, string>> = {
   own: 'this node',
   confirmed: 'confirmed',
   tentative: 'tentative',
@@ -88,9 +91,9 @@ export const cellStateLabels: Readonly<Record<CellState, string>> = {
 }
 
 function stateOf(
-  { node, own, state }: ClaimWithCellRange,
-  { nodes }: Pick<SnapshotLists, 'nodes'>,
-): CellState {
+  { node, own, state }: ClaimOnPoolMap,
+  { nodes }: Pick<WebPageTables, 'nodes'>,
+): PoolMapCellState {
   const holder = nodes.get(node)
   const liveness = own ? 'alive' : (holder?.liveness ?? 'alive')
   if (liveness === 'suspect' || liveness === 'agent-down') return liveness
@@ -104,10 +107,10 @@ function stateOf(
  * True if a subnet claim in this map cell has lost to a conflicting claim. Having several claims is not a conflict in
  * itself, because one cell may cover several subnets.
  */
-const isContested = (claims: readonly ClaimWithCellRange[]): boolean =>
+const isContested = (claims: readonly ClaimOnPoolMap[]): boolean =>
   claims.some(({ standing }) => standing !== 'winner')
 
-const winnerFirst = (a: ClaimWithCellRange, b: ClaimWithCellRange): number =>
+const winnerFirst = (a: ClaimOnPoolMap, b: ClaimOnPoolMap): number =>
   Number(b.standing === 'winner') - Number(a.standing === 'winner')
 
 function placed<R extends { pool: number; at: number; span: number }>(

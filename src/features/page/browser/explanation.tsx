@@ -18,7 +18,7 @@ import {
   formatLeaseHolder,
   formatLocalTime,
 } from './format.ts'
-import { ExplainLink, PeerStateLabel } from './lists.tsx'
+import { HyperlinkToExplanation, PeerStateLabel } from './lists.tsx'
 
 export function SearchForm() {
   return (
@@ -184,7 +184,8 @@ function AddressFacts({ answer }: { readonly answer: api.ExplainResponse }) {
       {announcers.map(announcerFact)}
       {owner && (
         <Fact term="Node">
-          <ExplainLink of={owner.node}>{owner.name}</ExplainLink>: <PeerStateLabel peer={owner} />
+          <HyperlinkToExplanation of={owner.node}>{owner.name}</HyperlinkToExplanation>:{' '}
+          <PeerStateLabel peer={owner} />
         </Fact>
       )}
       {route ? (
@@ -201,7 +202,8 @@ function AddressFacts({ answer }: { readonly answer: api.ExplainResponse }) {
 
 const announcerFact = ({ prefix, name, node }: api.AnnouncerInfo) => (
   <Fact key={`${prefix} ${node}`} term="Announced">
-    <span class="mono">{prefix}</span> by <ExplainLink of={node}>{name}</ExplainLink>
+    <span class="mono">{prefix}</span> by{' '}
+    <HyperlinkToExplanation of={node}>{name}</HyperlinkToExplanation>
   </Fact>
 )
 
@@ -209,7 +211,8 @@ function ClaimFact({ claim }: { readonly claim: api.ClaimInfo }) {
   const { prefix, node, name, own, standing } = claim
   return (
     <Fact term={standing === 'winner' ? 'Subnet' : 'Also'}>
-      <ExplainLink of={prefix} /> of <ExplainLink of={node}>{name || node}</ExplainLink>
+      <HyperlinkToExplanation of={prefix} /> of{' '}
+      <HyperlinkToExplanation of={node}>{name || node}</HyperlinkToExplanation>
       {own && ' (this node)'}, {describeClaim(claim, formatLocalTime)}
     </Fact>
   )
@@ -241,7 +244,7 @@ function NodeFacts({ peer }: { readonly peer: api.PeerInfo }) {
       </Fact>
       {peer.subnets.map((subnet) => (
         <Fact key={subnet} term="Subnet">
-          <ExplainLink of={subnet} />
+          <HyperlinkToExplanation of={subnet} />
         </Fact>
       ))}
       {peer.announced.length > 0 && (

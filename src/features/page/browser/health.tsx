@@ -6,7 +6,7 @@ import {
   summarizeClusterHealth,
 } from '../../../messages/status/cluster.ts'
 import type { ClusterHealthResponse, HostHealthInfo } from '../../../wire/proto/starling.ts'
-import { ExplainLink } from './lists.tsx'
+import { HyperlinkToExplanation } from './lists.tsx'
 import { Table, type WebPageTableColumn } from './table.tsx'
 
 /** The refresh interval. Each refresh queries every host, so it is skipped while the page is hidden. */
@@ -54,7 +54,7 @@ const columns: readonly WebPageTableColumn<HostHealthInfo>[] = [
   {
     title: 'Host',
     class: 'name',
-    cell: ({ name, node }) => <ExplainLink of={node}>{name}</ExplainLink>,
+    cell: ({ name, node }) => <HyperlinkToExplanation of={node}>{name}</HyperlinkToExplanation>,
   },
   {
     title: 'State',

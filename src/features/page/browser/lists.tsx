@@ -11,7 +11,7 @@ import {
 import { formatPeerState, unresponsiveNodeCounts } from '../../../messages/status/peer.ts'
 import { formatRouteState, formatWantedRoute } from '../../../messages/status/route.ts'
 import type { LeaseInfo, PathInfo, PeerInfo, RouteInfo } from '../../../wire/proto/starling.ts'
-import type { ClaimWithCellRange, NamedContainerRow } from '../messages.ts'
+import type { ClaimOnPoolMap, NamedContainerRow } from '../messages.ts'
 import { showExplanation } from './explained.ts'
 import {
   agentWallClock,
@@ -34,7 +34,7 @@ import { colourIndexForNode } from './paint.ts'
 import { Table, type WebPageTableColumn } from './table.tsx'
 
 /** A link that opens the explanation of an address, prefix or node. */
-export function ExplainLink({
+export function HyperlinkToExplanation({
   of,
   children = of,
 }: {
@@ -130,7 +130,7 @@ const nodeColumns: readonly WebPageTableColumn<PeerInfo>[] = [
     cell: ({ name, node }) => (
       <>
         <i class="swatch" style={{ background: `var(--tint-${colourIndexForNode(node)})` }} />{' '}
-        <ExplainLink of={node}>{name}</ExplainLink>
+        <HyperlinkToExplanation of={node}>{name}</HyperlinkToExplanation>
       </>
     ),
   },
@@ -139,7 +139,7 @@ const nodeColumns: readonly WebPageTableColumn<PeerInfo>[] = [
   {
     title: 'Subnet',
     class: 'mono wide',
-    cell: ({ subnets }) => subnets.map((each) => <ExplainLink key={each} of={each} />),
+    cell: ({ subnets }) => subnets.map((each) => <HyperlinkToExplanation key={each} of={each} />),
   },
   { title: 'Version', class: 'wide', cell: ({ software }) => software },
 ]
@@ -220,11 +220,11 @@ const ownerColumn: WebPageTableColumn<Record<'name' | 'node', string>> = {
   title: 'Node',
   class: 'name',
   cell: ({ name, node }) =>
-    node === '' ? '–' : <ExplainLink of={node}>{name || node}</ExplainLink>,
+    node === '' ? '–' : <HyperlinkToExplanation of={node}>{name || node}</HyperlinkToExplanation>,
 }
 
 const routeColumns: readonly WebPageTableColumn<RouteInfo>[] = [
-  { title: 'Prefix', class: 'mono', cell: ({ prefix }) => <ExplainLink of={prefix} /> },
+  { title: 'Prefix', class: 'mono', cell: ({ prefix }) => <HyperlinkToExplanation of={prefix} /> },
   ownerColumn,
   { title: 'Wanted (RIB)', class: 'mono', cell: (route) => formatWantedRoute(route) || '–' },
   { title: 'Kernel (FIB)', class: 'mono', cell: formatKernelRouteCell },
@@ -298,12 +298,15 @@ const nameColumns: readonly WebPageTableColumn<NamedContainerRow>[] = [
   {
     title: 'Address',
     class: 'mono',
-    cell: ({ addresses }) => addresses.map((each) => <ExplainLink key={each} of={each} />),
+    cell: ({ addresses }) =>
+      addresses.map((each) => <HyperlinkToExplanation key={each} of={each} />),
   },
   {
     title: 'Node',
     class: 'name',
-    cell: ({ node }) => <ExplainLink of={node}>{nodeNameOf(node)}</ExplainLink>,
+    cell: ({ node }) => (
+      <HyperlinkToExplanation of={node}>{nodeNameOf(node)}</HyperlinkToExplanation>
+    ),
   },
 ]
 
@@ -335,7 +338,11 @@ export function LeasesSection() {
 }
 
 const leaseColumns: readonly WebPageTableColumn<LeaseInfo>[] = [
-  { title: 'Address', class: 'mono', cell: ({ address }) => <ExplainLink of={address} /> },
+  {
+    title: 'Address',
+    class: 'mono',
+    cell: ({ address }) => <HyperlinkToExplanation of={address} />,
+  },
   { title: 'Holder', cell: formatLeaseHolder },
   { title: 'Interface', class: 'wide', cell: (lease) => lease.interface },
   { title: 'Since', cell: ({ since }) => formatLocalTime(since) },
@@ -363,7 +370,11 @@ export function ClaimsTable() {
         label="Excluded prefixes"
         rows={[...excludedPrefixes.value.values()]}
         columns={[
-          { title: 'Excluded', class: 'mono', cell: ({ prefix }) => <ExplainLink of={prefix} /> },
+          {
+            title: 'Excluded',
+            class: 'mono',
+            cell: ({ prefix }) => <HyperlinkToExplanation of={prefix} />,
+          },
           {
             title: 'Used by the hosts of',
             cell: ({ by, nodes: count }) =>
@@ -377,8 +388,8 @@ export function ClaimsTable() {
   )
 }
 
-const claimColumns: readonly WebPageTableColumn<ClaimWithCellRange>[] = [
-  { title: 'Subnet', class: 'mono', cell: ({ prefix }) => <ExplainLink of={prefix} /> },
+const claimColumns: readonly WebPageTableColumn<ClaimOnPoolMap>[] = [
+  { title: 'Subnet', class: 'mono', cell: ({ prefix }) => <HyperlinkToExplanation of={prefix} /> },
   ownerColumn,
   {
     title: 'State',

@@ -8,7 +8,7 @@ import { render } from 'preact'
 import { formatDuration } from '../../../messages/status/facts.ts'
 import { type NestedProblem, nestProblemsUnderCauses } from '../../../messages/status/problems.ts'
 import { type StatusSummary, summarizeStatus } from '../../../messages/status/verdict.ts'
-import type { SnapshotHeader } from '../messages.ts'
+import type { WebPageStatus } from '../messages.ts'
 import { EventsSection } from './events.tsx'
 import { watchUrlFragment } from './explained.ts'
 import { Explanation, SearchForm } from './explanation.tsx'
@@ -70,7 +70,7 @@ function LinkState() {
   )
 }
 
-function All({ head: known }: { readonly head: SnapshotHeader }) {
+function All({ head: known }: { readonly head: WebPageStatus }) {
   return (
     <>
       <State head={known} />
@@ -110,7 +110,7 @@ function All({ head: known }: { readonly head: SnapshotHeader }) {
   )
 }
 
-function State({ head: known }: { readonly head: SnapshotHeader }) {
+function State({ head: known }: { readonly head: WebPageStatus }) {
   const { tone, word, text } = summarizeStatus(known)
   const problems = nestProblemsUnderCauses(known.problems, problemsMax)
   const more = known.problemsTotal - problems.length
@@ -163,7 +163,7 @@ function Problems({ problems }: { readonly problems: readonly NestedProblem[] })
   )
 }
 
-function Foot({ head: known }: { readonly head: SnapshotHeader }) {
+function Foot({ head: known }: { readonly head: WebPageStatus }) {
   return (
     <footer>
       <p>

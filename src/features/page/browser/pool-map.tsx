@@ -7,12 +7,12 @@ import { useEffect, useRef } from 'preact/hooks'
 import type { PoolMapLayout } from '../pool-map.ts'
 import {
   buildPoolMapCells,
-  type CellState,
   cellStateLabels,
   cellStates,
-  describeCell,
-  ipPrefixOfCell,
+  describePoolMapCell,
   type PoolCell,
+  type PoolMapCellState,
+  prefixOfPoolMapCell,
 } from './cells.ts'
 import { showExplanation } from './explained.ts'
 import { claims, excludedPrefixes, formerSubnetHolders, nodes, pools } from './follow.ts'
@@ -42,13 +42,13 @@ export function PoolMap({ index, pool }: { readonly index: number; readonly pool
   }, [pool.first, pool.cellBits, pool.cellLength])
   const describe = (at: number): string => {
     const cell = cells[at]
-    return cell ? describeCell(pool, at, cell) : ''
+    return cell ? describePoolMapCell(pool, at, cell) : ''
   }
 
   const onKeyDown = (event: KeyboardEvent): void => {
     if (event.ctrlKey || event.altKey || event.metaKey) return
     const at = cursor.value ?? firstTaken(cells)
-    if (event.key === 'Enter' || event.key === ' ') showExplanation(ipPrefixOfCell(pool, at))
+    if (event.key === 'Enter' || event.key === ' ') showExplanation(prefixOfPoolMapCell(pool, at))
     else {
       const next = moved(event.key, { at, cells, bits: pool.cellBits })
       if (next === undefined) return
@@ -87,7 +87,7 @@ export function PoolMap({ index, pool }: { readonly index: number; readonly pool
         }}
         onClick={(event) => {
           const at = pointed(event)
-          if (at !== undefined) showExplanation(ipPrefixOfCell(pool, at))
+          if (at !== undefined) showExplanation(prefixOfPoolMapCell(pool, at))
         }}
       >
         <canvas ref={canvas} />
@@ -121,14 +121,14 @@ function Cursor({ at, bits }: { readonly at: number | undefined; readonly bits: 
   return <div class="cursor" style={place} />
 }
 
-const isClaimed = (state: CellState): boolean => state !== 'free' && state !== 'excluded'
+const isClaimed = (state: PoolMapCellState): boolean => state !== 'free' && state !== 'excluded'
 
 /**
  * The map's legend. It shows no counts for free and excluded cells: the map may cover only part of the pool, so those
  * counts could be too low.
  */
 function Legend({ cells }: { readonly cells: readonly PoolCell[] }) {
-  const counts = new Map<CellState, number>()
+  const counts = new Map<PoolMapCellState, number>()
   for (const { state } of cells) counts.set(state, (counts.get(state) ?? 0) + 1)
   return (
     <ul class="legend" aria-label="Cells by state">
@@ -145,7 +145,7 @@ function Legend({ cells }: { readonly cells: readonly PoolCell[] }) {
   )
 }
 
-function Sample({ state }: { readonly state: CellState }) {
+function Sample({ state }: { readonly state: PoolMapCellState }) {
   const canvas = useRef<HTMLCanvasElement>(null)
   useEffect(
     () =>
@@ -229,7 +229,7 @@ function onScheme(callback: () => void): () => void {
 
 function scopeText(pool: PoolMapLayout): string {
   const { cellLength, cellBits } = pool
-  const shown = ipPrefixOfCell({ ...pool, cellLength: cellLength - cellBits }, 0)
+  const shown = prefixOfPoolMapCell({ ...pool, cellLength: cellLength - cellBits }, 0)
   return `${shown === pool.prefix ? '' : `used part ${shown}, `}one cell per /${cellLength}`
 }
 

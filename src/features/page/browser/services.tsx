@@ -4,7 +4,7 @@ import { computed, useSignal } from '@preact/signals'
 import type { ServiceRow } from '../messages.ts'
 import { services, snapshotHeader } from './follow.ts'
 import { formatCount } from './format.ts'
-import { compareNatural, ExplainLink, FilterInput } from './lists.tsx'
+import { compareNatural, FilterInput, HyperlinkToExplanation } from './lists.tsx'
 import { Table, type WebPageTableColumn } from './table.tsx'
 
 const readyIn = ({ containers }: ServiceRow): number =>
@@ -47,7 +47,8 @@ const columns: readonly WebPageTableColumn<ServiceRow>[] = [
   {
     title: 'Address',
     class: 'mono',
-    cell: ({ addresses }) => addresses.map((each) => <ExplainLink key={each} of={each} />),
+    cell: ({ addresses }) =>
+      addresses.map((each) => <HyperlinkToExplanation key={each} of={each} />),
   },
   { title: 'Ready', cell: (row) => `${readyIn(row)} of ${row.containers.length}` },
   {

@@ -1,21 +1,21 @@
 /** Applies messages from the agent to the page's copy of the snapshot. */
 
-import type { SnapshotHeader, SnapshotLists, WebPageLogEvent } from '../messages.ts'
+import type { WebPageLogEvent, WebPageStatus, WebPageTables } from '../messages.ts'
 
 export interface ClientSnapshot {
   /** Undefined until the first message. */
-  readonly head: SnapshotHeader | undefined
-  readonly lists: SnapshotLists
+  readonly head: WebPageStatus | undefined
+  readonly lists: WebPageTables
   /** The name of each subnet's former owner, by prefix. Covers only subnets given up while the page was open. */
   readonly former: ReadonlyMap<string, string>
 }
 
 /** Contains new or changed rows, and the keys of removed ones. */
 export interface SnapshotChange {
-  readonly head?: SnapshotHeader
+  readonly head?: WebPageStatus
   readonly lists: {
-    readonly [name in keyof SnapshotLists]?: {
-      readonly set: readonly (readonly [string, ValueOf<SnapshotLists[name]>])[]
+    readonly [name in keyof WebPageTables]?: {
+      readonly set: readonly (readonly [string, ValueOf<WebPageTables[name]>])[]
       readonly gone: readonly string[]
     }
   }
@@ -48,7 +48,7 @@ export function applySnapshotChange(
   { head = before.head, lists }: SnapshotChange,
 ): ClientSnapshot {
   const { nodes, claims, excluded, routes, leases, names, services } = before.lists
-  const after: SnapshotLists = {
+  const after: WebPageTables = {
     nodes: merged(nodes, lists.nodes),
     claims: merged(claims, lists.claims),
     excluded: merged(excluded, lists.excluded),
@@ -74,7 +74,7 @@ function merged<V>(
 function formerAfter(
   { former, lists }: ClientSnapshot,
   gone: readonly string[],
-  after: SnapshotLists,
+  after: WebPageTables,
 ): ReadonlyMap<string, string> {
   if (after.claims === lists.claims) return former
   const next = new Map(former)

@@ -3,10 +3,10 @@
 import { resolve } from 'node:path'
 import {
   type ActualAndWantedProperty,
-  assertNetworkMatches,
-  type NetworkParameters,
+  assertNetworkHasWantedSettings,
+  type ContainerNetworkParameters,
   printOutcomeOfCreatingNetwork,
-  withNetworkParameters,
+  withContainerNetworkParameters,
 } from '../../../cli/network-parameters.ts'
 import { type CommonOptions, printResult, reportFailure } from '../../../cli/session.ts'
 import { toPrintable } from '../../../core/text/printable.ts'
@@ -28,14 +28,14 @@ export interface PluginOptions extends CommonOptions {
   readonly pluginDir: string
 }
 
-export interface NetworkOptions extends PluginOptions {
+export interface PodmanNetworkOptions extends PluginOptions {
   /** A directory in which starling's netavark plugin looks for CNI plugins before it tries the standard directories. */
   readonly binDir?: string
   readonly print?: true
 }
 
-export const createPodmanNetwork = (name: string, options: NetworkOptions): Promise<number> =>
-  withNetworkParameters(name, options, async (place) => {
+export const createPodmanNetwork = (name: string, options: PodmanNetworkOptions): Promise<number> =>
+  withContainerNetworkParameters(name, options, async (place) => {
     const wanted = wantedNetwork(place, options)
     if (options.print)
       return printOutcomeOfCreatingNetwork(
@@ -75,8 +75,8 @@ const installDriver = ({ pluginDir, socket }: PluginOptions): Promise<string> =>
 
 /** Returns the podman network to create. It names no subnet, so it remains valid if the host's subnet changes. */
 function wantedNetwork(
-  { name, bridge, mtu = usualMtu }: NetworkParameters,
-  { binDir }: NetworkOptions,
+  { name, bridge, mtu = usualMtu }: ContainerNetworkParameters,
+  { binDir }: PodmanNetworkOptions,
 ): PodmanNetwork {
   const options = new Map([['bridge', bridge]])
   if (mtu !== usualMtu) options.set('mtu', `${mtu}`)
@@ -86,8 +86,8 @@ function wantedNetwork(
 
 async function make(
   wanted: PodmanNetwork,
-  place: NetworkParameters,
-  options: NetworkOptions,
+  place: ContainerNetworkParameters,
+  options: PodmanNetworkOptions,
 ): Promise<number> {
   const { name } = place
   if ((await networkBackend()) === 'cni')
@@ -97,7 +97,7 @@ async function make(
       'this podman uses CNI, not netavark: run starling cni install',
     )
   const existing = (await listNetworks()).find((each) => each.name === name)
-  if (existing) assertNetworkMatches('podman', place, compared(existing, wanted))
+  if (existing) assertNetworkHasWantedSettings('podman', place, compared(existing, wanted))
   const { further } = await findStandardPlugins((existing ?? wanted).options.get('cni_path'))
   if (!further.includes('portmap'))
     console.error('starling: there is no CNI plugin portmap: containers get no published ports')

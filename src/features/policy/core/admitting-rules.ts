@@ -17,8 +17,10 @@ import type { GatewayAndNodeAddress } from './gateways.ts'
 import type { AllowRule, PolicyPeer, PolicyPort } from './isolation.ts'
 import { makeNftSetWithHash, type NftSetWithHash, type SharedNftObjects } from './shared-objects.ts'
 
-export const clientAddressExpr = (v: Family): string => `ct original ${nftFamilyKeyword[v]} saddr`
-export const serverAddressExpr = (v: Family): string => `ct reply ${nftFamilyKeyword[v]} saddr`
+export const nftExprForClientAddress = (v: Family): string =>
+  `ct original ${nftFamilyKeyword[v]} saddr`
+export const nftExprForServerAddress = (v: Family): string =>
+  `ct reply ${nftFamilyKeyword[v]} saddr`
 const serverPort = 'ct reply proto-src'
 
 export interface RuleCompilerContext {
@@ -34,8 +36,8 @@ export interface RuleCompilerContext {
   readonly pool: string
 }
 
-export const nameOfGatewaySet = (v: Family): string => `gateways${v}`
-export const nameOfHostAddressSet = (v: Family): string => `host${v}`
+export const nftSetNameForGateways = (v: Family): string => `gateways${v}`
+export const nftSetNameForHostAddresses = (v: Family): string => `host${v}`
 
 /** Takes the policy rules of each container, and returns the nftables rules of each container's chain. */
 export function compileAllowRules(
@@ -84,7 +86,7 @@ function peerMatches(peer: PolicyPeer, scope: RuleCompilerContext): string[] {
   // address outside the container pool. Connections to services also go through DNAT, but do not match, because
   // service addresses are inside the pool.
   const called = `ct status dnat ct original ${nftFamilyKeyword[scope.v]} daddr`
-  return [`${called} != ${scope.pool}`, `${called} @${nameOfHostAddressSet(scope.v)}`]
+  return [`${called} != ${scope.pool}`, `${called} @${nftSetNameForHostAddresses(scope.v)}`]
 }
 
 function blockMatches(
@@ -99,7 +101,7 @@ function blockMatches(
   const { admitted, isAnyWrong } = evaluateGateways(networks, gateways)
   if (!isAnyWrong) return [inside]
   const set = admitted.elements.length > 0 && shared.set('hosts', admitted)
-  return [`${inside} ${peer} != @${nameOfGatewaySet(v)}`, ...(set ? [`${peer} @${set}`] : [])]
+  return [`${inside} ${peer} != @${nftSetNameForGateways(v)}`, ...(set ? [`${peer} @${set}`] : [])]
 }
 
 interface Networks {
@@ -193,7 +195,7 @@ function portMatches(ports: readonly PolicyPort[], { v, shared }: RuleCompilerCo
     .filter((port) => port.kind === 'named')
     .map(
       ({ protocol, group }) =>
-        `meta l4proto ${protocol} ${serverAddressExpr(v)} . ${serverPort} @${group.name}_${v}`,
+        `meta l4proto ${protocol} ${nftExprForServerAddress(v)} . ${serverPort} @${group.name}_${v}`,
     )
   return [...numbered, ...named]
 }

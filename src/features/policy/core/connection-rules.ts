@@ -18,11 +18,11 @@ import {
   nftFamilyKeyword,
 } from '../../../core/kernel/tables/table.ts'
 import {
-  clientAddressExpr,
   compileAllowRules,
-  nameOfGatewaySet,
-  nameOfHostAddressSet,
-  serverAddressExpr,
+  nftExprForClientAddress,
+  nftExprForServerAddress,
+  nftSetNameForGateways,
+  nftSetNameForHostAddresses,
 } from './admitting-rules.ts'
 import {
   buildAntiSpoofingRules,
@@ -46,8 +46,8 @@ export const policyDirections = ['ingress', 'egress'] as const
 export type PolicyDirection = (typeof policyDirections)[number]
 
 const ends = {
-  ingress: { own: serverAddressExpr, peer: clientAddressExpr, header: 'daddr' },
-  egress: { own: clientAddressExpr, peer: serverAddressExpr, header: 'saddr' },
+  ingress: { own: nftExprForServerAddress, peer: nftExprForClientAddress, header: 'daddr' },
+  egress: { own: nftExprForClientAddress, peer: nftExprForServerAddress, header: 'saddr' },
 } as const
 
 /** The name of the set of isolated addresses. Each element counts the packets dropped for its address. */
@@ -77,12 +77,12 @@ export function buildPolicyTable(given: PolicyRuleInputs): NftTableContents {
   const gateways = layout.gateways.map(({ gateway }) => gateway)
   const addressSets = served.flatMap((v) => [
     {
-      name: nameOfGatewaySet(v),
+      name: nftSetNameForGateways(v),
       type: `type ipv${v}_addr`,
       elements: [...new Set(addressStringsOfFamily(v, gateways))],
     },
     {
-      name: nameOfHostAddressSet(v),
+      name: nftSetNameForHostAddresses(v),
       type: `type ipv${v}_addr`,
       elements: addressStringsOfFamily(v, layout.hostAddresses),
     },

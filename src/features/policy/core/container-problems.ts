@@ -1,6 +1,6 @@
 /** Reports containers whose traffic is dropped because of a fault, such as an invalid label or a missing lease. */
 
-import type { Context } from '../../../core/step/context.ts'
+import type { AgentContext } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import type { LocalContainer } from './layout.ts'
@@ -19,14 +19,14 @@ const missingDescriptionGraceMs = 10_000
 const missingLeaseGraceMs = 15_000
 
 export class ContainerProblemReporter {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #placement: ContainerToBridgePortMatcher
   readonly #recheck: Timer
   /** When each bridge port or address was first seen without a lease. */
   #unleasedSince = new Map<string, Millis>()
 
   /** `recheck` is a timer that causes `report` to be called again. */
-  constructor(context: Context, placement: ContainerToBridgePortMatcher, recheck: Timer) {
+  constructor(context: AgentContext, placement: ContainerToBridgePortMatcher, recheck: Timer) {
     this.#context = context
     this.#placement = placement
     this.#recheck = recheck

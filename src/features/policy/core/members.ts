@@ -14,7 +14,7 @@ import type { Base } from '../../../core/feature-part.ts'
 import { parseAddressFast } from '../../../core/ip/fast-parser.ts'
 import { containsAddress, type Prefix } from '../../../core/ip/prefix.ts'
 import { type PagedList, splitPageIntoLines } from '../../../core/lists/pages.ts'
-import { ListPageSearchIndex, type PageId } from '../../../core/lists/word-index.ts'
+import { type ListPageId, ListPageSearchIndex } from '../../../core/lists/word-index.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 import { nodeOwningAddress } from './address-owner.ts'
 import { type AddressGroup, AddressGroups } from './groups.ts'
@@ -32,7 +32,7 @@ interface Spelling {
   /**
    * The pages that list a container with exactly this name. A page is one chunk of a node's published container list.
    */
-  readonly places: Set<PageId>
+  readonly places: Set<ListPageId>
   /**
    * True if some container has exactly the name in the `starling.allow` label. The label then admits only exact
    * matches, and not similar spellings such as `Web` for `web`.
@@ -52,10 +52,10 @@ export class ProjectAddressGroups {
   readonly index = new ListPageSearchIndex(indexKeysOfMembersInPage)
   readonly #base: Base
   /** For each page of a member list, the addresses that it has added to each group. */
-  readonly #added = new Map<PageId, ReadonlyMap<AddressGroup, ReadonlySet<string>>>()
+  readonly #added = new Map<ListPageId, ReadonlyMap<AddressGroup, ReadonlySet<string>>>()
   /** The subnets that each node held when its member list was last read. */
   readonly #held = new Map<NodeId, readonly Prefix[]>()
-  readonly #stale = new Set<PageId>()
+  readonly #stale = new Set<ListPageId>()
   /**
    * Maps each search index key (a project or container name) to the address groups that use it, with a reference count
    * per group.
@@ -104,7 +104,7 @@ export class ProjectAddressGroups {
    * Stores a node's updated list of the containers in each project. Returns the ids of the list's pages (chunks) that
    * have changed.
    */
-  update(node: NodeId, list: PagedList): PageId[] {
+  update(node: NodeId, list: PagedList): ListPageId[] {
     const places = this.index.update(node, list)
     for (const place of places) this.#stale.add(place)
     if (list.size === 0) this.#held.delete(node)
@@ -209,7 +209,7 @@ export class ProjectAddressGroups {
     this.#isTouched = false
   }
 
-  #read(place: PageId): Map<AddressGroup, Set<string>> {
+  #read(place: ListPageId): Map<AddressGroup, Set<string>> {
     const added = new Map<AddressGroup, Set<string>>()
     const page = this.index.at(place)
     if (!page || this.#wanted.size === 0) return added

@@ -4,7 +4,7 @@
  */
 
 import { type LineDiff, splitPageIntoLines } from '../../../core/lists/pages.ts'
-import type { ListPageSearchIndex, PageId } from '../../../core/lists/word-index.ts'
+import type { ListPageId, ListPageSearchIndex } from '../../../core/lists/word-index.ts'
 import { isEncodedProjectName, parseProjectMemberLine } from './member-list.ts'
 import { formatProject } from './member-tokens.ts'
 
@@ -18,20 +18,20 @@ type Holding = readonly [word: string, project: string]
 
 export class NameCollisionDetector {
   readonly #index: ListPageSearchIndex
-  readonly #stale = new Set<PageId>()
+  readonly #stale = new Set<ListPageId>()
   /** For each DNS name, maps the local projects that use the name to their number of containers. */
   readonly #own = new Map<string, Map<string, number>>()
   /**
    * Projects on other hosts whose DNS names collide with local names. Keyed by the page (one chunk of a host's
    * container list) that mentions the project.
    */
-  readonly #rivals = new Map<PageId, readonly Holding[]>()
+  readonly #rivals = new Map<ListPageId, readonly Holding[]>()
 
   constructor(index: ListPageSearchIndex) {
     this.#index = index
   }
 
-  pagesChanged(places: readonly PageId[]): void {
+  pagesChanged(places: readonly ListPageId[]): void {
     for (const place of places) this.#stale.add(place)
   }
 
@@ -65,7 +65,7 @@ export class NameCollisionDetector {
     else this.#own.delete(word)
   }
 
-  #rivalsOn(place: PageId): Holding[] {
+  #rivalsOn(place: ListPageId): Holding[] {
     return splitPageIntoLines(this.#index.at(place)?.text ?? '').flatMap((line) => {
       const { isExact, words, plain } = parseProjectMemberLine(line)
       const project = isExact ? words.find(isEncodedProjectName) : undefined

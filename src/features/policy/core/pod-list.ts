@@ -16,7 +16,7 @@ import type { ListChangeUrgency } from '../../../core/lists/pacing.ts'
 import { allLinesOfList, type PagedList } from '../../../core/lists/pages.ts'
 import type { NodeId, NodeRecord } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
-import type { Context } from '../../../core/step/context.ts'
+import type { AgentContext } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import { nodeOwningAddress } from './address-owner.ts'
@@ -43,7 +43,7 @@ interface Line {
 type Places = readonly (readonly [address: string, place: PodReference])[]
 
 export class PodAddressPublisher {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #base: Base
   readonly #index: PodIndex
   readonly #list: PublishedList
@@ -55,7 +55,7 @@ export class PodAddressPublisher {
   readonly #places = new Map<NodeId, Places>()
   readonly #stale = new Set<NodeId>()
 
-  constructor(context: Context, base: Base, index: PodIndex) {
+  constructor(context: AgentContext, base: Base, index: PodIndex) {
     this.#context = context
     this.#base = base
     this.#index = index

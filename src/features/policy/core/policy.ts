@@ -19,9 +19,9 @@ import {
 } from '../../../core/ip/prefix.ts'
 import type { ResourceReconcileResult } from '../../../core/kernel/resources.ts'
 import type { Problem } from '../../../core/note.ts'
-import { hasUnderlayChanged, recordOfEntry } from '../../../core/records/record.ts'
+import { hasUnderlayChanged, recordUnlessTombstone } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
-import type { Context } from '../../../core/step/context.ts'
+import type { AgentContext } from '../../../core/step/context.ts'
 import { isEqual } from '../../../core/step/equal.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import type { Millis } from '../../../core/step/rng.ts'
@@ -130,7 +130,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
   readonly view: FeaturePart['view']
   readonly source: PolicySource
   written: readonly LocalContainer[] | undefined
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #base: Base
   readonly #placement: ContainerToBridgePortMatcher
   readonly #problems: ContainerProblemReporter
@@ -148,7 +148,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
   #classified: readonly ContainerLeases[] | undefined
   #state: { readonly value: DesiredPolicyTable; readonly inputs: readonly unknown[] } | undefined
 
-  constructor(context: Context, base: Base, source: PolicySource) {
+  constructor(context: AgentContext, base: Base, source: PolicySource) {
     const unready = () =>
       source.isKnown
         ? undefined
@@ -305,7 +305,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
     // Take the subnets from this node's published record. The record is recent enough, because a subnet is always
     // published before any of its addresses is leased.
     const subnets =
-      recordOfEntry(this.#base.own.state.entry)?.claims.map(({ prefix }) => prefix) ?? []
+      recordUnlessTombstone(this.#base.own.state.entry)?.claims.map(({ prefix }) => prefix) ?? []
     const claimed = subnets.map(({ text }) => text).join()
     const gateways = this.#placement.hasBlocks ? this.gateways : undefined
     const { reserved, interfaces } = this.#base.kernel

@@ -10,9 +10,9 @@ import { hasPublishedList } from '../../../core/lists/list-kind.ts'
 import type { PublishedList } from '../../../core/lists/own-list.ts'
 import { allLinesOfList, type PagedList } from '../../../core/lists/pages.ts'
 import type { Problem } from '../../../core/note.ts'
-import { type NodeId, recordOfEntry } from '../../../core/records/record.ts'
+import { type NodeId, recordUnlessTombstone } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
-import type { Context } from '../../../core/step/context.ts'
+import type { AgentContext } from '../../../core/step/context.ts'
 import { diffByIdentity } from '../../../core/step/difference.ts'
 import { fastFlatMap } from '../../../core/step/memoized.ts'
 import { legacyFieldForProjectMembers } from './fields.ts'
@@ -55,7 +55,7 @@ interface GroupPeers {
 
 class Projects implements PolicySource {
   readonly mode = 'projects'
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #base: Base
   readonly #members: ProjectAddressGroups
   readonly #collisions: NameCollisionDetector
@@ -72,7 +72,7 @@ class Projects implements PolicySource {
   /** A fingerprint of the leases at start-up. Undefined once a lease has been granted or released. */
   #firstLeases: string | undefined
 
-  constructor(context: Context, base: Base) {
+  constructor(context: AgentContext, base: Base) {
     const kind = projectMemberListDefinition((address) => base.cluster.subnetOf(address))
     this.#context = context
     this.#base = base
@@ -103,7 +103,7 @@ class Projects implements PolicySource {
   changed({ node, after }: RecordChange): boolean {
     this.#context.wake('leases')
     if (node === this.#context.config.self) return false
-    const record = recordOfEntry(after)
+    const record = recordUnlessTombstone(after)
     if (record && !hasPublishedList(record, legacyFieldForProjectMembers))
       this.#differing.set(node, record.name)
     else this.#differing.delete(node)

@@ -7,13 +7,13 @@
 import type {
   ContainerLeases,
   Lease,
-  PreviousAddressHolder,
+  PreviousHolderOfAddress,
   ReleasedAddress,
 } from '../../../core/addresses/lease.ts'
 import type { Base } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { fullMeshNodeLimit } from '../../../core/records/peers.ts'
-import type { Context } from '../../../core/step/context.ts'
+import type { AgentContext } from '../../../core/step/context.ts'
 import type { AddedAndRemovedItems } from '../../../core/step/difference.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { ContainerIsolation } from './isolation.ts'
@@ -34,7 +34,7 @@ const recheckMs = 250
 export const unknownContainerIdentity = '?'
 
 export class AddressReuseGuard {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #base: Base
   readonly #identityOf: (lease: Lease) => ContainerIsolation['identity']
   /** The container that currently has each address. After a restart this is rebuilt from the stored leases. */
@@ -48,7 +48,7 @@ export class AddressReuseGuard {
 
   /** `identityOf` derives a container's identity from its lease alone. */
   constructor(
-    context: Context,
+    context: AgentContext,
     base: Base,
     identityOf: (lease: Lease) => ContainerIsolation['identity'],
   ) {
@@ -124,7 +124,7 @@ export class AddressReuseGuard {
   #formerOf(
     address: Address,
     rest: ReleasedAddress | undefined,
-  ): PreviousAddressHolder | undefined {
+  ): PreviousHolderOfAddress | undefined {
     const { wallMs } = this.#context
     const last = this.#holders.get(address.text)
     const known = last ? { ...last, releasedAtMs: wallMs } : this.#released.get(address.text)

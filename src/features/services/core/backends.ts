@@ -6,7 +6,7 @@ import type { Prefix } from '../../../core/ip/prefix.ts'
 import { families } from '../../../core/kernel/tables/table.ts'
 import { isHostGone } from '../../../core/liveness/failure-reports.ts'
 import type { NodeId } from '../../../core/records/record.ts'
-import type { Context } from '../../../core/step/context.ts'
+import type { AgentContext } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import { type BackendSet, createBackendSet } from './backend-set.ts'
 import type { Service, ServiceDirectory } from './directory.ts'
@@ -30,7 +30,7 @@ export class ServiceBackends {
   removals = 0
   /** The services without a ready container. */
   readonly unready = new Set<string>()
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #base: Base
   readonly #directory: ServiceDirectory
   readonly #byService = new Map<string, readonly BackendsOfServiceAddress[]>()
@@ -43,7 +43,7 @@ export class ServiceBackends {
   /** For each node, a fingerprint of the state that determines whether its containers are usable. */
   #nodeFingerprints = new Map<NodeId, string>()
 
-  constructor(context: Context, base: Base, directory: ServiceDirectory) {
+  constructor(context: AgentContext, base: Base, directory: ServiceDirectory) {
     this.#context = context
     this.#base = base
     this.#directory = directory

@@ -2,7 +2,7 @@
 
 import type { Lease } from '../../../core/addresses/lease.ts'
 import { type Address, includesAddress } from '../../../core/ip/address.ts'
-import type { Context } from '../../../core/step/context.ts'
+import type { AgentContext } from '../../../core/step/context.ts'
 import type { ServiceListing } from './listing.ts'
 import { type ContainerCheckResults, tcpReadinessCheckOf } from './own-containers.ts'
 
@@ -16,14 +16,18 @@ export class ContainerObservations {
   /** Replaced by a new object after each observation, so that cached evaluations of containers are discarded. */
   findings = this.#createFindings()
   bridge: ObservedBridgeState
-  readonly #context: Context
+  readonly #context: AgentContext
   /**
    * The backend addresses that were ready before the agent restarted. Each counts as ready until it is checked again.
    */
   readonly #previouslyReady: readonly Address[]
   #openPorts: ReadonlyMap<string, boolean> = new Map()
 
-  constructor(context: Context, bridge: ObservedBridgeState, stored: readonly ServiceListing[]) {
+  constructor(
+    context: AgentContext,
+    bridge: ObservedBridgeState,
+    stored: readonly ServiceListing[],
+  ) {
     this.#context = context
     this.bridge = bridge
     this.#previouslyReady = stored

@@ -8,9 +8,9 @@ import type { FeatureEvent } from '../../../core/event.ts'
 import type { Base, FeaturePart, FeaturePartFactory } from '../../../core/feature-part.ts'
 import { nftTableResource } from '../../../core/host/firewall.ts'
 import { findListVersionHeader } from '../../../core/lists/replicas.ts'
-import { readListFromLegacyField, recordOfEntry } from '../../../core/records/record.ts'
+import { readListFromLegacyField, recordUnlessTombstone } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
-import type { Context } from '../../../core/step/context.ts'
+import type { AgentContext } from '../../../core/step/context.ts'
 import { diffByIdentity } from '../../../core/step/difference.ts'
 import { mayBeServiceBackend } from '../../offers.ts'
 import { servicesListDefinition } from './list.ts'
@@ -42,13 +42,13 @@ export const createFeatureCore: FeaturePartFactory = (context, base) => new Dorm
 
 class Dormant implements FeaturePart {
   readonly view: FeaturePart['view']
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #base: Base
   #part: FeaturePart | undefined
   #isNeeded = false
   #checked: readonly ContainerLeases[] = []
 
-  constructor(context: Context, base: Base) {
+  constructor(context: AgentContext, base: Base) {
     this.#context = context
     this.#base = base
     const loaded = () => this.#part?.view.services
@@ -90,7 +90,7 @@ class Dormant implements FeaturePart {
   }
 
   changed(change: RecordChange): void {
-    const record = recordOfEntry(change.after)
+    const record = recordUnlessTombstone(change.after)
     if (
       findListVersionHeader(record, servicesListDefinition.name)?.root ||
       readListFromLegacyField(record, servicesListDefinition)

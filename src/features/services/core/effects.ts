@@ -3,7 +3,7 @@
  */
 
 import type { Family } from '../../../core/ip/address.ts'
-import type { Context } from '../../../core/step/context.ts'
+import type { AgentContext } from '../../../core/step/context.ts'
 import { isEqual } from '../../../core/step/equal.ts'
 import type {
   InputForLanAddressElection,
@@ -52,12 +52,12 @@ export interface ConntrackCleanupRequest {
 }
 
 export class ServiceEffectEmitter {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #ruleset: ServiceRuleset
   readonly #lan: LanAddressPlanner
   readonly #emitted = new Map<ServiceEffect['type'], ServiceEffect>()
 
-  constructor(context: Context, ruleset: ServiceRuleset, lan: LanAddressPlanner) {
+  constructor(context: AgentContext, ruleset: ServiceRuleset, lan: LanAddressPlanner) {
     this.#context = context
     this.#ruleset = ruleset
     this.#lan = lan

@@ -15,7 +15,7 @@ import { quoteShellWord } from '../../../core/text/shell-word.ts'
 import { labelKeysByFeature } from '../../offers.ts'
 import { graceSecondsForEmptyService } from './listing.ts'
 
-export interface ServiceLabels {
+export interface ParsedServiceLabels {
   /** Explicitly requested service addresses, at most one per family. Other families get an automatic address. */
   readonly pinned: readonly Address[]
   /** The TCP port to check for readiness, or 0 for no check. */
@@ -37,7 +37,7 @@ const entriesMax = 64
 export function parseServiceLabels(
   { labels = [], imageLabels = [] }: Workload,
   pools: readonly Prefix[],
-): ServiceLabels | string | undefined {
+): ParsedServiceLabels | string | undefined {
   const fromImage = imageLabels.find(([key]) => labelKeysByFeature.services.includes(key))
   if (fromImage)
     return `${fromImage[0]} is the same as in its image, and so may not be yours: remove it from the image`

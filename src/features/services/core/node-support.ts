@@ -5,7 +5,7 @@ import { hasPublishedList } from '../../../core/lists/list-kind.ts'
 import { isNodeDown } from '../../../core/liveness/failure-reports.ts'
 import type { Problem } from '../../../core/note.ts'
 import type { NodeId, NodeRecord } from '../../../core/records/record.ts'
-import type { Context } from '../../../core/step/context.ts'
+import type { AgentContext } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import { servicesListDefinition } from './list.ts'
@@ -17,11 +17,11 @@ import { servicesListDefinition } from './list.ts'
 const gracePeriodMs = 15_000
 
 export class NodesThatSupportServices {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #base: Base
   readonly #withoutListSince = new Map<NodeId, Millis>()
 
-  constructor(context: Context, base: Base) {
+  constructor(context: AgentContext, base: Base) {
     this.#context = context
     this.#base = base
     for (const record of base.cluster.records.records()) this.update(record.origin, record)

@@ -13,15 +13,15 @@ import { fastFlatMap, memoized } from '../../../core/step/memoized.ts'
 import { mayBeServiceBackend } from '../../offers.ts'
 import {
   describeUnknownLabel,
+  type ParsedServiceLabels,
   parseServiceLabels,
-  type ServiceLabels,
   serviceIdOf,
 } from './labels.ts'
 import { type ServiceContainer, serviceIdLengthMax } from './listing.ts'
 
 export interface LocalServiceContainer extends ServiceContainer {
   readonly service: string
-  readonly labels: ServiceLabels
+  readonly labels: ParsedServiceLabels
   readonly leases: readonly Lease[]
 }
 
@@ -35,7 +35,7 @@ export interface TcpReadinessCheck {
   readonly port: number
 }
 
-export interface HostNetworkSettings {
+export interface PoolAndIsolationSettings {
   readonly pools: readonly Prefix[]
   /**
    * True if network policy is enabled. This has two effects:
@@ -71,7 +71,7 @@ export interface ServiceContainersAndProblems {
 }
 
 export class LocalServiceContainers {
-  readonly #settings: HostNetworkSettings
+  readonly #settings: PoolAndIsolationSettings
   readonly #evaluated = memoized((leases: ContainerLeases) => evaluated(leases, this.#settings))
   #last:
     | {
@@ -81,7 +81,7 @@ export class LocalServiceContainers {
       }
     | undefined
 
-  constructor(settings: HostNetworkSettings) {
+  constructor(settings: PoolAndIsolationSettings) {
     this.#settings = settings
   }
 
@@ -124,7 +124,7 @@ export class LocalServiceContainers {
   }
 }
 
-function evaluated(all: ContainerLeases, settings: HostNetworkSettings): Evaluated {
+function evaluated(all: ContainerLeases, settings: PoolAndIsolationSettings): Evaluated {
   const otherAddresses = otherAddressesOf(all, settings)
   const leases = all.filter(
     ({ workload }) => mayBeServiceBackend(workload) && workload?.state !== 'one-off',
@@ -175,7 +175,7 @@ export const tcpReadinessCheckOf = (
 
 const otherAddressesOf = (
   leases: readonly Lease[],
-  { isolates }: HostNetworkSettings,
+  { isolates }: PoolAndIsolationSettings,
 ): SecondaryAndPrimaryAddress[] =>
   leases.flatMap(({ address, workload, former, port }) =>
     // With network policy on, ignore a container's addresses on other networks until its anti-spoofing rules are in
@@ -188,7 +188,7 @@ const otherAddressesOf = (
 
 function whyUnready(
   lease: Lease,
-  { isolates, labels: { check } }: { isolates: boolean; labels: ServiceLabels },
+  { isolates, labels: { check } }: { isolates: boolean; labels: ParsedServiceLabels },
   findings: ContainerCheckResults,
 ): string | undefined {
   if (findings.isAbandoned(lease)) return 'ended'

@@ -9,7 +9,7 @@ import type { Pool } from '../../../core/ip/pool.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { PublishedList } from '../../../core/lists/own-list.ts'
 import type { Problem } from '../../../core/note.ts'
-import type { Context } from '../../../core/step/context.ts'
+import type { AgentContext } from '../../../core/step/context.ts'
 import { diffByIdentity } from '../../../core/step/difference.ts'
 import { isEqual } from '../../../core/step/equal.ts'
 import { fastFlatMap } from '../../../core/step/memoized.ts'
@@ -49,7 +49,7 @@ type LanWordsOf = (service: string) => Pick<ServiceListing, 'lan' | 'requests'>
 export class LocalServicePublisher {
   /** This host's containers by service id, oldest first. */
   readonly byService = new Map<string, readonly LocalServiceContainer[]>()
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #deps: LocalServicePublisherDeps
   readonly #listings: Map<string, ServiceListing>
   /** The services whose published state the next update must recompute. */
@@ -65,7 +65,7 @@ export class LocalServicePublisher {
   /** The recent peak in the number of services that have containers on this host. */
   #peak: { readonly services: number; readonly at: Millis }
 
-  constructor(context: Context, deps: LocalServicePublisherDeps) {
+  constructor(context: AgentContext, deps: LocalServicePublisherDeps) {
     this.#context = context
     this.#deps = deps
     const stored = deps.directory.listingsOf(context.config.self)

@@ -11,7 +11,7 @@ import {
   type Prefix,
   prefix,
 } from '../../../core/ip/prefix.ts'
-import type { Context } from '../../../core/step/context.ts'
+import type { AgentContext } from '../../../core/step/context.ts'
 import { fnv1aWithFinalizer } from '../../../core/text/fnv1a.ts'
 
 const blockSizeMax = 65_536
@@ -22,11 +22,11 @@ const triesPerBlock = 64
 const blocksMax = 1_024
 
 export class ServiceAddressRanges {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #base: Base
   readonly #evaluated = new Map<string, { readonly subnet: Prefix; readonly isUsable: boolean }>()
 
-  constructor(context: Context, base: Base) {
+  constructor(context: AgentContext, base: Base) {
     this.#context = context
     this.#base = base
   }

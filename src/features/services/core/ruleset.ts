@@ -3,7 +3,7 @@
 import type { Base } from '../../../core/feature-part.ts'
 import { nftTableResource } from '../../../core/host/firewall.ts'
 import type { Address, Family } from '../../../core/ip/address.ts'
-import type { Context } from '../../../core/step/context.ts'
+import type { AgentContext } from '../../../core/step/context.ts'
 import { isEqual } from '../../../core/step/equal.ts'
 import type { ServiceBackends } from './backends.ts'
 import { isInRanges } from './ranges.ts'
@@ -29,7 +29,7 @@ interface Written {
 export class ServiceRuleset {
   /** Describes the rules that were last written to the kernel. Undefined if the kernel may not have them. */
   written: Written | undefined
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #base: Base
   readonly #backends: ServiceBackends
   readonly #writtenBy = new WeakMap<TableContentsWithRevision, Written>()
@@ -46,7 +46,7 @@ export class ServiceRuleset {
    * `onApplied` is called when an nftables write fails, or when it changes the installed service rules
    * (`this.written`).
    */
-  constructor(context: Context, base: Base, backends: ServiceBackends, onApplied: () => void) {
+  constructor(context: AgentContext, base: Base, backends: ServiceBackends, onApplied: () => void) {
     this.#context = context
     this.#base = base
     this.#backends = backends

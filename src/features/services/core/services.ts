@@ -11,9 +11,9 @@ import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { ReplicatedListChange } from '../../../core/lists/lists.ts'
 import type { PublishedList } from '../../../core/lists/own-list.ts'
 import { allLinesOfList, diffListLines } from '../../../core/lists/pages.ts'
-import { recordOfEntry } from '../../../core/records/record.ts'
+import { recordUnlessTombstone } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
-import type { Context } from '../../../core/step/context.ts'
+import type { AgentContext } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import { ServiceBackends } from './backends.ts'
@@ -80,7 +80,7 @@ const reviewMs = 30_000
 
 class Services implements FeaturePart {
   readonly view: FeaturePart['view']
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #base: Base
   readonly #ownContainers: LocalServiceContainers
   readonly #ranges: ServiceAddressRanges
@@ -110,7 +110,11 @@ class Services implements FeaturePart {
   #ownDueAt: Millis = 0
   #expiryAt: Millis = Number.POSITIVE_INFINITY
 
-  constructor(context: Context, base: Base, facts: Parameters<typeof servicesFeatureFactory>[0]) {
+  constructor(
+    context: AgentContext,
+    base: Base,
+    facts: Parameters<typeof servicesFeatureFactory>[0],
+  ) {
     const { self } = context.config
     this.#context = context
     this.#base = base
@@ -188,7 +192,7 @@ class Services implements FeaturePart {
   }
 
   changed({ node, after }: RecordChange): void {
-    this.#support.update(node, recordOfEntry(after))
+    this.#support.update(node, recordUnlessTombstone(after))
     this.#reviewSoon()
   }
 

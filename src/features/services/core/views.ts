@@ -6,7 +6,7 @@ import type { Problem } from '../../../core/note.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 import { formatCountedNoun, formatShortList } from '../../../core/text/listed.ts'
 import { quoteShellWord } from '../../../core/text/shell-word.ts'
-import type { AddressTranslation } from '../../../core/view.ts'
+import type { DnatExplanation } from '../../../core/view.ts'
 import type { ServiceView } from '../../offers.ts'
 import type { ServiceBackends } from './backends.ts'
 import type { Service, ServiceDirectory } from './directory.ts'
@@ -87,7 +87,7 @@ export class ServiceViewBuilder {
     })
   }
 
-  translationOf(address: Address): AddressTranslation | undefined {
+  translationOf(address: Address): DnatExplanation | undefined {
     const { backends, directory, requests } = this.#sources
     const served = backends.at(address)
     const service = served && directory.get(served.service)
@@ -132,11 +132,7 @@ function whyUnready({ containers, addresses }: ServiceView): string {
   return `no container is ready: ${formatShortList(each)}`
 }
 
-function translation(
-  view: ServiceView,
-  targets: readonly Address[],
-  place = '',
-): AddressTranslation {
+function translation(view: ServiceView, targets: readonly Address[], place = ''): DnatExplanation {
   const where =
     targets.length > 0
       ? `which leads to ${formatCountedNoun(targets.length, 'ready container')}: ${formatShortList(targets.map(({ text }) => text))}`

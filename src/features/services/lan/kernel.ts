@@ -19,7 +19,11 @@ import {
 } from '../../../adapters/netlink/route-message.ts'
 import * as rt from '../../../adapters/netlink/rtnetlink.ts'
 import { dumpSetElements } from '../../../adapters/netlink/set-elements.ts'
-import { kernelErrorOf, NetlinkError, RequestSocket } from '../../../adapters/netlink/socket.ts'
+import {
+  kernelErrorOf,
+  NetlinkError,
+  NetlinkRequestSocket,
+} from '../../../adapters/netlink/socket.ts'
 import { type Address, addressBits } from '../../../core/ip/address.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import { firewallTableName } from '../../../core/text/device-names.ts'
@@ -40,7 +44,7 @@ import {
 import { lanAddressTable } from '../core/table.ts'
 
 interface LanKernelDeps {
-  readonly socket: RequestSocket
+  readonly socket: NetlinkRequestSocket
   readonly clock: Clock
   readonly protocol: number
 }
@@ -60,7 +64,7 @@ const tickMs = 10
 
 export class KernelAdapterForLanAddresses {
   readonly #deps: LanKernelDeps
-  #netfilter: RequestSocket | undefined
+  #netfilter: NetlinkRequestSocket | undefined
 
   constructor(deps: LanKernelDeps) {
     this.#deps = deps
@@ -98,7 +102,7 @@ export class KernelAdapterForLanAddresses {
     const { clock, protocol } = this.#deps
     const table = firewallTableName(protocol) + lanAddressTable.suffix
     const macsIn = async (family: 'arp' | 'inet', kind: MacAddressSetKind): Promise<string[]> => {
-      this.#netfilter ??= new RequestSocket(32_768, { protocol: rt.netfilterSocketProtocol })
+      this.#netfilter ??= new NetlinkRequestSocket(32_768, { protocol: rt.netfilterSocketProtocol })
       const all = await dumpSetElements(this.#netfilter, {
         family,
         table,

@@ -13,12 +13,12 @@ import type { AgentView } from '../../../../src/core/view.ts'
 import {
   checkAddressesStillOwned,
   checkAgainstPrevResult,
-  formatAddResult,
+  formatCniAddResult,
   leasesToGarbageCollect,
 } from '../../../../src/features/cni/wire/answers.ts'
 import {
   areDifferentNamespaces,
-  isLeaseNewerThanCall,
+  isLeaseNewerThanCniCall,
 } from '../../../../src/features/cni/wire/call-time.ts'
 import { formatCniFailure, toCniFailure } from '../../../../src/features/cni/wire/failure.ts'
 import { cniVersions } from '../../../../src/features/cni/wire/netconf.ts'
@@ -35,8 +35,10 @@ import {
   sampleNamespace,
 } from './calls.ts'
 
-const result = (leases: Parameters<typeof formatAddResult>[0], fields: object): unknown =>
-  JSON.parse(formatAddResult(leases, makeParsedCniRequest('add', makeNetworkConfig(fields)).conf))
+const result = (leases: Parameters<typeof formatCniAddResult>[0], fields: object): unknown =>
+  JSON.parse(
+    formatCniAddResult(leases, makeParsedCniRequest('add', makeNetworkConfig(fields)).conf),
+  )
 
 describe('the result of an ADD', () => {
   const routes = [
@@ -121,7 +123,7 @@ describe('the result of an ADD', () => {
   })
 
   it('is one line', () =>
-    assert.match(formatAddResult([ipv4Lease], makeParsedCniRequest('add').conf), /^[^\n]+\n$/))
+    assert.match(formatCniAddResult([ipv4Lease], makeParsedCniRequest('add').conf), /^[^\n]+\n$/))
 })
 
 describe('the prefix length of a requested address', () => {
@@ -221,18 +223,21 @@ describe('the time of a call', () => {
 
   it('says whether a lease is newer', () => {
     const call = { bootId, uptimeMs: 50_000 }
-    assert.equal(isLeaseNewerThanCall(since(989_000), call, now), false)
+    assert.equal(isLeaseNewerThanCniCall(since(989_000), call, now), false)
     assert.equal(
-      isLeaseNewerThanCall(since(990_010), call, now),
+      isLeaseNewerThanCniCall(since(990_010), call, now),
       false,
       'as exact as the clocks are',
     )
-    assert.equal(isLeaseNewerThanCall(since(990_100), call, now), true)
+    assert.equal(isLeaseNewerThanCniCall(since(990_100), call, now), true)
   })
 
   it('is before everything if it is from another boot or unknown', () => {
     for (const other of ['', 'another']) {
-      assert.equal(isLeaseNewerThanCall(since(0), { bootId: other, uptimeMs: 60_000 }, now), true)
+      assert.equal(
+        isLeaseNewerThanCniCall(since(0), { bootId: other, uptimeMs: 60_000 }, now),
+        true,
+      )
     }
   })
 

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import type { Lease, NamespaceIdentity } from '../../../../src/core/addresses/lease.ts'
-import { type CniCall, parseCall } from '../../../../src/features/cni/wire/call.ts'
+import { parseCall, type RawCniCall } from '../../../../src/features/cni/wire/call.ts'
 import { CniFailure } from '../../../../src/features/cni/wire/failure.ts'
 import { type CniRequest, parseRequest } from '../../../../src/features/cni/wire/request.ts'
 import { addressOf, prefixOf } from '../../../core/fixtures.ts'
@@ -47,7 +47,7 @@ export function encodeCniCall(
   return Buffer.from(`${entries.join('')}\0${text}`)
 }
 
-export function makeCniCall(...given: Parameters<typeof encodeCniCall>): CniCall {
+export function makeCniCall(...given: Parameters<typeof encodeCniCall>): RawCniCall {
   const call = parseCall(encodeCniCall(...given))
   assert.ok(call)
   return call

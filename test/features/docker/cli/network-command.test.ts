@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { after, afterEach, before, describe, test } from 'node:test'
-import { assertNetworkMatches } from '../../../../src/cli/network-parameters.ts'
+import { assertNetworkHasWantedSettings } from '../../../../src/cli/network-parameters.ts'
 import type { AgentView } from '../../../../src/core/view.ts'
 import {
   desiredDockerNetwork,
@@ -98,7 +98,7 @@ describe('starling docker network', () => {
     for (const usual of [1_500, undefined]) assert.ok(!networkOf(usual).options.has(mtu))
     assert.match(formatCommandToCreateNetwork(networkOf(1_400)), new RegExp(` --opt ${mtu}=1400 `))
     const check = (wanted: number) =>
-      assertNetworkMatches(
+      assertNetworkHasWantedSettings(
         'docker',
         { ...facts, mtu: wanted },
         pairActualAndWantedProperties(networkOf(undefined), networkOf(wanted)),

@@ -8,7 +8,7 @@ import {
   type NodeRecord,
   readListFromLegacyField,
   recordLimits,
-  recordOfEntry,
+  recordUnlessTombstone,
 } from '../../../../src/core/records/record.ts'
 import {
   dnsNameListDefinition,
@@ -61,7 +61,7 @@ const resolved = (host: TestHost, name: string, project = '', turn = 0) =>
     .names?.resolve({ name, project }, turn)
     .map(({ text }) => text)
 
-const published = (host: TestHost) => recordOfEntry(host.of('publish').at(-1)?.entry)
+const published = (host: TestHost) => recordUnlessTombstone(host.of('publish').at(-1)?.entry)
 
 const subnets = new Map([
   [b, '172.20.0.0/22'],

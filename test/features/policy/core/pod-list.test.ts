@@ -2,14 +2,14 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { recordOfEntry } from '../../../../src/core/records/record.ts'
+import { recordUnlessTombstone } from '../../../../src/core/records/record.ts'
 import {
   createFeatureCore,
   type KubernetesObjectChange,
 } from '../../../../src/features/policy/core/pods.ts'
 import {
   convertNetworkPolicy,
-  createPodConverter,
+  createPodFieldExtractor,
 } from '../../../../src/features/policy/kubernetes-facts.ts'
 import type { TestHost } from '../../../core/agent/harness.ts'
 import { makeClaim, makeRecord } from '../../../core/fixtures.ts'
@@ -41,7 +41,7 @@ function cluster() {
     deliver((host) => ({
       kind: 'pod',
       key: `shop/${name}`,
-      after: createPodConverter(nameOf(host))(pod),
+      after: createPodFieldExtractor(nameOf(host))(pod),
     }))
   }
   const start = (host: TestHost, name: string, app = name): string => {
@@ -83,7 +83,7 @@ test('another node admits a Pod before the API server has its address, and the r
   put('web', 'web', nameOf(far), { ip: web })
   put('blog', 'blog', nameOf(far), { ip: blog })
   table.pass(31_000)
-  assert.deepEqual(recordOfEntry(far.of('publish').at(-1)?.entry)?.lists, [])
+  assert.deepEqual(recordUnlessTombstone(far.of('publish').at(-1)?.entry)?.lists, [])
   assert.ok(isAdmitted(web))
 })
 

@@ -3,7 +3,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { toDnsNames } from '../../../../src/core/addresses/naming.ts'
-import { readListFromLegacyField, recordOfEntry } from '../../../../src/core/records/record.ts'
+import {
+  readListFromLegacyField,
+  recordUnlessTombstone,
+} from '../../../../src/core/records/record.ts'
 import { legacyFieldForProjectMembers } from '../../../../src/features/policy/core/fields.ts'
 import { decideContainerStart } from '../../../../src/features/policy/core/start.ts'
 import { policyTable } from '../../../../src/features/policy/core/table.ts'
@@ -88,7 +91,7 @@ test('a full subnet fits into the record by project, and a flood is published wi
   cluster.pass(1_000)
   const lines =
     readListFromLegacyField(
-      recordOfEntry(host.of('publish').at(-1)?.entry),
+      recordUnlessTombstone(host.of('publish').at(-1)?.entry),
       legacyFieldForProjectMembers,
     )?.split('\n') ?? []
   assert.equal(lines[1]?.split(',').length, 1_000)

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { type NodeRecord, recordOfEntry } from '../../../../src/core/records/record.ts'
+import { type NodeRecord, recordUnlessTombstone } from '../../../../src/core/records/record.ts'
 import { createFeatureCore as createDormant } from '../../../../src/features/services/core/dormant.ts'
 import { servicesTable } from '../../../../src/features/services/core/table.ts'
 import type { TestCluster, TestHost } from '../../../core/agent/harness.ts'
@@ -403,7 +403,7 @@ describe('an agent', () => {
     for (const [at, container] of old.entries()) {
       runContainer(cluster, a, `api${at}.shop`)
       container.change({ state: 'stopping' })
-      const { added = '' } = recordOfEntry(a.of('publish').at(-1)?.entry)?.lists?.[0] ?? {}
+      const { added = '' } = recordUnlessTombstone(a.of('publish').at(-1)?.entry)?.lists?.[0] ?? {}
       assert.ok(added.includes(`+${container.address},stopping`), `container ${at}`)
       cluster.pass(900)
       container.stop()
@@ -447,7 +447,7 @@ describe('an agent', () => {
     cluster.pass(1_000)
     assert.deepEqual(dnatTargetsForAddress(a, serviceAddressSeenBy(a, 'api.shop')), [own.address])
     const written = a.desired(servicesTable).length
-    const listed = recordOfEntry(a.stored.own.entry)?.lists?.[0]?.root ?? assert.fail()
+    const listed = recordUnlessTombstone(a.stored.own.entry)?.lists?.[0]?.root ?? assert.fail()
     a.restart()
     cluster.pass(5_000)
     assert.equal(a.desired(servicesTable).length, written)

@@ -8,7 +8,7 @@ import { nftTableResource } from '../../../../core/host/firewall.ts'
 import { type Address, addressBits, includesAddress } from '../../../../core/ip/address.ts'
 import type { HostAddress } from '../../../../core/kernel/route.ts'
 import type { Problem } from '../../../../core/note.ts'
-import type { Context } from '../../../../core/step/context.ts'
+import type { AgentContext } from '../../../../core/step/context.ts'
 import { isEqual } from '../../../../core/step/equal.ts'
 import { fastFlatMap } from '../../../../core/step/memoized.ts'
 import type { ServiceDirectory } from '../directory.ts'
@@ -18,7 +18,11 @@ import type { ServiceRuleInputs } from '../rules.ts'
 import { lanAddressTable, type TableContentsWithRevision } from '../table.ts'
 import type { CandidateForLanAddress, LanAddressElectionOutcome } from './election.ts'
 import { findHostAddressOnLan, whyLanAddressIsReserved } from './place.ts'
-import { type LanAddressPlan, planLanAddress, problemForRefusedLanAddress } from './plan.ts'
+import {
+  type PlanForLanAddress,
+  planHandlingOfLanAddress,
+  problemForRefusedLanAddress,
+} from './plan.ts'
 import { buildRulesToProbeLanAddresses, type ProbedLanAddress } from './probe-rules.ts'
 import { type PublishedLanAddressRequest, RequestsForLanAddresses } from './requests.ts'
 
@@ -62,7 +66,7 @@ const discardPort = 9
 
 export class LanAddressPlanner {
   readonly requests: RequestsForLanAddresses
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #base: Base
   readonly #directory: ServiceDirectory
   /**
@@ -74,13 +78,13 @@ export class LanAddressPlanner {
   #facts: LanInterfaceInfo = { macs: new Map(), gateways: [] }
   #dropped: readonly Address[] = []
   #containers: readonly LocalServiceContainer[] = []
-  #plans: readonly LanAddressPlan[] = []
+  #plans: readonly PlanForLanAddress[] = []
   /** The desired nftables table for probing LAN addresses. Undefined until `review` first runs. */
   #table:
     | { readonly probed: readonly ProbedLanAddress[]; readonly state: TableContentsWithRevision }
     | undefined
 
-  constructor(context: Context, base: Base, directory: ServiceDirectory) {
+  constructor(context: AgentContext, base: Base, directory: ServiceDirectory) {
     this.#context = context
     this.#base = base
     this.#directory = directory
@@ -209,7 +213,7 @@ export class LanAddressPlanner {
     return !isEqual(before, listed())
   }
 
-  #planFor(address: Address, published: readonly PublishedLanAddressRequest[]): LanAddressPlan {
+  #planFor(address: Address, published: readonly PublishedLanAddressRequest[]): PlanForLanAddress {
     const containers = this.#containers.filter((each) =>
       includesAddress(addressesOf(each), address),
     )
@@ -220,7 +224,7 @@ export class LanAddressPlanner {
     }
     const place = findHostAddressOnLan(this.#base, address)
     const mac = place && this.#facts.macs.get(place.ifindex)
-    return planLanAddress(
+    return planHandlingOfLanAddress(
       { address, containers, published, place, mac, outcome: this.#outcomes.get(address.text) },
       { context: this.#context, base: this.#base, requests: this.requests },
     )
@@ -252,7 +256,7 @@ export class LanAddressPlanner {
     this.#table = { probed, state: { revision, contents: buildRulesToProbeLanAddresses(probed) } }
   }
 
-  #planAt({ text }: Address): LanAddressPlan | undefined {
+  #planAt({ text }: Address): PlanForLanAddress | undefined {
     return this.#plans.find(({ address }) => address.text === text)
   }
 

@@ -8,7 +8,7 @@ import type { Address } from '../../../../core/ip/address.ts'
 import type { HostAddress } from '../../../../core/kernel/route.ts'
 import type { Problem } from '../../../../core/note.ts'
 import type { NodeId } from '../../../../core/records/record.ts'
-import type { Context } from '../../../../core/step/context.ts'
+import type { AgentContext } from '../../../../core/step/context.ts'
 import { compareStrings } from '../../../../core/text/order.ts'
 import { explainWhyAddressIsReserved, serviceDisplayName } from '../labels.ts'
 import type { LanAddressRequest } from '../listing.ts'
@@ -27,7 +27,7 @@ import {
   timestampsForRankingRequest,
 } from './sharing.ts'
 
-export interface LanAddressPlan {
+export interface PlanForLanAddress {
   readonly address: Address
   /** This node's requests for the address, indexed by service. */
   readonly requests: ReadonlyMap<string, LanAddressRequest>
@@ -55,7 +55,7 @@ export interface InputForLanAddressPlan {
 }
 
 interface PlanDeps {
-  readonly context: Context
+  readonly context: AgentContext
   readonly base: Base
   readonly requests: RequestsForLanAddresses
 }
@@ -65,7 +65,10 @@ interface Contender extends RivalForLanAddress {
   readonly isAlive: boolean
 }
 
-export function planLanAddress(situation: InputForLanAddressPlan, deps: PlanDeps): LanAddressPlan {
+export function planHandlingOfLanAddress(
+  situation: InputForLanAddressPlan,
+  deps: PlanDeps,
+): PlanForLanAddress {
   const { address, containers, published, place } = situation
   const { self } = deps.context.config
   const byService = Map.groupBy(containers, ({ service }) => service)
@@ -134,7 +137,7 @@ export const problemForRefusedLanAddress = (
 function ownRequests(
   { address, containers, published, place, mac, outcome }: InputForLanAddressPlan,
   { context, requests: all }: PlanDeps,
-): Pick<LanAddressPlan, 'requests'> & { sharing: LanPortAllocation } {
+): Pick<PlanForLanAddress, 'requests'> & { sharing: LanPortAllocation } {
   const { self } = context.config
   const requests = new Map<string, LanAddressRequest>()
   // Clear `isRunning` on the requests that this node published earlier, because they may be out of date. The loop

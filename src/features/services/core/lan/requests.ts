@@ -7,7 +7,7 @@ import type { PortRange } from '../../../../core/addresses/label-text.ts'
 import type { Base } from '../../../../core/feature-part.ts'
 import { isHostGone, isNodeDown } from '../../../../core/liveness/failure-reports.ts'
 import { isSameNatSite, type NodeId } from '../../../../core/records/record.ts'
-import type { Context } from '../../../../core/step/context.ts'
+import type { AgentContext } from '../../../../core/step/context.ts'
 import type { Millis } from '../../../../core/step/rng.ts'
 import type { ServiceDirectory } from '../directory.ts'
 import {
@@ -29,13 +29,13 @@ const allPorts = (['tcp', 'udp', 'sctp'] as const).map(
 )
 
 export class RequestsForLanAddresses {
-  readonly #context: Context
+  readonly #context: AgentContext
   readonly #base: Base
   readonly #directory: ServiceDirectory
   /** The services for which some node requests a LAN address. */
   readonly #services = new Set<string>()
 
-  constructor(context: Context, base: Base, directory: ServiceDirectory) {
+  constructor(context: AgentContext, base: Base, directory: ServiceDirectory) {
     this.#context = context
     this.#base = base
     this.#directory = directory
