@@ -41,7 +41,10 @@ export interface OwnNodeState {
   readonly gateways: readonly IpAddressOnInterface[]
   readonly detours?: readonly StoredRelayChoice[]
   readonly certificate?: Uint8Array
-  /** The operator's revocations, and the uses of join tokens. */
+  /**
+   * Signed credentials to remember: the operator's revocations, and certificates that prove that a join token has been
+   * used.
+   */
   readonly credentials?: readonly Uint8Array[]
   readonly rotation?: KeyRotationProgress
   /**

@@ -21,7 +21,7 @@ export interface EventLoopOptions {
   readonly soon?: (callback: () => void) => void
   /** Starts the effects of one batch in order. The results come back as events. */
   readonly perform: (effects: readonly Effect[]) => void
-  /** Called if the machine or an effect threw. Nothing runs after that. */
+  /** Called if the state machine or an effect throws. The loop runs nothing after that. */
   readonly failed: (error: unknown) => void
 }
 

@@ -47,7 +47,7 @@ export interface KeyRotationDeps {
   readonly store: OwnStateStore
   /** Schedules a non-urgent publication of this node's record. */
   publishLater(): void
-  /** Called after nodes that the key rotation locks out have been removed. */
+  /** Called after a key rotation has removed nodes from the cluster. */
   expelled(): void
 }
 

@@ -47,7 +47,7 @@ interface Lines {
 
 export class ServiceDirectory {
   readonly #isUsable: (address: Address) => boolean
-  /** The parsed lines, indexed by node and then by service. */
+  /** What each node has published about each service, indexed by node and then by service. */
   readonly #byNode = new Map<NodeId, Map<string, Lines>>()
   readonly #byService = new Map<string, Map<NodeId, ServiceListing>>()
   /** The services that claim each address. May contain outdated entries until `settle` runs. */

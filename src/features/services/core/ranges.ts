@@ -124,8 +124,8 @@ export class ServiceAddressRanges {
   }
 
   /**
-   * Returns the parts of the pool that this host already uses: its own networks, and its routes to other nodes' extra
-   * prefixes or single addresses.
+   * Returns the parts of the pool that this host already uses. That includes its own networks and subnets, any
+   * prefixes that nodes announce, and routes to individual remote containers.
    */
   #ownUses({ prefix: pool }: Pool): Prefix[] {
     const { kernel, own } = this.#base
