@@ -17,9 +17,9 @@ const spareCoresMin = 0.6
 const windowMs = 2_000
 
 /** Resolves with the number of cores that were idle, on average, over the next few seconds. */
-export type MeasureIdleCores = () => Promise<number>
+export type IdleCoreCounter = () => Promise<number>
 
-export interface Job {
+export interface TestJob {
   readonly run: () => Promise<void>
   /** True for a job that measures speed or starts many agents at once. At most one other job may run alongside it. */
   readonly needsCore: boolean
@@ -27,15 +27,15 @@ export interface Job {
 
 /** Runs the jobs concurrently, starting them in order. Rejects as soon as any job rejects. */
 export async function runJobsInParallel(
-  jobs: readonly Job[],
-  idleCores: MeasureIdleCores = measureIdleCores,
+  jobs: readonly TestJob[],
+  idleCores: IdleCoreCounter = measureIdleCores,
 ): Promise<void> {
-  const running = new Map<Job, Promise<unknown>>()
+  const running = new Map<TestJob, Promise<unknown>>()
   const oneEnds = (): Promise<undefined> => Promise.race(running.values()).then(() => undefined)
   // The pending measurement of how many CPU cores are idle. It is not restarted when a job ends, so it may span
   // several short jobs.
   let measuring: Promise<number> | undefined
-  const awaitRoom = async (job: Job): Promise<void> => {
+  const awaitRoom = async (job: TestJob): Promise<void> => {
     while (running.size >= lanesMin) {
       if (running.size >= lanesMax || [job, ...running.keys()].some((each) => each.needsCore)) {
         measuring = undefined

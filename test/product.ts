@@ -8,4 +8,4 @@ import { buildMessageCatalogue } from '../src/messages/catalogue.ts'
 export const settingsSchema = settingsSchemaOf(features)
 export const messageCatalogue = buildMessageCatalogue(features)
 export const { topics, messages, failures, describe } = messageCatalogue
-export const ownTables = listOwnNftTables(features)
+export const starlingNftTables = listOwnNftTables(features)

@@ -7,9 +7,9 @@ import { join } from 'node:path'
 import { lacking, textOf } from '../setup/machine.ts'
 import { installRuntimes } from '../setup/runtimes.ts'
 import { interruptSignal, runMainWithCleanup } from '../simulations/lab/command.ts'
-import { restoreDistOwnerOnExit } from '../simulations/lab/dist-owner.ts'
+import { chownBuildOutputOnExit } from '../simulations/lab/dist-owner.ts'
 import { keepTemporaryFilesInMemory } from '../simulations/lab/memory-directory.ts'
-import { startCollectingMessageCodes } from '../simulations/lab/seen-codes.ts'
+import { startCollectingLogCodes } from '../simulations/lab/seen-codes.ts'
 import { runTestFile, type TestFileResult } from './file-run.ts'
 import { runJobsInParallel } from './lanes.ts'
 import {
@@ -61,7 +61,7 @@ async function main(args: readonly string[]): Promise<number> {
   // Cache compiled code, because hundreds of processes load the same sources.
   process.env.NODE_COMPILE_CACHE ??= join(projectRoot, 'node_modules/.cache/starling-test')
   if ([...tiers].some((each) => each !== 'long')) await build()
-  const seen = startCollectingMessageCodes()
+  const seen = startCollectingLogCodes()
   const results = await runAll(files, flags)
   printSummary(results)
   const isWhole = tier === 'system' && named.length + flags.length === 0
@@ -83,7 +83,7 @@ function unmetNeeds(): string[] {
 
 async function build(): Promise<void> {
   await import('../build.ts')
-  restoreDistOwnerOnExit()
+  chownBuildOutputOnExit()
   // Make tests run the built program, which starts in half the time of the TypeScript sources.
   process.env.LAB_PROGRAM = join(projectRoot, 'dist/starling.js')
 }

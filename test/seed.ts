@@ -5,9 +5,10 @@
 // biome-ignore lint/style/noRestrictedImports: this is the one place
 import fc from 'fast-check'
 
-export const seed = Number(process.env.SEED || 1)
-if (!Number.isSafeInteger(seed)) throw new Error(`SEED=${process.env.SEED}: write a whole number`)
+export const randomSeed = Number(process.env.SEED || 1)
+if (!Number.isSafeInteger(randomSeed))
+  throw new Error(`SEED=${process.env.SEED}: write a whole number`)
 
-fc.configureGlobal({ seed })
+fc.configureGlobal({ seed: randomSeed })
 
 export { fc }

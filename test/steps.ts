@@ -7,7 +7,7 @@ session.connect()
 session.post('Profiler.enable')
 session.post('Profiler.startPreciseCoverage', { callCount: true, detailed: true })
 
-export function countExecutedCodeBlocks(work: () => void): number {
+export function countExecutedBasicBlocks(work: () => void): number {
   takeSteps()
   work()
   return takeSteps()

@@ -10,28 +10,28 @@ import { buildOrReuseImage } from './kept-image.ts'
 const repository = new URL('../..', import.meta.url).pathname
 
 /** The last release without WireGuard. Its Kubernetes manifest sets no cluster key. */
-export const commitBeforeEncryption = 'b2db93e58de5dcb46d4d46638040370c0cc3d044'
+export const releaseBeforeEncryption = 'b2db93e58de5dcb46d4d46638040370c0cc3d044'
 
 /** The last release without network isolation between containers. */
-export const commitBeforePolicy = 'aa74f7de40fa4a7cace8429ca57b606483ef141f'
+export const releaseBeforeNetworkPolicy = 'aa74f7de40fa4a7cace8429ca57b606483ef141f'
 
 /**
  * The release whose network isolation identifies Compose projects by their DNS names. It does not support service
  * addresses.
  */
-export const commitBeforeExactProjectNames = '2a62183060c8482eca4fb5e0bd0fdbf4d8bb6859'
+export const releaseBeforeServices = '2a62183060c8482eca4fb5e0bd0fdbf4d8bb6859'
 
 /**
  * The last 0.2.0 release. Its Debian package prevents Docker from setting the policy of the iptables FORWARD chain.
  */
-export const commitBeforeForwardPolicy = '65f614747e29af1565bd0fbd50c1b34eb0025e76'
+export const releaseBeforeForwardingLimits = '65f614747e29af1565bd0fbd50c1b34eb0025e76'
 
 /** All released versions, the latest first. */
 export const releasedCommits = [
-  commitBeforeForwardPolicy,
-  commitBeforeExactProjectNames,
-  commitBeforePolicy,
-  commitBeforeEncryption,
+  releaseBeforeForwardingLimits,
+  releaseBeforeServices,
+  releaseBeforeNetworkPolicy,
+  releaseBeforeEncryption,
   'd371a5fe5c646280fbc74d8a26aa8ec994a1d395',
 ] as const
 export const [latestReleaseCommit] = releasedCommits

@@ -10,7 +10,7 @@ import type { Calls, StatusResponse } from '../../src/wire/proto/starling.ts'
 import { eth0AddressIn, type IpRouteEntry, ip, routesIn } from './iproute.ts'
 import type { ObservedHost } from './observed.ts'
 import { type LabProgramResult, runAllowingFailure } from './programs.ts'
-import { recordSeenMessageCode } from './seen-codes.ts'
+import { recordSeenLogCode } from './seen-codes.ts'
 
 export type HostLocation = Pick<AgentHost, 'name' | 'namespace' | 'address' | 'directory'>
 
@@ -58,7 +58,7 @@ export class AgentHost {
     timeoutMs = this.callMs,
   ): Promise<Calls[Name][1]> {
     const answer = await this.withApi((api) => api.call(name, request as Calls[Name][0], timeoutMs))
-    if ('problems' in answer) for (const { code } of answer.problems) recordSeenMessageCode(code)
+    if ('problems' in answer) for (const { code } of answer.problems) recordSeenLogCode(code)
     return answer
   }
 

@@ -11,7 +11,7 @@ import { type ContainerAttacher, chooseContainerAttacher } from './attachments.t
 import { expectEqual } from './checkers.ts'
 import { runMainWithCleanup } from './command.ts'
 import type { Container } from './container.ts'
-import { restoreDistOwnerOnExit } from './dist-owner.ts'
+import { chownBuildOutputOnExit } from './dist-owner.ts'
 import { PortForwarder } from './forward.ts'
 import type { LabHost, LogLine } from './host.ts'
 import { ip, requireRootAndIproute } from './iproute.ts'
@@ -35,7 +35,7 @@ const lab = new Lab({ name: process.env.LAB_NAME ?? 'starling-demo' })
 await runMainWithCleanup(main)
 
 async function main(): Promise<number | 'stay'> {
-  restoreDistOwnerOnExit()
+  chownBuildOutputOnExit()
   requireRootAndIproute()
   requirePackages(['gcc', 'libc6-dev'])
   await lab.up()

@@ -8,7 +8,7 @@ import { registerCleanup } from './command.ts'
 const project = join(import.meta.dirname, '../..')
 const dist = join(project, 'dist')
 
-export function restoreDistOwnerOnExit(): void {
+export function chownBuildOutputOnExit(): void {
   if (process.getuid?.() !== 0) return
   registerCleanup(async () => {
     if (existsSync(dist)) execFileSync('chown', ['-R', `--reference=${project}`, dist])

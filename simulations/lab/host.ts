@@ -11,7 +11,7 @@ import { interruptSignal } from './command.ts'
 import { Container } from './container.ts'
 import { addNamespace, ip } from './iproute.ts'
 import { isRunning, stopProcess, waitForExit } from './programs.ts'
-import { recordSeenMessageCode } from './seen-codes.ts'
+import { recordSeenLogCode } from './seen-codes.ts'
 import { commandPrefixForPrivateWireguardDir } from './wireguard.ts'
 
 export interface LogLine {
@@ -176,7 +176,7 @@ export class LabHost extends AgentHost {
   }
 
   #add(line: LogLine): void {
-    recordSeenMessageCode(line.code)
+    recordSeenLogCode(line.code)
     this.lines.push(line)
     if (this.lines.length > linesMax) this.lines.shift()
     this.#news.emit('line', line)

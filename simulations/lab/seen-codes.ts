@@ -7,14 +7,14 @@ import { join } from 'node:path'
 const seen = new Set<string>()
 
 /** Starts collecting codes from child processes. The returned function reads the codes seen so far. */
-export function startCollectingMessageCodes(): () => ReadonlySet<string> {
+export function startCollectingLogCodes(): () => ReadonlySet<string> {
   const file = join(mkdtempSync(join(tmpdir(), 'starling-codes-')), 'seen')
   appendFileSync(file, '')
   process.env.LAB_SEEN_CODES = file
   return () => new Set(readFileSync(file, 'utf8').split('\n'))
 }
 
-export function recordSeenMessageCode(code: string | undefined): void {
+export function recordSeenLogCode(code: string | undefined): void {
   const file = process.env.LAB_SEEN_CODES
   if (!file || !code || seen.has(code)) return
   seen.add(code)

@@ -325,7 +325,7 @@ export function checkNoRouteRemovedBeforeSync(
 }
 
 /** Checks that a node never publishes two different records with the same version, even if its process is killed. */
-export class UniqueVersionChecker {
+export class RecordVersionUniquenessChecker {
   readonly #hashes = new Map<string, string>()
   readonly #exempt = new Set<NodeId>()
 

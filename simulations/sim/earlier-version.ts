@@ -10,7 +10,7 @@ import type { SignedEntryWithTtl } from '../../src/core/sync-message.ts'
 
 const originals = new WeakMap<SignedEntry, SignedEntry>()
 
-export const entrySignerOfLegacyVersion =
+export const signerThatMimicsOlderAgent =
   (seal: EntrySigner): EntrySigner =>
   (body) =>
     seal(withoutLists(body))

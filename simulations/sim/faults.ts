@@ -10,7 +10,10 @@ import { ownedRoutesOf } from './scenario.ts'
 import { randomUnderlayConditions } from './underlay.ts'
 
 /** Injects a fault and returns a function that repairs it. Hosts to which the fault cannot apply are skipped. */
-export type Fault = (swarm: SimulatedCluster, hosts: readonly SimulatedHost[]) => () => void
+export type SimulatedFaultInjector = (
+  swarm: SimulatedCluster,
+  hosts: readonly SimulatedHost[],
+) => () => void
 
 export const noopRepair = (): void => undefined
 const clogMs = 700
@@ -230,13 +233,13 @@ export const faults = {
     })
     return () => member.end()
   },
-} as const satisfies Record<string, Fault>
+} as const satisfies Record<string, SimulatedFaultInjector>
 
 /**
  * Creates a fault that makes some kinds of adapter calls fail, slow down or hang. The kinds are chosen at random. About
  * half of the agents also restart, so that they have no cached results to rely on.
  */
-function somePorts(fault: AdapterFault): Fault {
+function somePorts(fault: AdapterFault): SimulatedFaultInjector {
   return (swarm, hosts) => {
     const { random } = swarm.world
     const restarted = hosts.filter((host) => host.isRunning && random.chance(0.5))

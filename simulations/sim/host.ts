@@ -19,8 +19,8 @@ import { createKeyring } from '../../src/wire/cluster-key.ts'
 import type { KeyHistory } from '../../src/wire/key-history.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
 import {
-  entrySignerOfLegacyVersion,
   handleEventAsLegacyAgent,
+  signerThatMimicsOlderAgent,
   toLegacyState,
 } from './earlier-version.ts'
 import { HostClock } from './host-clock.ts'
@@ -336,7 +336,7 @@ export class SimulatedHost {
       ...(this.location.publicAddress && { publicAddresses: [this.location.publicAddress] }),
       ...(operator && this.#certificate && { admission: operator.admission(this.#certificate) }),
       ...(this.isUpgraded ? { seal: this.#options.laterSeal, software: 'starling/later' } : {}),
-      ...(this.isDowngraded && { seal: entrySignerOfLegacyVersion(this.config.seal) }),
+      ...(this.isDowngraded && { seal: signerThatMimicsOlderAgent(this.config.seal) }),
       wallOffsetMs: epochMs + now + this.#clockSkewMs - clock.at(now),
       seeded: seeds.length > 0 || snapshot.known.length > 0,
     }

@@ -144,7 +144,7 @@ export class FakeKernel {
     return changes.map((change) => {
       const [outcome, error] = this.#attempt(change)
       if (outcome === 'done') this.#writes += 1
-      if (outcome === 'done' && isPathTestRoute(change.key)) this.testWrites += 1
+      if (outcome === 'done' && isTemporaryProbeRoute(change.key)) this.testWrites += 1
       return { change, outcome, ...(error && { error }) }
     })
   }
@@ -561,7 +561,7 @@ const linkOf = ({ kind: _, ...link }: Interface): Link => link
  * True for a /32 or /128 route to one of a subnet's first two addresses. Agents add such routes temporarily to test a
  * path. If `subnetSize` is smaller than the real subnets, there can be false positives.
  */
-export const isPathTestRoute = (
+export const isTemporaryProbeRoute = (
   { prefix: { first, last } }: RouteKey,
   subnetSize = 256n,
 ): boolean => first === last && first % subnetSize < 2n

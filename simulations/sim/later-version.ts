@@ -11,7 +11,7 @@ import { decodeEntry } from '../../src/wire/codec.ts'
 import { pack, unpack } from '../../src/wire/packing.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
 
-export const entrySignerOfFutureVersion =
+export const signerThatMimicsNewerAgent =
   (keys: KeyPair): EntrySigner =>
   <B extends RecordOrTombstone>(body: B): SignedEntry<B> => {
     const fields = unpack(encodeEntryBody(body)) as Record<string, unknown>

@@ -18,7 +18,7 @@ import type {
 } from '../../src/core/records/record.ts'
 import { supersedes } from '../../src/core/records/record-map.ts'
 
-export class PublishedEntryLog {
+export class LogOfPublishedEntries {
   readonly #entries = new Map<NodeId, SignedEntry>()
   readonly #fences = new Map<string, { prefix: Prefix; fence: number }>()
   readonly #witnesses = new WitnessReportIndex()
@@ -52,7 +52,7 @@ export class PublishedEntryLog {
   }
 
   /** Adds everything from another ledger. */
-  join(other: PublishedEntryLog): void {
+  join(other: LogOfPublishedEntries): void {
     for (const owned of other.#past.values()) this.#past.set(pastKey(owned), owned)
     for (const entry of other.#entries.values()) this.write(entry)
     for (const [text, fence] of other.#fences) {
@@ -62,8 +62,8 @@ export class PublishedEntryLog {
   }
 
   /** Returns a copy of the ledger with only the given records and tombstones. The history of past claims is kept. */
-  reducedTo(entries: Iterable<SignedEntry>): PublishedEntryLog {
-    const reduced = new PublishedEntryLog(this.#isOut)
+  reducedTo(entries: Iterable<SignedEntry>): LogOfPublishedEntries {
+    const reduced = new LogOfPublishedEntries(this.#isOut)
     for (const owned of this.#past.values()) reduced.#past.set(pastKey(owned), owned)
     for (const entry of entries) reduced.write(entry)
     return reduced

@@ -1,24 +1,24 @@
 /** Keeps a separate ledger of published records and tombstones for each side of a network partition. */
 
 import type { RecordOrTombstone, SignedEntry } from '../../src/core/records/record.ts'
-import { PublishedEntryLog } from './ledger.ts'
+import { LogOfPublishedEntries } from './ledger.ts'
 
 export class EntryLogsByNetworkPartition {
   readonly #isOut: (body: RecordOrTombstone) => boolean
-  #byGroup = new Map<number, PublishedEntryLog>()
+  #byGroup = new Map<number, LogOfPublishedEntries>()
 
   /** `isOut` returns true for entries to ignore, such as those with a revoked certificate. */
   constructor(isOut: (body: RecordOrTombstone) => boolean) {
     this.#isOut = isOut
   }
 
-  of(group: number): PublishedEntryLog {
-    const ledger = this.#byGroup.get(group) ?? new PublishedEntryLog(this.#isOut)
+  of(group: number): LogOfPublishedEntries {
+    const ledger = this.#byGroup.get(group) ?? new LogOfPublishedEntries(this.#isOut)
     this.#byGroup.set(group, ledger)
     return ledger
   }
 
-  all(): Iterable<readonly [number, PublishedEntryLog]> {
+  all(): Iterable<readonly [number, LogOfPublishedEntries]> {
     return this.#byGroup
   }
 
@@ -46,14 +46,14 @@ export class EntryLogsByNetworkPartition {
     }
   }
 
-  #joined(): PublishedEntryLog {
-    const joined = new PublishedEntryLog(this.#isOut)
+  #joined(): LogOfPublishedEntries {
+    const joined = new LogOfPublishedEntries(this.#isOut)
     for (const ledger of this.#byGroup.values()) joined.join(ledger)
     return joined
   }
 
-  #copyOf(ledger: PublishedEntryLog): PublishedEntryLog {
-    const copy = new PublishedEntryLog(this.#isOut)
+  #copyOf(ledger: LogOfPublishedEntries): LogOfPublishedEntries {
+    const copy = new LogOfPublishedEntries(this.#isOut)
     copy.join(ledger)
     return copy
   }

@@ -20,7 +20,7 @@ import {
   toMultiaddr,
 } from './host.ts'
 import { FakeKernel } from './kernel.ts'
-import { entrySignerOfFutureVersion } from './later-version.ts'
+import { signerThatMimicsNewerAgent } from './later-version.ts'
 import type { SimulatedNetwork } from './network.ts'
 import type { SimulatedOperator } from './operator.ts'
 import { FakeStore } from './store.ts'
@@ -115,7 +115,7 @@ export function createSimulatedHost(
     config,
     place,
     keys: pair,
-    laterSeal: entrySignerOfFutureVersion(pair),
+    laterSeal: signerThatMimicsNewerAgent(pair),
     seeds: seeds.flatMap((seed) =>
       uplinkAddressesOf(seed)
         .slice(0, 1)

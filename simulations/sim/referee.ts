@@ -30,16 +30,16 @@ import {
   checkSubnetsUnchanged,
   checkWireguardDeliversToRightHost,
   RecordAuthenticityChecker,
-  UniqueVersionChecker,
+  RecordVersionUniquenessChecker,
 } from './checkers.ts'
 import { ExpectedRoutes } from './expectation.ts'
 import { MessageFloodDetector } from './floods.ts'
 import type { HostObserver, SimulatedHost } from './host.ts'
 import type { AdapterCallKind } from './host-ports.ts'
 import type { CompromisedMember } from './insider.ts'
-import { isPathTestRoute, uplinkIfindex } from './kernel.ts'
+import { isTemporaryProbeRoute, uplinkIfindex } from './kernel.ts'
 import { checkContainerNames, checkContainersReachable } from './lease-checkers.ts'
-import type { PublishedEntryLog } from './ledger.ts'
+import type { LogOfPublishedEntries } from './ledger.ts'
 import { EntryLogsByNetworkPartition } from './ledgers.ts'
 import type { SimulatedNetwork } from './network.ts'
 import type { GroupOfConnectedHosts, HostSnapshot, Violation } from './observed.ts'
@@ -89,7 +89,7 @@ export class InvariantMonitor implements HostObserver {
     ({ origin, certificate }) =>
       this.disowned.has(origin) || this.#operator?.isRevoked(certificate) === true,
   )
-  readonly versions = new UniqueVersionChecker()
+  readonly versions = new RecordVersionUniquenessChecker()
   readonly #authenticity = new RecordAuthenticityChecker()
   readonly #floods = new MessageFloodDetector()
   readonly allocations = new SimulatedLeaseRequests()
@@ -369,7 +369,7 @@ export class InvariantMonitor implements HostObserver {
       host.config.pools.some(
         ({ prefix: { family }, subnetLength }) =>
           family === route.prefix.family &&
-          isPathTestRoute(route, 1n << BigInt(addressBits(family) - subnetLength)),
+          isTemporaryProbeRoute(route, 1n << BigInt(addressBits(family) - subnetLength)),
       )
     return {
       name: host.name,
@@ -439,7 +439,7 @@ export class InvariantMonitor implements HostObserver {
     }
   }
 
-  #ledgerOf(host: SimulatedHost): PublishedEntryLog {
+  #ledgerOf(host: SimulatedHost): LogOfPublishedEntries {
     return this.ledgers.of(this.#swarm.network.groupOf(host.config.self))
   }
 

@@ -3,7 +3,7 @@
 import type { LogNote } from '../../src/core/note.ts'
 import { addressOf } from '../literal.ts'
 import type { SimulatedCluster } from './cluster.ts'
-import { type Fault, noopRepair, startStoppedHosts } from './faults.ts'
+import { noopRepair, type SimulatedFaultInjector, startStoppedHosts } from './faults.ts'
 import type { SimulatedHost } from './host.ts'
 import type { FakeKernel } from './kernel.ts'
 import { locationBehindNat } from './location.ts'
@@ -100,7 +100,7 @@ export const natSiteFaults = {
     for (const { wireguard } of hosts) wireguard.outsidePort = 1_024 + world.random.below(60_000)
     return noopRepair
   },
-} as const satisfies Record<string, Fault>
+} as const satisfies Record<string, SimulatedFaultInjector>
 
 /** Applies `harm` to the hosts' kernels after killing their agents, so that the agents cannot repair the damage. */
 function breakDevices(

@@ -6,7 +6,7 @@
 import { defaultTiming } from '../../src/core/config.ts'
 import { addressOf, prefixOf } from '../literal.ts'
 import type { SimulatedCluster } from './cluster.ts'
-import { type Fault, faults, noopRepair, startStoppedHosts } from './faults.ts'
+import { faults, noopRepair, type SimulatedFaultInjector, startStoppedHosts } from './faults.ts'
 import type { SimulatedHost } from './host.ts'
 import { uplinkIfindex } from './kernel.ts'
 import { locationBehindNat, type NetworkLocation } from './location.ts'
@@ -68,7 +68,7 @@ export const networkFaults = {
     network.clog(self, 0)
     return noopRepair
   },
-} as const satisfies Record<string, Fault>
+} as const satisfies Record<string, SimulatedFaultInjector>
 
 export const faultsThatMoveHosts = {
   travel: (swarm, hosts) => visit(swarm, hosts, () => home),
@@ -110,7 +110,7 @@ export const faultsThatMoveHosts = {
       for (const { config } of hit) swarm.network.losesDialBacks.delete(config.self)
     }
   },
-} as const satisfies Record<string, Fault>
+} as const satisfies Record<string, SimulatedFaultInjector>
 
 /**
  * Picks one host that is behind NAT, and moves it to the location that `destination` returns. Returns a repair

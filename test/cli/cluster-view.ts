@@ -10,7 +10,7 @@ import type { NodeId, NodeRecord, SubnetClaim } from '../../src/core/records/rec
 import type { AgentView, NodeView, RouteView, SubnetClaimView } from '../../src/core/view.ts'
 import { addressOf, fakePathTo, healthyView, nodeA, nodeB, prefixOf } from './fake-agent.ts'
 
-export interface ClusterOptions {
+export interface FakeClusterViewOptions {
   readonly nodes: number
   readonly pool?: Pool
   /** Liveness by node index. Unlisted nodes are alive. Node 0 is the local node. */
@@ -29,7 +29,7 @@ export const defaultPool: Pool = { prefix: prefixOf('172.16.0.0/12'), subnetLeng
 export const fakeNodeId = (index: number): NodeId =>
   index === 0 ? nodeA : (`12D3KooW${String(index).padStart(4, '0')}${nodeB.slice(12)}` as NodeId)
 
-export function makeClusterView(options: ClusterOptions): AgentView {
+export function makeClusterView(options: FakeClusterViewOptions): AgentView {
   const { nodes: count, pool = defaultPool, liveness = new Map(), contested = [] } = options
   const healthy = healthyView()
   const nodes = Array.from({ length: count }, (_, index) => nodeView(index, options, pool))
@@ -72,7 +72,7 @@ export function makeClusterView(options: ClusterOptions): AgentView {
 
 function nodeView(
   index: number,
-  { liveness, tentative = [], leaving = [], excluded = [], name }: ClusterOptions,
+  { liveness, tentative = [], leaving = [], excluded = [], name }: FakeClusterViewOptions,
   pool: Pool,
 ): NodeView {
   const state = liveness?.get(index) ?? 'alive'

@@ -21,7 +21,7 @@ export interface StoreFixture {
   close(): Promise<void>
 }
 
-export const ownKeyPair: KeyPair = testKeyPair(1)
+export const keyPairOfStoreOwner: KeyPair = testKeyPair(1)
 
 export function testKeyPair(index: number): KeyPair {
   return keyPairFromSeed(new Uint8Array(32).fill(index & 255).fill(index >> 8, 0, 1))
@@ -84,7 +84,7 @@ export function testStoreConformance(name: string, open: () => Promise<StoreFixt
       'keeps a tombstone as the own entry',
       within(async ({ store, crash }) => {
         const own: OwnNodeState = {
-          entry: tombstone(ownKeyPair),
+          entry: tombstone(keyPairOfStoreOwner),
           incarnation: 4,
           announced: [],
           gateways: [],
@@ -182,7 +182,7 @@ export function sampleOwnState(incarnation: number): OwnNodeState {
   const gateway = parseAddress('172.16.4.1')
   assert.ok(gateway)
   return {
-    entry: makeSignedRecord(ownKeyPair, incarnation),
+    entry: makeSignedRecord(keyPairOfStoreOwner, incarnation),
     incarnation,
     announced: [prefix('10.9.0.0/16'), prefix('fd00:9::/32')],
     gateways: [{ link: 'starling0', address: gateway, length: 22 }],

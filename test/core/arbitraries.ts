@@ -76,7 +76,7 @@ const version = plainObjectArbitrary({
  * Generates signed records from a set of eight nodes. The name varies, so that two records can have the same version
  * but different contents.
  */
-export const anyRecordEntry: fc.Arbitrary<SignedEntry<NodeRecord>> = plainObjectArbitrary({
+export const anySignedRecord: fc.Arbitrary<SignedEntry<NodeRecord>> = plainObjectArbitrary({
   node: origin,
   version,
   claim: anyClaim,
@@ -92,8 +92,8 @@ export const anyRecordEntry: fc.Arbitrary<SignedEntry<NodeRecord>> = plainObject
   ),
 )
 
-export const anyTombstoneEntry: fc.Arbitrary<SignedEntry<Tombstone>> = plainObjectArbitrary({
-  ended: anyRecordEntry,
+export const anySignedTombstone: fc.Arbitrary<SignedEntry<Tombstone>> = plainObjectArbitrary({
+  ended: anySignedRecord,
   author: origin,
   isLeave: fc.boolean(),
 }).map(({ ended, author, isLeave }) => {
@@ -102,7 +102,7 @@ export const anyTombstoneEntry: fc.Arbitrary<SignedEntry<Tombstone>> = plainObje
   return writer.seal(createTombstoneFor(ended, { reason, author: writer.id }))
 })
 
-export const anyEntry: fc.Arbitrary<SignedEntry> = fc.oneof(
-  { weight: 2, arbitrary: anyRecordEntry },
-  { weight: 1, arbitrary: anyTombstoneEntry },
+export const anySignedEntry: fc.Arbitrary<SignedEntry> = fc.oneof(
+  { weight: 2, arbitrary: anySignedRecord },
+  { weight: 1, arbitrary: anySignedTombstone },
 )

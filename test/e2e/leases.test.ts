@@ -9,7 +9,7 @@ import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
 import { Random } from '../../simulations/sim/random.ts'
 import { type ApiClient, ApiError, connectApi } from '../../src/api/client.ts'
-import { seed } from '../seed.ts'
+import { randomSeed } from '../seed.ts'
 import { LoopDeviceDisk } from './disk.ts'
 import {
   fetchProblems,
@@ -31,8 +31,8 @@ const window = 64
 
 test('kill -9 at random points of 5,000 concurrent allocates and releases loses and doubles nothing', () =>
   withLab('durable', async (lab) => {
-    console.log(`SEED=${seed}`)
-    const random = new Random(seed)
+    console.log(`SEED=${randomSeed}`)
+    const random = new Random(randomSeed)
     const host = await lab.addHost()
     await host.startAgent([])
     const answered = new Map<string, Answer>()

@@ -4,7 +4,7 @@
  */
 
 import type { LabHost } from '../../simulations/lab/host.ts'
-import { recordSeenMessageCode } from '../../simulations/lab/seen-codes.ts'
+import { recordSeenLogCode } from '../../simulations/lab/seen-codes.ts'
 import { type ApiClient, connectApi } from '../../src/api/client.ts'
 import type { Calls } from '../../src/wire/proto/starling.ts'
 
@@ -36,7 +36,7 @@ export async function queryAgent<Name extends Reading>(
   const api = take(pid) ?? (await connectApi(host.socket))
   try {
     const answer = await api.call(name, request as Calls[Name][0], timeoutMs)
-    if ('problems' in answer) for (const { code } of answer.problems) recordSeenMessageCode(code)
+    if ('problems' in answer) for (const { code } of answer.problems) recordSeenLogCode(code)
     take(pid)?.close()
     spares.set(pid, { api, closing: setTimeout(() => take(pid)?.close(), keptMs).unref() })
     return answer

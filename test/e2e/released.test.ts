@@ -9,7 +9,7 @@ import { after, test } from 'node:test'
 import { isDeepStrictEqual } from 'node:util'
 import {
   buildEarlierVersion,
-  commitBeforeEncryption,
+  releaseBeforeEncryption,
   releasedCommits,
 } from '../../simulations/chaos/earlier-version.ts'
 import type { Container } from '../../simulations/lab/container.ts'
@@ -104,7 +104,7 @@ for (const commit of releasedCommits) {
 
 for (const [commit, device, settings] of [
   [latest, 'starling-w', ['--encrypt', 'required']],
-  [commitBeforeEncryption, 'starling-x', []],
+  [releaseBeforeEncryption, 'starling-x', []],
 ] as const) {
   test(`no packet through ${device} is lost while ${commit.slice(0, 7)} and this version replace each other`, (t) =>
     withLab('upgrade', async (lab) => {
@@ -180,7 +180,7 @@ test('the latest release and this version answer for the same names, and replace
 
 test('hosts that encrypt meet through a released seed, and exchange plaintext with it', (t) =>
   withLab('old-seed', async (lab) => {
-    const released = await builtOnce(commitBeforeEncryption)
+    const released = await builtOnce(releaseBeforeEncryption)
     if (!released) return t.skip('the released version is not in the history of this clone')
     const seed = await lab.addHost()
     const options = ['--seed', seed.address]
@@ -204,7 +204,7 @@ test('hosts that encrypt meet through a released seed, and exchange plaintext wi
   }))
 
 // These know no names.
-for (const commit of releasedCommits.slice(releasedCommits.indexOf(commitBeforeEncryption))) {
+for (const commit of releasedCommits.slice(releasedCommits.indexOf(releaseBeforeEncryption))) {
   test(`an agent of ${commit.slice(0, 7)} passes names on`, (t) =>
     withLab('old-names', async (lab) => {
       const released = await builtOnce(commit)

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
 import {
-  addNeighbours,
+  addNeighbouringHosts,
   addressesBehindHost,
   canPingAddress,
   reachableTargets,
@@ -102,7 +102,7 @@ test('a relay passes the policy without openForward', () =>
 test('a bridge that carries the LAN is opened only for containers', () =>
   withLab('transit-bridge', async (lab) => {
     const host = await lab.addHost()
-    const { neighbour } = await addNeighbours(lab, host)
+    const { neighbour } = await addNeighbouringHosts(lab, host)
     await runShellCommand(
       host,
       `${addDocker}; ip link add br0 up type bridge; ip link set eth0 master br0

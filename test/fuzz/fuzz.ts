@@ -1,7 +1,7 @@
 /** Fuzzes decoders with almost valid inputs. FUZZ sets the number of inputs, and SEED reproduces a failed run. */
 
 import { test } from 'node:test'
-import { seed as firstSeed } from '../seed.ts'
+import { randomSeed as firstSeed } from '../seed.ts'
 import { FuzzRandom } from './mutate.ts'
 
 const inputs = Number(process.env.FUZZ ?? 1_500)

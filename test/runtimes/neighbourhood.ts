@@ -19,7 +19,7 @@ export const networkBehindHost = '192.168.8.0/24'
  * Adds two machines that use the host as their router: `neighbour` on the host's LAN, and `office` on its second
  * interface.
  */
-export async function addNeighbours(
+export async function addNeighbouringHosts(
   lab: Lab,
   host: LabHost,
 ): Promise<Record<'neighbour' | 'office', LabHost>> {

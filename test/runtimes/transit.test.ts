@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import { makeDeb } from '../../packaging/debian.ts'
 import {
   buildEarlierVersion,
-  commitBeforeForwardPolicy,
+  releaseBeforeForwardingLimits,
 } from '../../simulations/chaos/earlier-version.ts'
 import { Container } from '../../simulations/lab/container.ts'
 import { version } from '../../src/config/version.ts'
@@ -18,7 +18,7 @@ import { DockerHost } from './docker-host.ts'
 import { readCodeBlockFromGuide } from './guide.ts'
 import { eventually } from './machine.ts'
 import {
-  addNeighbours,
+  addNeighbouringHosts,
   addressesBehindHost,
   canPingAddress,
   networkBehindHost,
@@ -39,7 +39,7 @@ async function makePackages(destination: string): Promise<string[]> {
   const wanted = { platform: 'linux-x64', node, destination } as const
   const own = await makeDeb({ ...wanted, project: projectRoot })
   const sources = join(destination, 'released')
-  if (!(await buildEarlierVersion(sources, commitBeforeForwardPolicy))) return [own]
+  if (!(await buildEarlierVersion(sources, releaseBeforeForwardingLimits))) return [own]
   const released: { makeDeb: typeof makeDeb } = await import(join(sources, 'packaging/debian.ts'))
   return [own, await released.makeDeb({ ...wanted, project: sources })]
 }
@@ -51,7 +51,7 @@ test('a host with Docker routes for strangers only as it would without starling'
     const h1 = await DockerHost.on(await lab.addHost(), 12, [...packages, '/usr/bin/busybox'])
     await using _host = { [Symbol.asyncDispose]: () => h1.remove() }
     const h2 = await lab.addHost()
-    const { neighbour: nas, office } = await addNeighbours(lab, h1.host)
+    const { neighbour: nas, office } = await addNeighbouringHosts(lab, h1.host)
     await h1.host.ip(`route add default via ${h2.address}`)
     const reboot = async () => {
       await h1.boot()

@@ -24,7 +24,7 @@ const folders = [
   ...['/usr/sbin', '/usr/bin'],
 ]
 
-export class BareMachine {
+export class FakeUnprovisionedMachine {
   readonly #directory = mkdtempSync(join(tmpdir(), 'starling-setup-'))
   readonly policy = this.#file('/usr/sbin/policy-rc.d')
 

@@ -8,7 +8,7 @@ import type { ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, readFileSync } from 'node:fs'
 import { afterEach, beforeEach, describe, it } from 'node:test'
-import { BareMachine, waitForExitAndOutput } from './bare-machine.ts'
+import { FakeUnprovisionedMachine, waitForExitAndOutput } from './bare-machine.ts'
 
 const setup = 'setup/setup.ts'
 
@@ -81,9 +81,9 @@ const installing = `
 const hanging = 'echo "pid $$" >> /usr/bin/apt-log; echo installing; exec sleep 60'
 
 describe('npm run setup', () => {
-  let machine: BareMachine
+  let machine: FakeUnprovisionedMachine
   beforeEach(() => {
-    machine = new BareMachine()
+    machine = new FakeUnprovisionedMachine()
   })
   afterEach(() => machine.remove())
 
@@ -210,7 +210,7 @@ describe('npm run setup', () => {
 
 describe('the system tier', () => {
   it('names each missing thing once, says how to get it, and runs nothing', async () => {
-    const machine = new BareMachine()
+    const machine = new FakeUnprovisionedMachine()
     try {
       const { exitCode, stdout, stderr } = await machine.run('test/run.ts', nobody, ['--system'])
       const lines = stderr.trim().split('\n')

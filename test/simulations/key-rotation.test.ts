@@ -17,7 +17,7 @@ import {
 } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
 import { type ClusterKeyChange, createClusterKey } from '../../src/wire/cluster-key.ts'
-import { seed as first } from '../seed.ts'
+import { randomSeed as first } from '../seed.ts'
 import { canReach, crashAndRestart, nodeAsSeenBy, problemCodesOf } from './stories.ts'
 
 type Four = readonly [SimulatedHost, SimulatedHost, SimulatedHost, SimulatedHost]

@@ -20,8 +20,8 @@ import { isPrintable } from '../../src/wire/shape.ts'
 import {
   anyAddress,
   anyAddressOfFamily,
-  anyEntry,
   anyPrefix,
+  anySignedEntry,
   plainObjectArbitrary,
 } from '../core/arbitraries.ts'
 import { findNodeFixture, testNode } from '../core/fixtures.ts'
@@ -188,7 +188,7 @@ export const anyTombstoneAuthoredBy = (author: Tombstone['author']): fc.Arbitrar
     }),
   )
 
-export const anyEntryBodyAuthoredBy = (
+export const anyRecordOrTombstoneBy = (
   author: RecordOrTombstone['origin'],
 ): fc.Arbitrary<RecordOrTombstone> =>
   fc.oneof(anyRecordAuthoredBy(author), anyTombstoneAuthoredBy(author))
@@ -207,7 +207,7 @@ const stamp: fc.Arbitrary<VersionStamp> = fc
   )
   .map(([id, first, second, hash]) => ({ id, version: [first, second], hash }))
 
-const carried = fc.tuple(anyEntry, fc.nat()).map(([entry, remainMs]) => ({
+const carried = fc.tuple(anySignedEntry, fc.nat()).map(([entry, remainMs]) => ({
   entry,
   remainMs: entry.body.kind === 'record' ? Number.POSITIVE_INFINITY : remainMs,
 }))

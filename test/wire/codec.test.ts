@@ -23,7 +23,7 @@ import {
 import { hashEnvelope } from '../../src/wire/signature.ts'
 import { VerifiedEntryCache } from '../../src/wire/verified.ts'
 import { deriveWireguardKey } from '../../src/wire/wireguard-key.ts'
-import { anyEntry } from '../core/arbitraries.ts'
+import { anySignedEntry } from '../core/arbitraries.ts'
 import {
   addressOf,
   makeRecord,
@@ -34,7 +34,7 @@ import {
   testNode,
 } from '../core/fixtures.ts'
 import { fc } from '../seed.ts'
-import { anyEntryBodyAuthoredBy, anyNode, anySyncMessage } from './arbitraries.ts'
+import { anyNode, anyRecordOrTombstoneBy, anySyncMessage } from './arbitraries.ts'
 import { signedEnvelope } from './signed.ts'
 
 const packr = new Packr({ useRecords: false })
@@ -61,7 +61,7 @@ describe('an entry', () => {
     const lasting = new VerifiedEntryCache()
     fc.assert(
       fc.property(
-        anyNode.chain((of) => fc.tuple(fc.constant(of), anyEntryBodyAuthoredBy(of.id))),
+        anyNode.chain((of) => fc.tuple(fc.constant(of), anyRecordOrTombstoneBy(of.id))),
         ([of, body]) => {
           const entry = of.seal(body)
           fc.pre(entry.envelope.length <= recordLimits.envelopeBytes)
@@ -434,7 +434,7 @@ describe('a decoder', () => {
   it('never throws on damaged entries, or accepts them', () => {
     const damage = fc.array(fc.tuple(fc.nat(), fc.nat(255)), { minLength: 1, maxLength: 8 })
     fc.assert(
-      fc.property(anyEntry, damage, fc.nat(), ({ envelope }, changes, cut) => {
+      fc.property(anySignedEntry, damage, fc.nat(), ({ envelope }, changes, cut) => {
         const damaged = new Uint8Array(envelope)
         for (const [at, value] of changes) damaged[at % damaged.length] = value
         if (Buffer.compare(damaged, envelope) !== 0) assert.ok(!decodeEntry(damaged).ok)

@@ -3,7 +3,7 @@
 import type { Millis } from '../../../src/core/step/rng.ts'
 import { features } from '../../../src/features/features.ts'
 import { buildMessageCatalogue } from '../../../src/messages/catalogue.ts'
-import { type FaultName, faultDefinitionOf, minAllowedRecoveryMs } from '../plan/catalogue.ts'
+import { type FaultName, faultDefinitionOf, shortestRecoveryDeadlineMs } from '../plan/catalogue.ts'
 import type { ChaosSchedule, ScheduledFault } from '../plan/schedule.ts'
 import { type InjectedFault, maxLostEchoesExcusedByFaults } from './excuse.ts'
 import { checkEchoLosses, checkTcpStreams } from './losses.ts'
@@ -116,7 +116,7 @@ function healedAtMs(
   )
   if (hindering.length === 0) return takesContainer ? Math.max(...fixes) : mendedAtMs
   const bounds = hindering.map((other) => faultDefinitionOf(other.fault.name).rightWithinMs)
-  return Math.max(...fixes) + Math.max(...bounds) - minAllowedRecoveryMs
+  return Math.max(...fixes) + Math.max(...bounds) - shortestRecoveryDeadlineMs
 }
 
 function settling(lines: readonly ChaosLogLine[], schedule: ChaosSchedule): ChaosViolation[] {
@@ -137,20 +137,20 @@ function settling(lines: readonly ChaosLogLine[], schedule: ChaosSchedule): Chao
       }))
     }
     const tookMs = rightAtMs - mendedAtMs
-    const withinMs = allowedRecoveryMsOf(schedule, round)
+    const withinMs = recoveryDeadlineMsOf(schedule, round)
     const what = `all was right ${(tookMs / 1_000).toFixed(1)} s after the last fault was mended, not within ${withinMs / 1_000} s`
     return tookMs <= withinMs ? [] : [{ checker: 'right', what, atMs: rightAtMs, round, hosts: [] }]
   })
 }
 
 /** Returns the longest recovery time allowed for any fault of the round. */
-export function allowedRecoveryMsOf({ rounds }: ChaosSchedule, number: number): Millis {
+export function recoveryDeadlineMsOf({ rounds }: ChaosSchedule, number: number): Millis {
   const faults = rounds.find((round) => round.number === number)?.faults ?? []
   const bounds = faults.map(({ name, hosts }) => {
     const { rightWithinMs, rightPerHostMs } = faultDefinitionOf(name)
     return rightWithinMs + rightPerHostMs * hosts.length
   })
-  return Math.max(minAllowedRecoveryMs, ...bounds)
+  return Math.max(shortestRecoveryDeadlineMs, ...bounds)
 }
 
 /** Reports faults that had no observable effect, because surviving them proves nothing. */

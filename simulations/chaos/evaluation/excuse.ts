@@ -32,7 +32,7 @@ export interface TimeSpan {
 /**
  * Identifies a stream of echo packets by its source host, its destination host, and whether the packets are MTU-sized.
  */
-export interface EchoStreamKey {
+export interface EchoStreamId {
   readonly from: number
   readonly to: number
   readonly isFull: boolean
@@ -58,7 +58,7 @@ export interface PeriodOfExcusedPacketLoss extends TimeSpan {
  */
 export function periodsOfExcusedPacketLoss(
   played: readonly InjectedFault[],
-  way: EchoStreamKey,
+  way: EchoStreamId,
 ): PeriodOfExcusedPacketLoss[] {
   const slow = played.filter(
     ({ fault: { name, hosts } }) =>
@@ -82,7 +82,7 @@ function excusesOf(
     mendingAtMs = Number.POSITIVE_INFINITY,
     healedAtMs: mendedAtMs = Number.POSITIVE_INFINITY,
   }: InjectedFault,
-  { from, to, isFull }: EchoStreamKey,
+  { from, to, isFull }: EchoStreamId,
   pending: Millis,
 ): readonly TimeSpan[] {
   const { costs, rightWithinMs } = faultDefinitionOf(fault.name)

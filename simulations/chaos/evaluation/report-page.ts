@@ -14,7 +14,7 @@ import { renderPage, renderTable, renderViolations } from '../../report/page.ts'
 import { median, percentile } from '../../statistics.ts'
 import { faultCatalogue, faultDefinitionOf } from '../plan/catalogue.ts'
 import { type ChaosSchedule, formatFault } from '../plan/schedule.ts'
-import { allowedRecoveryMsOf, type ChaosResult, injectedFaultsOf } from './evaluate.ts'
+import { type ChaosResult, injectedFaultsOf, recoveryDeadlineMsOf } from './evaluate.ts'
 import type { InjectedFault, TimeSpan } from './excuse.ts'
 import type { ChaosLogLine } from './record.ts'
 import type { ChaosViolation } from './violation.ts'
@@ -177,7 +177,7 @@ function recoveries({ recoveries: all }: ChaosResult, schedule: ChaosSchedule): 
     const boundMs = Math.max(
       ...schedule.rounds
         .filter(({ faults }) => faults.some((fault) => fault.name === name))
-        .map(({ number }) => allowedRecoveryMsOf(schedule, number)),
+        .map(({ number }) => recoveryDeadlineMsOf(schedule, number)),
     )
     const cells = [median(times), percentile(times, 99), Math.max(...times), boundMs]
     return [name, times.length, ...cells.map((ms) => `${(ms / 1_000).toFixed(1)} s`)]

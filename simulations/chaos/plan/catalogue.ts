@@ -10,7 +10,7 @@ export interface FaultDefinition {
   /** Minimum and maximum duration. Both are 0 if the fault is over at once. */
   readonly lastsMs: readonly [Millis, Millis]
   readonly hits: FaultTargetScope
-  readonly costs: AllowedPacketLoss
+  readonly costs: ScopeOfAllowedPacketLoss
   /**
    * True if the fault needs its target hosts to itself, because it removes their agents or namespaces. Later faults in
    * the same round must pick other hosts.
@@ -71,10 +71,17 @@ export type FaultTargetScope = 'one' | 'pair' | 'minority' | 'half' | 'all' | 'r
  * - `full`: like `own`, but only full-size echoes.
  * - `edges`: like `across`, but only as the fault starts and ends.
  */
-export type AllowedPacketLoss = 'nothing' | 'own' | 'across' | 'between' | 'ring' | 'full' | 'edges'
+export type ScopeOfAllowedPacketLoss =
+  | 'nothing'
+  | 'own'
+  | 'across'
+  | 'between'
+  | 'ring'
+  | 'full'
+  | 'edges'
 
 /** Every round of faults gets at least this long to recover. */
-export const minAllowedRecoveryMs = 10_000
+export const shortestRecoveryDeadlineMs = 10_000
 /**
  * The recovery limit after a host is replaced. The cluster must notice that a new node has the old node's address, and
  * then evict the old node.
@@ -88,7 +95,7 @@ const common = {
   takesContainer: false,
   isDeath: false,
   agents: 'none',
-  rightWithinMs: minAllowedRecoveryMs,
+  rightWithinMs: shortestRecoveryDeadlineMs,
   rightPerHostMs: 0,
 } as const
 const agent = { ...common, realm: 'agent', isAlone: true, agents: 'ended' } as const

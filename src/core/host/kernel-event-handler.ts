@@ -22,14 +22,14 @@ import {
   classifyKernelChange,
   type KernelCacheInvalidator,
   type KernelCacheName,
-  type KernelChangeContext,
+  type KernelChangeRelevanceChecks,
 } from './staleness.ts'
 
 export class KernelEventHandler {
   readonly #context: AgentContext
   readonly #router: Router
   readonly #staleness: KernelCacheInvalidator
-  readonly #situation: KernelChangeContext = {
+  readonly #situation: KernelChangeRelevanceChecks = {
     link: (ifindex) => this.#router.host.link(ifindex),
     matters: (link) => this.#matters(link),
     seeksLinks: () => this.#router.nextHops.anyOffLink(),

@@ -156,7 +156,7 @@ export class KernelCacheInvalidator {
   }
 }
 
-export interface KernelChangeContext {
+export interface KernelChangeRelevanceChecks {
   link(ifindex: number): Link | undefined
   /** True for the container bridge, and for links that carry next hops or other programs' routes. */
   matters(link: Link): boolean
@@ -168,7 +168,7 @@ export interface KernelChangeContext {
 
 export function classifyKernelChange(
   change: KernelChange,
-  situation: KernelChangeContext,
+  situation: KernelChangeRelevanceChecks,
 ): CacheInvalidationCause[] {
   switch (change.type) {
     case 'route-added':
@@ -198,7 +198,7 @@ export function classifyKernelChange(
  */
 export function canAddressAffectRouting(
   { address, ifindex }: HostAddress,
-  situation: KernelChangeContext,
+  situation: KernelChangeRelevanceChecks,
 ): boolean {
   const link = situation.link(ifindex)
   return !isLinkLocal(address) || (link !== undefined && situation.matters(link))
@@ -208,7 +208,10 @@ export function canAddressAffectRouting(
  * Classifies a link change. Most links belong to containers, so a link is ignored unless it has, or may get, next hops
  * or routes.
  */
-function causesOfLink(link: Link, situation: KernelChangeContext): CacheInvalidationCause[] {
+function causesOfLink(
+  link: Link,
+  situation: KernelChangeRelevanceChecks,
+): CacheInvalidationCause[] {
   const before = situation.link(link.ifindex)
   if (isEqual(before, link)) return []
   // Treat any change to a known interface as if the interface had gone down (`link-went`), so that the routes are read

@@ -33,7 +33,7 @@ import {
 } from './pacing.ts'
 import { ListPageExchange } from './page-exchange.ts'
 import { emptyList, type PagedList, sizeOfChangedPages } from './pages.ts'
-import { type ListAwaitingFetch, ListReplicas } from './replicas.ts'
+import { ReplicasOfLists, type UnfetchedList } from './replicas.ts'
 
 export interface ReplicatedListChange {
   readonly node: NodeId
@@ -85,7 +85,7 @@ export class ListReplicator {
   readonly #kinds = new Map<string, ReplicatedListDefinition>()
   readonly #pacing: RateLimiterForPublishingLists
   readonly #own: ListPublisher
-  readonly #replicas: ListReplicas
+  readonly #replicas: ReplicasOfLists
   readonly #exchange: ListPageExchange
   readonly #cache: PersistedListCache
   readonly #followers: Follower[] = []
@@ -96,7 +96,7 @@ export class ListReplicator {
    * The progress of fetching container lists while this node joins. `awaited` holds the lists that were missing after
    * the initial exchange of node records.
    */
-  #joining: { readonly at: Millis; progressAt: Millis; awaited: ListAwaitingFetch[] } | undefined
+  #joining: { readonly at: Millis; progressAt: Millis; awaited: UnfetchedList[] } | undefined
   #isInSync = false
 
   constructor(context: AgentContext, restored: StoredState, deps: ListReplicatorDeps) {
@@ -113,7 +113,7 @@ export class ListReplicator {
     const changed = (node: NodeId, name: string) => {
       if (isRestored) this.#replicaChanged(node, name)
     }
-    const replicas = new ListReplicas(context, { records, kinds: this.#kinds, changed })
+    const replicas = new ReplicasOfLists(context, { records, kinds: this.#kinds, changed })
     const others = stored.filter(({ node }) => node !== self)
     // If our stored record has no `lists` field, the last run used an older version of the agent. That version does
     // not update the list files on disk, so ignore them as stale.
@@ -181,7 +181,7 @@ export class ListReplicator {
 
   /** True while some list is still being fetched or has not been passed to the features. */
   get isPending(): boolean {
-    const isAwaited = (missing: ListAwaitingFetch) =>
+    const isAwaited = (missing: UnfetchedList) =>
       missing.since + awaitedMs > this.#context.now && !this.#replicas.isStandingIn(missing)
     return !this.#isInSync || this.#hasBacklog || [...this.#replicas.missing].some(isAwaited)
   }

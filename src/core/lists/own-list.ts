@@ -11,7 +11,7 @@ import {
   type ReplicatedListDefinition,
   withoutInlineDiff,
 } from './list-kind.ts'
-import type { ListChangeUrgency } from './pacing.ts'
+import type { UrgencyOfListChange } from './pacing.ts'
 import {
   allLinesOfList,
   applyLineDiff,
@@ -44,7 +44,7 @@ interface Recent {
 export class PublishedList {
   readonly kind: ReplicatedListDefinition
   readonly #hash: StringHasher
-  readonly #changed: (urgency: ListChangeUrgency) => void
+  readonly #changed: (urgency: UrgencyOfListChange) => void
   #current: PagedList
   #published: PagedList
   #lines: readonly string[]
@@ -68,7 +68,7 @@ export class PublishedList {
   constructor(
     kind: ReplicatedListDefinition,
     stored: PagedList,
-    { hash, changed }: { hash: StringHasher; changed: (urgency: ListChangeUrgency) => void },
+    { hash, changed }: { hash: StringHasher; changed: (urgency: UrgencyOfListChange) => void },
   ) {
     this.kind = kind
     this.#hash = hash
@@ -125,7 +125,7 @@ export class PublishedList {
   }
 
   /** If the list has unpublished changes, schedules the publication of a new version of this node's record. */
-  publish(urgency: ListChangeUrgency): void {
+  publish(urgency: UrgencyOfListChange): void {
     if (this.isPending) this.#changed(urgency)
   }
 

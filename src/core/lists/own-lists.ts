@@ -15,9 +15,9 @@ import type { Timer } from '../step/timer.ts'
 import { type ReplicatedListDefinition, withoutInlineDiff } from './list-kind.ts'
 import { PublishedList } from './own-list.ts'
 import {
-  type ListChangeUrgency,
   type RateLimiterForPublishingLists,
   rateLimitCostOf,
+  type UrgencyOfListChange,
 } from './pacing.ts'
 import {
   applyLineDiff,
@@ -128,7 +128,7 @@ export class ListPublisher {
     }
   }
 
-  #changed(urgency: ListChangeUrgency): void {
+  #changed(urgency: UrgencyOfListChange): void {
     const { now, isReady } = this.#context
     // Before the node is ready there is nothing to schedule, because its first record will include the change.
     if (isReady) this.#timer.dueBy(Math.max(now + gatherMs, this.#deps.pacing.dueAt(urgency)))

@@ -16,10 +16,10 @@ import type { Millis, Rng } from '../step/rng.ts'
  * - `start`: other hosts are missing something new.
  * - `cleanup`: other hosts have stale data that does no harm.
  */
-export type ListChangeUrgency = 'stop' | 'start' | 'cleanup'
+export type UrgencyOfListChange = 'stop' | 'start' | 'cleanup'
 
 /** The burst size for each urgency: how many changes may be published without delay. */
-const bursts: Readonly<Record<ListChangeUrgency, number>> = { stop: 8, start: 5, cleanup: 2 }
+const bursts: Readonly<Record<UrgencyOfListChange, number>> = { stop: 8, start: 5, cleanup: 2 }
 const spacingMsMin = 200
 /**
  * Thresholds for the cluster-wide rate of list changes, in records per second. Nodes begin to slow down at `calm`, and
@@ -86,7 +86,7 @@ export class RateLimiterForPublishingLists {
     this.#origins.delete(node)
   }
 
-  dueAt(urgency: ListChangeUrgency): Millis {
+  dueAt(urgency: UrgencyOfListChange): Millis {
     const { at, tokens, spacingMs } = this.#last
     const lacking = bursts.stop - bursts[urgency] + 1 - tokens
     // Cap the wait at the time that it takes to refill two tokens. Updates about stopped containers have priority and

@@ -21,7 +21,7 @@ import {
   replicatedListLimits,
   utf8LengthUpperBound,
 } from './pages.ts'
-import type { ListAwaitingFetch, ListReplicas } from './replicas.ts'
+import type { ReplicasOfLists, UnfetchedList } from './replicas.ts'
 
 type Request = Extract<ListSyncMessage, { type: 'want-pages' }>
 type Answer = Extract<ListSyncMessage, { type: 'pages' }>
@@ -53,14 +53,14 @@ interface Partner {
   /** The number of consecutive requests to this peer that timed out. */
   timeouts: number
   request?:
-    | { readonly id: number; readonly wants: ListAwaitingFetch[]; readonly until: Millis }
+    | { readonly id: number; readonly wants: UnfetchedList[]; readonly until: Millis }
     | undefined
 }
 
 export interface ListPageExchangeDeps {
   readonly records: RecordMap
   readonly peers: ConnectedPeers
-  readonly replicas: ListReplicas
+  readonly replicas: ReplicasOfLists
   /** Returns the list of any node, including this node, if our copy matches the root hash in that node's record. */
   whole(node: NodeId, name: string): PagedList | undefined
 }
@@ -113,7 +113,7 @@ export class ListPageExchange {
       if (restsUntil > now) this.#timer.dueBy(restsUntil)
       return !request && restsUntil <= now
     })
-    const batches = new Map<NodeId, ListAwaitingFetch[]>()
+    const batches = new Map<NodeId, UnfetchedList[]>()
     const hasRoom = (peer: NodeId): boolean =>
       batches.has(peer)
         ? (batches.get(peer)?.length ?? 0) < replicatedListLimits.wants
@@ -154,7 +154,7 @@ export class ListPageExchange {
     return awaited
   }
 
-  #request(peer: NodeId, wants: ListAwaitingFetch[]): void {
+  #request(peer: NodeId, wants: UnfetchedList[]): void {
     const until = this.#context.now + backoffMs(timeouts, this.#partnerOf(peer).timeouts + 1)
     this.#lastId += 1
     this.#partnerOf(peer).request = { id: this.#lastId, wants, until }
@@ -201,7 +201,7 @@ export class ListPageExchange {
   }
 
   /** Schedules a retry with backoff. Harmless if the list has arrived in the meantime. */
-  #failed(missing: ListAwaitingFetch): void {
+  #failed(missing: UnfetchedList): void {
     const { now, rng } = this.#context
     missing.failures += 1
     missing.dueAt =
@@ -258,7 +258,7 @@ const bytesIn = ({ lists }: Answer): number =>
  * tried too.
  */
 function likelySource(
-  { node, source, failures }: ListAwaitingFetch,
+  { node, source, failures }: UnfetchedList,
   sources: readonly NodeId[],
 ): NodeId | undefined {
   if (failures % 2 === 1) return undefined

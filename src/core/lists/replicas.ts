@@ -48,7 +48,7 @@ const appliedRate = { burst: 16 * 2 ** 20, perMinute: 60 * 2 ** 20 }
 const touchedShare = 1 / 16
 const draftsMax = 32
 
-export interface ListReplica {
+export interface ReplicaOfList {
   readonly list: PagedList
   /**
    * The string that `list` was parsed from, if it arrived in the legacy format. That format embeds the whole list in
@@ -57,7 +57,7 @@ export interface ListReplica {
   readonly text?: string
 }
 
-export interface ListAwaitingFetch {
+export interface UnfetchedList {
   readonly node: NodeId
   readonly name: string
   readonly since: Millis
@@ -73,32 +73,32 @@ export interface ListAwaitingFetch {
 }
 
 interface NodeLists {
-  readonly replicas: Map<string, ListReplica>
-  readonly missing: Map<string, ListAwaitingFetch>
+  readonly replicas: Map<string, ReplicaOfList>
+  readonly missing: Map<string, UnfetchedList>
   readonly fetched: TokenBucket
   readonly applied: TokenBucket
   /** The earliest time at which the rate limit allows another request for pages of these lists. */
   restsUntil: Millis
 }
 
-export interface ListReplicasDeps {
+export interface ReplicasOfListsDeps {
   readonly records: RecordMap
   readonly kinds: ReadonlyMap<string, ReplicatedListDefinition>
   /** Called after a replica was added, replaced or removed. */
   changed(node: NodeId, name: string): void
 }
 
-export class ListReplicas {
+export class ReplicasOfLists {
   /** The lists whose pages must be fetched, oldest first. */
-  readonly missing = new Set<ListAwaitingFetch>()
+  readonly missing = new Set<UnfetchedList>()
   readonly #context: AgentContext
-  readonly #deps: ListReplicasDeps
+  readonly #deps: ReplicasOfListsDeps
   readonly #byNode = new Map<NodeId, NodeLists>()
   /** The partly fetched lists, least recently used first. */
-  readonly #drafts = new Map<ListAwaitingFetch, PagedList>()
+  readonly #drafts = new Map<UnfetchedList, PagedList>()
   #size = 0
 
-  constructor(context: AgentContext, deps: ListReplicasDeps) {
+  constructor(context: AgentContext, deps: ReplicasOfListsDeps) {
     this.#context = context
     this.#deps = deps
   }
@@ -107,7 +107,7 @@ export class ListReplicas {
     return this.#byNode.keys()
   }
 
-  of(node: NodeId): ReadonlyMap<string, ListReplica> {
+  of(node: NodeId): ReadonlyMap<string, ReplicaOfList> {
     return this.#byNode.get(node)?.replicas ?? none
   }
 
@@ -128,7 +128,7 @@ export class ListReplicas {
    * True if we are using a fallback copy of the node's list while the real list is being fetched. The copy comes from
    * the node's record, which embeds the list as a string for older agents.
    */
-  isStandingIn({ node, name }: ListAwaitingFetch): boolean {
+  isStandingIn({ node, name }: UnfetchedList): boolean {
     return this.of(node).get(name)?.text !== undefined && this.#textOf(node, name) !== undefined
   }
 
@@ -157,7 +157,7 @@ export class ListReplicas {
    * Returns the pages that we already have of a list that is being fetched. We send their hashes with each request, so
    * that the peer returns only the pages that differ.
    */
-  draftOf(missing: ListAwaitingFetch): PagedList {
+  draftOf(missing: UnfetchedList): PagedList {
     return this.#drafts.get(missing) ?? this.of(missing.node).get(missing.name)?.list ?? emptyList
   }
 
@@ -165,7 +165,7 @@ export class ListReplicas {
     return this.#byNode.get(node)?.restsUntil ?? 0
   }
 
-  addPages(missing: ListAwaitingFetch, pages: readonly ListPage[]): void {
+  addPages(missing: UnfetchedList, pages: readonly ListPage[]): void {
     if (!this.missing.has(missing) || pages.length === 0) return
     const draft = replacePages(this.draftOf(missing), pages, this.#context.config.hash)
     this.#drafts.delete(missing)
@@ -180,7 +180,7 @@ export class ListReplicas {
    * Replaces our copy of a node's list with the plain-text version embedded in the node's record. The embedded version
    * is newer, but may be truncated.
    */
-  useLegacyText({ node, name }: Pick<ListAwaitingFetch, 'node' | 'name'>): void {
+  useLegacyText({ node, name }: Pick<UnfetchedList, 'node' | 'name'>): void {
     const text = this.#textOf(node, name)
     const kind = this.#deps.kinds.get(name)
     const replica = this.of(node).get(name)
@@ -240,7 +240,7 @@ export class ListReplicas {
     return changed.root === head.root ? changed : undefined
   }
 
-  #completeDraft(missing: ListAwaitingFetch, head: ListVersionHeader): boolean {
+  #completeDraft(missing: UnfetchedList, head: ListVersionHeader): boolean {
     const draft = this.#drafts.get(missing)
     const list = draft && this.#completed(draft, head)
     if (!list) return false
@@ -272,7 +272,7 @@ export class ListReplicas {
     return growth <= 0 || ofNode <= smallSize || isWithinLimit
   }
 
-  #miss(node: NodeId, name: string): ListAwaitingFetch {
+  #miss(node: NodeId, name: string): UnfetchedList {
     const { now } = this.#context
     const missing = {
       node,
@@ -298,7 +298,7 @@ export class ListReplicas {
     this.#drafts.delete(missing)
   }
 
-  #replace(node: NodeId, name: string, after: ListReplica | undefined): void {
+  #replace(node: NodeId, name: string, after: ReplicaOfList | undefined): void {
     const { replicas } = this.#listsOf(node)
     this.#size += (after?.list.size ?? 0) - (replicas.get(name)?.list.size ?? 0)
     if (after) replicas.set(name, after)
@@ -324,7 +324,7 @@ export class ListReplicas {
   }
 }
 
-const none: ReadonlyMap<string, ListReplica> = new Map()
+const none: ReadonlyMap<string, ReplicaOfList> = new Map()
 
 export const findListVersionHeader = (
   record: NodeRecord | undefined,

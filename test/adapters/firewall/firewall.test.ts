@@ -29,7 +29,7 @@ import type { LastWrittenNftTables } from '../../../src/core/kernel/tables/table
 import type { Firewall } from '../../../src/ports/firewall.ts'
 import type { NftListenerFactory } from '../../../src/ports/nftables.ts'
 import { addressOf, prefixOf, realClock } from '../../cli/fake-agent.ts'
-import { ownTables } from '../../product.ts'
+import { starlingNftTables } from '../../product.ts'
 import { rerunInNamespace } from '../netlink/in-namespace.ts'
 
 type HostFirewall = LastWrittenNftTables & Partial<Pick<DesiredResources, 'opening'>>
@@ -94,7 +94,13 @@ const firewalls: Firewall[] = []
 
 function started(write: FirewallCommandRunner = runProgram): Firewall {
   const listen: NftListenerFactory = (handlers) => new NftablesListener(handlers)
-  const port = createFirewall({ ownTables, name: 'starling', clock: realClock, listen, write })
+  const port = createFirewall({
+    ownTables: starlingNftTables,
+    name: 'starling',
+    clock: realClock,
+    listen,
+    write,
+  })
   firewalls.push(port)
   return port
 }
@@ -308,7 +314,7 @@ function table(): void {
   })
 
   test('is noticed if it was saved and restored, as with the rule', async () => {
-    const mayExist = async () => (await findFirewallLeftovers('starling', ownTables)).hasAny
+    const mayExist = async () => (await findFirewallLeftovers('starling', starlingNftTables)).hasAny
     const before =
       'table inet starling-90 { chain a { }; }; table ip filter { chain STARLING-90 { }; }'
     sh(`nft '${before}'`)
@@ -426,7 +432,11 @@ function rule(): void {
 
   for (const program of ['iptables-nft', 'iptables-legacy']) {
     test(`follows what the operator adds to Docker's chain later, with ${program}`, async () => {
-      const other = createFirewall({ ownTables, name: 'starling-90', clock: realClock })
+      const other = createFirewall({
+        ownTables: starlingNftTables,
+        name: 'starling-90',
+        clock: realClock,
+      })
       const after = async (change: string) => {
         sh(`${program} ${change}`)
         for (const port of [firewall, other, firewall])

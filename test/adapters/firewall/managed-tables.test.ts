@@ -14,7 +14,7 @@ import { nativeMonitorPath } from '../../../src/adapters/netlink/monitor.ts'
 import { NftablesListener } from '../../../src/adapters/netlink/nftables-listener.ts'
 import type { NftTableContents, NftTableDefinition } from '../../../src/core/kernel/tables/table.ts'
 import type { Firewall } from '../../../src/ports/firewall.ts'
-import { ownTables } from '../../product.ts'
+import { starlingNftTables } from '../../product.ts'
 import { rerunInNamespace } from '../netlink/in-namespace.ts'
 
 const table: NftTableDefinition<NftTableContents> = {
@@ -69,7 +69,7 @@ function keeper(
 ) {
   const seen = { scripts: [] as string[], waitsMs: [] as number[], reports: 0, now: 0 }
   const firewall = createFirewall({
-    ownTables,
+    ownTables: starlingNftTables,
     name: 'starling',
     clock: {
       now: () => seen.now,

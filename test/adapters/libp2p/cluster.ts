@@ -15,7 +15,7 @@ import { findFreePort } from '../free-port.ts'
 export type EventOf<T extends TransportEvent['type']> = Extract<TransportEvent, { type: T }>
 
 /** How long a test waits for an event. It is generous, because other processes share the machine. */
-export const deadlineMs = 30_000
+export const eventTimeoutMs = 30_000
 
 /** Returns the n-th key pair, which is the same in every run. */
 export const testKeyPair = (n: number): KeyPair => keyPairFromSeed(new Uint8Array(32).fill(n + 1))
@@ -113,8 +113,8 @@ export class TestNode {
           .slice(-20)
           .map((event) => JSON.stringify(event, shorten).slice(0, 200))
           .join('\n  ')
-        reject(new Error(`${this.port}: no ${what} within ${deadlineMs} ms; seen:\n  ${seen}`))
-      }, deadlineMs)
+        reject(new Error(`${this.port}: no ${what} within ${eventTimeoutMs} ms; seen:\n  ${seen}`))
+      }, eventTimeoutMs)
       const check = () => {
         if (!holds()) return
         clearTimeout(timer)

@@ -1,7 +1,7 @@
 /** Runs the conformance suite for `Kernel` on the real kernel. */
 
 import { testKernelConformance } from '../../conformance/kernel.ts'
-import { makeHost } from './host.ts'
+import { makeKernelFixture } from './host.ts'
 import { rerunInNamespace } from './in-namespace.ts'
 
-if (await rerunInNamespace(import.meta.url)) testKernelConformance('rtnetlink', makeHost)
+if (await rerunInNamespace(import.meta.url)) testKernelConformance('rtnetlink', makeKernelFixture)

@@ -14,7 +14,7 @@ import {
 } from '../../../src/core/kernel/route.ts'
 import { EventLog } from '../../conformance/event-log.ts'
 import type { KernelFixture } from '../../conformance/kernel.ts'
-import { addressOf, eventually, ip, makeHost, makeKernel, prefixOf } from './host.ts'
+import { addressOf, eventually, ip, makeKernel, makeKernelFixture, prefixOf } from './host.ts'
 import { rerunInNamespace } from './in-namespace.ts'
 
 if (await rerunInNamespace(import.meta.url)) {
@@ -28,7 +28,7 @@ function bridges(): void {
   let host: KernelFixture
   let log: EventLog
   beforeEach(async () => {
-    host = await makeHost()
+    host = await makeKernelFixture()
     log = new EventLog()
     await host.kernel.start(log.deliver)
   })
@@ -305,7 +305,7 @@ const advertiser = fileURLToPath(new URL('./advertise.py', import.meta.url))
 function uplinks(): void {
   let host: KernelFixture
   beforeEach(async () => {
-    host = await makeHost()
+    host = await makeKernelFixture()
     await ip('link add other0 type bridge')
     await ip('link set other0 up')
     await ip('address add 10.0.5.1/24 dev other0')
@@ -427,7 +427,7 @@ function forwarding(): void {
   const believes = (link: string) => read(`/proc/sys/net/ipv6/conf/${link}/accept_ra`)
 
   test('is switched on for the requested families, and routers on uplinks are still trusted', async () => {
-    const host = await makeHost()
+    const host = await makeKernelFixture()
     writeFileSync(v4, '0')
     writeFileSync(v6, '0')
     await ip('link add other0 type bridge')
@@ -446,7 +446,7 @@ function forwarding(): void {
   })
 
   test('trusts a later uplink too, unless another program switched forwarding on', async () => {
-    const host = await makeHost()
+    const host = await makeKernelFixture()
     writeFileSync(v6, '1')
     writeFileSync('/proc/sys/net/ipv6/conf/all/accept_ra', '1')
     await host.kernel.locateUplink([])
@@ -469,7 +469,7 @@ function forwarding(): void {
 
 function unprivileged(): void {
   test('can read, and is told what it cannot do', async () => {
-    const host = await makeHost()
+    const host = await makeKernelFixture()
     const program = fileURLToPath(new URL('./unprivileged-kernel.ts', import.meta.url))
     const dropped = ['--bounding-set', '-net_admin', '--inh-caps', '-net_admin']
     const printed = execFileSync('setpriv', [...dropped, process.execPath, program], {

@@ -76,7 +76,7 @@ export function isKernelMonitorProcess(pid: number | string): boolean {
 }
 
 /** Returns the prefix and metric of `count` /32 routes, all inside the range that the kernel adapter watches. */
-export function hostRouteKeys(count: number, metric = 0): RouteKey[] {
+export function makeSingleAddressRouteKeys(count: number, metric = 0): RouteKey[] {
   return Array.from({ length: count }, (_, i) => ({
     prefix: prefixOf(`172.${16 + (i >> 16)}.${(i >> 8) & 255}.${i & 255}/32`),
     metric,
@@ -101,7 +101,7 @@ export async function ipBatch(commands: readonly string[], family: 4 | 6 = 4): P
  * Creates the test host, after cleaning up from earlier tests. `reader` selects the program that receives kernel
  * notifications (see `NetlinkOptions`).
  */
-export async function makeHost(
+export async function makeKernelFixture(
   uplink: Partial<UplinkOptions> = {},
   reader?: string,
 ): Promise<KernelFixture> {

@@ -23,11 +23,11 @@ import {
   addressOf,
   ExternalRouteWriter,
   eventually,
-  hostRouteKeys,
   ip,
   isKernelMonitorProcess,
   kernelMonitorPid,
-  makeHost,
+  makeKernelFixture,
+  makeSingleAddressRouteKeys,
   prefixOf,
   routesOfInterestInTests,
 } from './host.ts'
@@ -47,7 +47,7 @@ function suite(reader: string): void {
   let ifindex: number
 
   beforeEach(async () => {
-    host = await makeHost({}, reader)
+    host = await makeKernelFixture({}, reader)
     model = new RouteModel(host.kernel)
     await host.kernel.start(model.deliver)
     ifindex = (await host.kernel.dump()).links.find(({ name }) => name === host.link)?.ifindex ?? 0
@@ -78,14 +78,14 @@ function suite(reader: string): void {
     )
 
   test('50,000 changes while it is stopped cost only one resync, and later reports are right', async (context) => {
-    const own = hostRouteKeys(64, 5)
+    const own = makeSingleAddressRouteKeys(64, 5)
     await apply(own.map(add))
     const pid = pidOfMonitor()
     process.kill(pid, 'SIGSTOP')
     const ours = new ExternalRouteWriter(routesOfInterestInTests.protocol)
     const alien = new ExternalRouteWriter(4)
     context.after(() => Promise.all([ours.stop(), alien.stop()]))
-    const keys = hostRouteKeys(12_500)
+    const keys = makeSingleAddressRouteKeys(12_500)
     await ours.write([...keys.map(add), ...keys.map(remove), ...own.slice(0, 32).map(remove)])
     await alien.write([...keys.map(add), ...keys.slice(100).map(remove)])
     process.kill(pid, 'SIGCONT')
@@ -107,10 +107,14 @@ function suite(reader: string): void {
     process.kill(pid, 'SIGSTOP')
     for (let round = 0; round < 4; round += 1) {
       assert.ok(
-        (await apply(hostRouteKeys(10_000).map(add))).every((outcome) => outcome === 'done'),
+        (await apply(makeSingleAddressRouteKeys(10_000).map(add))).every(
+          (outcome) => outcome === 'done',
+        ),
       )
       assert.ok(
-        (await apply(hostRouteKeys(10_000).map(remove))).every((outcome) => outcome === 'done'),
+        (await apply(makeSingleAddressRouteKeys(10_000).map(remove))).every(
+          (outcome) => outcome === 'done',
+        ),
       )
     }
     process.kill(pid, 'SIGCONT')
@@ -200,7 +204,7 @@ function readers(): void {
     const directory = mkdtempSync(join(tmpdir(), 'starling-reader-'))
     const program = join(directory, 'starling-monitor')
     writeFileSync(program, 'for another kind of machine', { mode: 0o755 })
-    const host = await makeHost({}, program)
+    const host = await makeKernelFixture({}, program)
     const model = new RouteModel(host.kernel)
     try {
       await host.kernel.start(model.deliver)
@@ -215,7 +219,7 @@ function readers(): void {
   })
 
   test('both pass on and count the same', async () => {
-    const host = await makeHost()
+    const host = await makeKernelFixture()
     const config: NetlinkMonitorConfig = {
       ownPort: 1,
       readsRoutes: true,

@@ -7,7 +7,7 @@ import { writeFileSync } from 'node:fs'
 import { afterEach, beforeEach, describe, test } from 'node:test'
 import { disabledNeighbourProxyConfig } from '../../../src/core/kernel/route.ts'
 import type { KernelFixture } from '../../conformance/kernel.ts'
-import { addressOf, ip, ipBatch, makeHost } from './host.ts'
+import { addressOf, ip, ipBatch, makeKernelFixture } from './host.ts'
 import { rerunInNamespace } from './in-namespace.ts'
 
 if (await rerunInNamespace(import.meta.url)) describe('asking who answers', suite)
@@ -21,7 +21,7 @@ function suite(): void {
   const ports = new Map<ChildProcess, string>()
 
   beforeEach(async () => {
-    host = await makeHost()
+    host = await makeKernelFixture()
     await host.kernel.start(() => undefined)
     const gateway = (family: 4 | 6, length: number) => ({
       address: addressOf(gateways[family]),

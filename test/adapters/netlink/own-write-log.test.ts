@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { LogOfOwnRouteWrites } from '../../../src/adapters/netlink/own-write-log.ts'
 import type { KernelRoute, RouteChangeResult } from '../../../src/core/kernel/route.ts'
-import { hostRouteKeys, prefixOf } from './host.ts'
+import { makeSingleAddressRouteKeys, prefixOf } from './host.ts'
 
 const key = { prefix: prefixOf('172.16.4.0/22'), metric: 0 }
 const target = { type: 'unreachable' } as const
@@ -64,7 +64,7 @@ test('sequence numbers wrap', () => {
 
 test('writes forgotten too early cannot be judged until the monitor has passed them', () => {
   const ledger = new LogOfOwnRouteWrites()
-  const results = hostRouteKeys(65_000).map(
+  const results = makeSingleAddressRouteKeys(65_000).map(
     (one): RouteChangeResult => ({
       change: { type: 'remove', key: one },
       outcome: 'done',

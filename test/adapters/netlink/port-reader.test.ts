@@ -8,14 +8,14 @@ import { until } from '../../../simulations/lab/poll.ts'
 import { NetlinkKernel } from '../../../src/adapters/netlink/kernel.ts'
 import { BridgePortReader } from '../../../src/adapters/netlink/port-reader.ts'
 import { NetlinkRequestSocket } from '../../../src/adapters/netlink/socket.ts'
-import { ip, ipBatch, makeHost } from './host.ts'
+import { ip, ipBatch, makeKernelFixture } from './host.ts'
 import { rerunInNamespace } from './in-namespace.ts'
 
 const macOf = (number: number): string => `02:00:00:00:00:${number.toString(16).padStart(2, '0')}`
 
 if (await rerunInNamespace(import.meta.url))
   test('a reader follows ports that come and go, also while notifications are late', async (t) => {
-    const host = await makeHost()
+    const host = await makeKernelFixture()
     const { kernel } = host
     assert.ok(kernel instanceof NetlinkKernel)
     const socket = new NetlinkRequestSocket(65_536)

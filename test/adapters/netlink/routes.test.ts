@@ -13,11 +13,11 @@ import type { KernelFixture } from '../../conformance/kernel.ts'
 import {
   addressOf,
   ExternalRouteWriter,
-  hostRouteKeys,
   ip,
   ipBatch,
   kernelMonitorPid,
-  makeHost,
+  makeKernelFixture,
+  makeSingleAddressRouteKeys,
   prefixOf,
   routesOfInterestInTests,
 } from './host.ts'
@@ -32,7 +32,7 @@ function suite(): void {
   let ifindex: number
 
   beforeEach(async () => {
-    host = await makeHost()
+    host = await makeKernelFixture()
     model = new RouteModel(host.kernel)
     await host.kernel.start(model.deliver)
     ifindex = (await host.kernel.dump()).links.find(({ name }) => name === host.link)?.ifindex ?? 0
@@ -86,7 +86,7 @@ function suite(): void {
   }
 
   test('10,000 routes are added, dumped and removed', async () => {
-    const keys = hostRouteKeys(10_000)
+    const keys = makeSingleAddressRouteKeys(10_000)
     assert.ok((await apply(keys.map((key) => add(key)))).every((outcome) => outcome === 'done'))
     const { routes } = await host.kernel.dump()
     assert.equal(routes.filter(({ owned }) => owned).length, 10_000)
@@ -96,7 +96,7 @@ function suite(): void {
   })
 
   test('in a large batch each failure belongs to its own change', async () => {
-    const keys = hostRouteKeys(2_000)
+    const keys = makeSingleAddressRouteKeys(2_000)
     const taken = keys.filter((_, i) => i % 7 === 0)
     await ipBatch(taken.map(({ prefix }) => `route add ${prefix.text} via 10.0.1.80`))
     const changes = keys.map((key, i) =>
@@ -112,7 +112,7 @@ function suite(): void {
   })
 
   test('a batch in which every change fails overflows nothing', async () => {
-    const keys = hostRouteKeys(5_000)
+    const keys = makeSingleAddressRouteKeys(5_000)
     assert.ok((await apply(keys.map(remove))).every((outcome) => outcome === 'absent'))
   })
 
@@ -190,7 +190,7 @@ function suite(): void {
   })
 
   test('answers and events together are right while another process writes the same keys', async () => {
-    const keys = hostRouteKeys(24)
+    const keys = makeSingleAddressRouteKeys(24)
     const meddling: string[] = []
     // Multiplicative steps visit keys and actions in a mixed but fixed order.
     for (let i = 1; i <= 4_000; i += 1) {
@@ -218,7 +218,7 @@ function suite(): void {
   test('more own writes than the monitor can hold cost one dump, and it continues to watch', async () => {
     const capacityMax = 40_000
     const pid = kernelMonitorPid()
-    const keys = hostRouteKeys(capacityMax)
+    const keys = makeSingleAddressRouteKeys(capacityMax)
     await apply(keys.map((key) => add(key)))
     await model.log.event('the overrun', (event) => event.type === 'kernel-overrun')
     await ip(`route del ${keys[5]?.prefix.text}`)
@@ -236,8 +236,8 @@ function suite(): void {
     const ours = new ExternalRouteWriter(routesOfInterestInTests.protocol)
     const alien = new ExternalRouteWriter(4)
     context.after(() => Promise.all([ours.stop(), alien.stop()]))
-    await apply(hostRouteKeys(50).map((key) => add(key)))
-    const batch = hostRouteKeys(12_500)
+    await apply(makeSingleAddressRouteKeys(50).map((key) => add(key)))
+    const batch = makeSingleAddressRouteKeys(12_500)
     await ours.write(batch.map((key) => add(key, '10.0.1.80')))
     await alien.write(batch.map((key) => add({ ...key, metric: 9 }, '10.0.1.81')))
     await ours.write(batch.filter((_, i) => i % 2 === 0).map(remove))

@@ -22,10 +22,10 @@ import { recordLimits } from '../../../src/core/records/record.ts'
 import { RecordMap } from '../../../src/core/records/record-map.ts'
 import { syncLimits } from '../../../src/core/sync-message.ts'
 import { decodeEntry, decodeMessage, encodeMessage } from '../../../src/wire/codec.ts'
-import { anyEntry, anyPrefix } from '../../core/arbitraries.ts'
+import { anyPrefix, anySignedEntry } from '../../core/arbitraries.ts'
 import { addressOf, makeClaim, makeRecord, testNode } from '../../core/fixtures.ts'
 import { fc } from '../../seed.ts'
-import { anyEntryBodyAuthoredBy } from '../../wire/arbitraries.ts'
+import { anyRecordOrTombstoneBy } from '../../wire/arbitraries.ts'
 
 const self = testNode(1)
 
@@ -40,7 +40,7 @@ function stored(contents: unknown): unknown {
 test('every body within its limits fits an envelope, a message and the state files', () => {
   fc.assert(
     fc.property(
-      anyEntryBodyAuthoredBy(self.id),
+      anyRecordOrTombstoneBy(self.id),
       fc.nat(),
       fc.array(anyPrefix),
       (body, incarnation, announced) => {
@@ -108,7 +108,7 @@ test('others can read a record with everything at its limit', () => {
 
 test("a record set can always be stored and sent within its readers' limits", () => {
   fc.assert(
-    fc.property(fc.array(fc.tuple(anyEntry, fc.nat(100_000)), { maxLength: 40 }), (words) => {
+    fc.property(fc.array(fc.tuple(anySignedEntry, fc.nat(100_000)), { maxLength: 40 }), (words) => {
       const set = new RecordMap(60_000)
       for (const [entry, remainMs] of words) {
         const isRecord = entry.body.kind === 'record'

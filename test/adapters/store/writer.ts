@@ -7,12 +7,12 @@ import { loadOrCreateIdentity } from '../../../src/adapters/store/identity.ts'
 import { openStore } from '../../../src/adapters/store/store.ts'
 import { StoreError } from '../../../src/adapters/store/store-error.ts'
 import type { AsyncResult } from '../../../src/ports/async-result.ts'
-import { ownKeyPair, sampleOwnState } from '../../conformance/store.ts'
+import { keyPairOfStoreOwner, sampleOwnState } from '../../conformance/store.ts'
 
 const [mode, directory] = process.argv.slice(2)
 if (mode === undefined || directory === undefined) throw new Error('writer.ts MODE DIRECTORY')
 
-const seed = () => ownKeyPair.seed
+const seed = () => keyPairOfStoreOwner.seed
 
 /**
  * Stores the node's state in an endless loop, with an increasing incarnation number. Prints each number once it is on
@@ -32,7 +32,7 @@ async function loop(state: string): Promise<void> {
 /** Runs each store operation once and prints its result: `ok`, or the StoreError. */
 async function once(state: string): Promise<void> {
   const keys = await attempt('identity', () => loadOrCreateIdentity(state, seed))
-  const store = await openStore(state, keys?.id ?? ownKeyPair.id)
+  const store = await openStore(state, keys?.id ?? keyPairOfStoreOwner.id)
   await attempt('own', () => store.persistOwn(sampleOwnState(1)))
   const big = Array.from({ length: 400 }, (_, index) => ({
     entry: sampleOwnState(index).entry,

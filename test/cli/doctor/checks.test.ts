@@ -16,10 +16,10 @@ import {
   registerTestsForDoctorChecks,
   unreadableFact,
 } from './cases.ts'
-import { agentFacts, doctorSettings, healthyFacts, makeHostRoute } from './facts.ts'
+import { agentFacts, doctorFactsOfHealthyHost, doctorSettings, makeHostRoute } from './facts.ts'
 
 const sysctls = (...changed: readonly (readonly [string, string | undefined])[]) => ({
-  sysctls: new Map([...healthyFacts().sysctls, ...changed]),
+  sysctls: new Map([...doctorFactsOfHealthyHost().sysctls, ...changed]),
 })
 const agentWith = (status: Partial<AgentFacts['status']>, rest: Partial<AgentFacts> = {}) => {
   const agent = agentFacts()
@@ -39,7 +39,7 @@ const offLink: AgentFacts['routes'][number] = {
   path: null,
 }
 const routes = (...further: ReturnType<typeof makeHostRoute>[]) => ({
-  routes: { isWhole: true, routes: [...healthyFacts().routes.routes, ...further] },
+  routes: { isWhole: true, routes: [...doctorFactsOfHealthyHost().routes.routes, ...further] },
 })
 /** Describes one nftables chain by its verdict on packets from containers and to them. */
 const forwarding = (
@@ -75,7 +75,7 @@ const kernel = (
   modules: Partial<DoctorFacts['kernel']['modules']>,
   settings: Partial<DoctorFacts['setup']> = {},
 ) => {
-  const sound = healthyFacts().kernel
+  const sound = doctorFactsOfHealthyHost().kernel
   return {
     kernel: { ...sound, modules: { ...sound.modules, ...modules } },
     setup: { ...doctorSettings, ...settings },
@@ -607,22 +607,25 @@ const checks = allChecks(await loadFeatureChecks(features))
 const diagnose = (facts: DoctorFacts) => diagnoseBy(facts, baseChecks)
 
 const linesOf = (code: string, change: Partial<DoctorFacts>): readonly ReportLine[] =>
-  diagnose({ ...healthyFacts(), ...change }).filter((line) => line.code === code)
+  diagnose({ ...doctorFactsOfHealthyHost(), ...change }).filter((line) => line.code === code)
 
 describe('the doctor', () => {
-  registerTestsForDoctorChecks(baseChecks, healthyFacts, cases)
+  registerTestsForDoctorChecks(baseChecks, doctorFactsOfHealthyHost, cases)
 
   test('has one code for each check', () => {
     assert.equal(new Set(checks.map(({ code }) => code)).size, checks.length)
   })
 
   test('says nothing about a firewall if no bridge is managed', () => {
-    const lines = diagnose({ ...healthyFacts(), setup: { ...doctorSettings, bridge: '' } })
+    const lines = diagnose({
+      ...doctorFactsOfHealthyHost(),
+      setup: { ...doctorSettings, bridge: '' },
+    })
     assert.ok(!lines.some(({ code, group }) => group === 'firewall' || code === 'kernel'))
   })
 
   test('reports what it can about a host without an agent, and calls the rest unknown', () => {
-    const lines = diagnose({ ...healthyFacts(), ...noAgent, reachability: undefined })
+    const lines = diagnose({ ...doctorFactsOfHealthyHost(), ...noAgent, reachability: undefined })
     const cluster = lines.filter(({ group }) => group === 'cluster').map(({ code }) => code)
     assert.deepEqual(cluster, ['agent', 'seed'])
     assert.equal(worstVerdict(lines), 'unknown')
@@ -649,7 +652,9 @@ test('suggests no setting that is already on, and never opens the host to the LA
     factsWithIptablesRules(':FORWARD DROP [0:0]'),
     forwarding('t', ['drop', 'drop']),
   ]) {
-    const fixes = diagnose({ ...healthyFacts(), ...change, ...opens }).map(({ mend: fix }) => fix)
+    const fixes = diagnose({ ...doctorFactsOfHealthyHost(), ...change, ...opens }).map(
+      ({ mend: fix }) => fix,
+    )
     assert.ok(fixes.some((fix) => /^(iptables|nft) /.test(fix)))
     assert.ok(!fixes.some((fix) => fix.includes('--open-forward')))
   }

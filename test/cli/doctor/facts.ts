@@ -57,7 +57,7 @@ export const emptyIptables = [
   'COMMIT',
 ]
 
-export function healthyFacts(): DoctorFacts {
+export function doctorFactsOfHealthyHost(): DoctorFacts {
   return {
     setup: doctorSettings,
     agent: agentFacts(),

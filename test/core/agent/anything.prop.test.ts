@@ -7,7 +7,12 @@ import type { KernelDump, KernelRoute, RouteTarget } from '../../../src/core/ker
 import type { NodeId, SignedEntry } from '../../../src/core/records/record.ts'
 import { fc } from '../../seed.ts'
 import { anySyncMessage } from '../../wire/arbitraries.ts'
-import { anyEntry, anyOverlappingSubnet, anyPrefix, plainObjectArbitrary } from '../arbitraries.ts'
+import {
+  anyOverlappingSubnet,
+  anyPrefix,
+  anySignedEntry,
+  plainObjectArbitrary,
+} from '../arbitraries.ts'
 import { addressOf, poolOf, testNode } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
@@ -133,7 +138,7 @@ const happening: fc.Arbitrary<Happening> = fc.oneof(
     weight: 6,
     arbitrary: plainObjectArbitrary({
       type: fc.constant('hear' as const),
-      entry: anyEntry,
+      entry: anySignedEntry,
       from: peer,
     }),
   },

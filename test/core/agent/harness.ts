@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import {
-  entrySignerOfLegacyVersion,
   handleEventAsLegacyAgent,
+  signerThatMimicsOlderAgent,
   toLegacyState,
 } from '../../../simulations/sim/earlier-version.ts'
 import type { AdapterCallKind, AdapterCallWrapper } from '../../../simulations/sim/host-ports.ts'
@@ -492,7 +492,7 @@ export class TestHost {
     const rng = () => random.next()
     this.#isEarlier = isEarlier
     if (!isEarlier) return new Agent(config, this.stored, rng, this.#cluster.now)
-    const earlier = { ...config, seal: entrySignerOfLegacyVersion(config.seal) }
+    const earlier = { ...config, seal: signerThatMimicsOlderAgent(config.seal) }
     return new Agent(earlier, toLegacyState(this.stored), rng, this.#cluster.now)
   }
 

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { NodeId, NodeRecord, SignedEntry } from '../../../src/core/records/record.ts'
-import { countExecutedCodeBlocks } from '../../steps.ts'
+import { countExecutedBasicBlocks } from '../../steps.ts'
 import { addressOf, makeClaim, makeRecord, poolOf, prefixOf, testNode } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
@@ -37,7 +37,7 @@ describe(`an agent among ${count} others`, () => {
     host.agent.step({ type: 'gossip-received', id, from: entry.body.origin, entry }, cluster.now)
   }
   // The remaining free subnet becomes its own. The table steps deadlines and answers of the kernel.
-  const filling = countExecutedCodeBlocks(() => {
+  const filling = countExecutedBasicBlocks(() => {
     for (let index = 0; index < count; index += 1) receive(entryOf(index, 1))
     host.push({ type: 'seeds-are-self' })
     cluster.settle()
@@ -97,7 +97,7 @@ describe(`an agent among ${count} others`, () => {
 
   it('processes a changed record in less than a five-hundredth of the steps for all', (t) => {
     const changes = Array.from({ length: 200 }, (_, index) => entryOf(index * 20, 2))
-    const each = countExecutedCodeBlocks(() => changes.forEach(receive)) / changes.length
+    const each = countExecutedBasicBlocks(() => changes.forEach(receive)) / changes.length
     t.diagnostic(`${filling} steps for ${count} records, ${each.toFixed(0)} steps for one more`)
     assert.ok(each < filling / 500, `${each} steps for one, ${filling} steps for all`)
   })
@@ -109,7 +109,7 @@ describe(`an agent among ${count} others`, () => {
     waiting.push({ type: 'seeds-are-self' })
     cluster.settle()
     assert.equal(waiting.notes('pool-full').length, 1)
-    const each = countExecutedCodeBlocks(() => {
+    const each = countExecutedBasicBlocks(() => {
       for (let index = 0; index < 200; index += 1) {
         const entry = entryOf(index * 20, 2)
         const gossip = {

@@ -18,7 +18,7 @@ import {
 } from '../../../src/core/sync-message.ts'
 import { decodeMessage, encodeMessage } from '../../../src/wire/codec.ts'
 import { fc } from '../../seed.ts'
-import { anyEntry } from '../arbitraries.ts'
+import { anySignedEntry } from '../arbitraries.ts'
 import { makeClaim, makeRecord, makeTombstone, testNode } from '../fixtures.ts'
 
 const tombstoneMs = 60_000
@@ -94,7 +94,7 @@ const hashesOf = ({ messages }: Exchange): string[] =>
     .flatMap((message) => (message.type === 'delta' ? message.carried : []))
     .map(({ entry }) => entry.hash)
 
-const entries = fc.array(anyEntry, { maxLength: 25 })
+const entries = fc.array(anySignedEntry, { maxLength: 25 })
 
 describe('a comparison', () => {
   it('makes two sets equal, whichever side begins', () => {

@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import { Random } from '../../../simulations/sim/random.ts'
 import {
-  type ListChangeUrgency,
   longestPublishIntervalMs,
   RateLimiterForPublishingLists,
+  type UrgencyOfListChange,
 } from '../../../src/core/lists/pacing.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 
@@ -14,7 +14,7 @@ const nodes = 512
 const tickMs = 20
 
 /** Each busy node always has something new. Returns the times of each one's records. */
-function publications(busy: number, urgency: ListChangeUrgency, forMs: number): number[][] {
+function publications(busy: number, urgency: UrgencyOfListChange, forMs: number): number[][] {
   const random = new Random(1)
   const all = Array.from({ length: busy }, (_, at) => ({
     id: `n${at}` as NodeId,

@@ -12,8 +12,8 @@ import { RecordMap, supersedes } from '../../../src/core/records/record-map.ts'
 import type { SignedEntryWithTtl } from '../../../src/core/sync-message.ts'
 import { syncLimits } from '../../../src/core/sync-message.ts'
 import { fc } from '../../seed.ts'
-import { countExecutedCodeBlocks } from '../../steps.ts'
-import { anyEntry, anyOverlappingSubnet } from '../arbitraries.ts'
+import { countExecutedBasicBlocks } from '../../steps.ts'
+import { anyOverlappingSubnet, anySignedEntry } from '../arbitraries.ts'
 import { makeClaim, makeRecord, makeTombstone, prefixOf, testNode } from '../fixtures.ts'
 
 const tombstoneMs = 60_000
@@ -43,7 +43,7 @@ const stateOf = (set: RecordMap) => ({
 
 const allBuckets = Array.from({ length: syncLimits.buckets }, (_, index) => index)
 
-const entries = fc.array(anyEntry, { maxLength: 20 })
+const entries = fc.array(anySignedEntry, { maxLength: 20 })
 
 describe('a record set', () => {
   it('is the same for any order and repetition of its entries', () => {
@@ -95,7 +95,7 @@ describe('a record set', () => {
 
   it('calls exactly those entries news that changed it', () => {
     fc.assert(
-      fc.property(entries, anyEntry, (merged, next) => {
+      fc.property(entries, anySignedEntry, (merged, next) => {
         const set = setOf(merged)
         const before = set.root
         const { isNews, isFencing } = set.merge(carried(next), 0)
@@ -107,7 +107,7 @@ describe('a record set', () => {
 
   it('holds one entry per origin and one fence per prefix, however many arrived', () => {
     fc.assert(
-      fc.property(fc.array(anyEntry, { minLength: 30, maxLength: 60 }), (merged) => {
+      fc.property(fc.array(anySignedEntry, { minLength: 30, maxLength: 60 }), (merged) => {
         const set = setOf(merged)
         const origins = new Set(merged.map(({ body }) => body.origin))
         const fenced = new Set(
@@ -141,10 +141,10 @@ describe('a record set', () => {
 
 describe('the order of two entries of one origin', () => {
   it('is total', () => {
-    const two = anyEntry.chain((a) =>
+    const two = anySignedEntry.chain((a) =>
       fc.tuple(
         fc.constant(a),
-        anyEntry.filter((b) => b.body.origin === a.body.origin),
+        anySignedEntry.filter((b) => b.body.origin === a.body.origin),
       ),
     )
     fc.assert(
@@ -265,11 +265,11 @@ describe('a record set of 4096 nodes', () => {
       entryOf(node.id, 1),
     )
     const set = new RecordMap(tombstoneMs)
-    const fill = countExecutedCodeBlocks(() => {
+    const fill = countExecutedBasicBlocks(() => {
       for (const entry of full) set.merge(carried(entry), 0)
     })
     const changes = Array.from({ length: 50 }, (_, index) => entryOf(testNode(1).id, index + 2))
-    const change = countExecutedCodeBlocks(() => {
+    const change = countExecutedBasicBlocks(() => {
       for (const entry of changes) set.merge(carried(entry), 0)
     })
     assert.equal(set.size, 4096)

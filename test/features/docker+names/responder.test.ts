@@ -5,7 +5,7 @@ import { it } from 'node:test'
 import { parseAddress } from '../../../src/core/ip/address.ts'
 import { ContainerIndex } from '../../../src/features/docker/container-index.ts'
 import { rcode } from '../../../src/features/names/message.ts'
-import { createResponderFixture, sampleNameList } from '../names/serve.ts'
+import { createDnsResponderFixture, sampleDnsNameList } from '../names/serve.ts'
 
 function withDocker(names: string) {
   const unnamed = new Set<string>()
@@ -41,7 +41,7 @@ function withDocker(names: string) {
       error: '',
     })
   }
-  const served = createResponderFixture(names, {
+  const served = createDnsResponderFixture(names, {
     get revision() {
       return index.revision
     },
@@ -91,7 +91,7 @@ it("waits for a container's project, but not with names outside", async () => {
   const waiting = ask('db')
   assert.equal(await ask('example.test'), 'forwarded')
   await clock.advance(500)
-  hear(sampleNameList)
+  hear(sampleDnsNameList)
   unnamed.clear()
   await clock.advance(20)
   assert.deepEqual(await waiting, ['172.20.0.2'])

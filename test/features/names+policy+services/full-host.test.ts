@@ -7,11 +7,11 @@ import { encodeMessage } from '../../../src/wire/codec.ts'
 import { makeLeaseRequest } from '../../core/addresses/allocator-fixture.ts'
 import { TestCluster, type TestHost } from '../../core/agent/harness.ts'
 import { addressOf, nodesInIdOrder, poolOf } from '../../core/fixtures.ts'
-import { featureParts, featureTables, serviceBackendFixture } from './parts.ts'
+import { featureParts, nftTablesOfFeatures, serviceBackendFixture } from './parts.ts'
 
 const options = {
   parts: featureParts,
-  tables: featureTables,
+  tables: nftTablesOfFeatures,
   pools: [poolOf('172.16.0.0/12', 20), poolOf('fd00:10::/40', 64)],
 }
 const full = 4_093

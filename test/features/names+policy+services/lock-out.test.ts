@@ -13,7 +13,7 @@ import { defaultScenarioPool } from '../../../simulations/sim/scenario.ts'
 import { placeHostsBehindOneRouter } from '../../../simulations/sim/sites.ts'
 import { SimulatedWorld } from '../../../simulations/sim/world.ts'
 import type { AgentCommand } from '../../../src/core/event.ts'
-import { seed as firstSeed } from '../../seed.ts'
+import { randomSeed as firstSeed } from '../../seed.ts'
 import { featureParts, serviceBackendFixture } from './parts.ts'
 
 interface Layout {

@@ -29,7 +29,7 @@ export const featureParts = [
   createNames,
 ]
 
-export const featureTables = features.flatMap((feature) => feature.tables ?? [])
+export const nftTablesOfFeatures = features.flatMap((feature) => feature.tables ?? [])
 
 /** Describes a container in the `backend` group of a Nomad job, with a service address. */
 export function serviceBackendFixture(

@@ -17,7 +17,7 @@ import { faultStormScenario } from '../../../simulations/sim/storm.ts'
 import { SimulatedWorld } from '../../../simulations/sim/world.ts'
 import type { Lease } from '../../../src/core/addresses/lease.ts'
 import type { AgentView } from '../../../src/core/view.ts'
-import { seed as first } from '../../seed.ts'
+import { randomSeed as first } from '../../seed.ts'
 import { featureParts, serviceBackendFixture } from './parts.ts'
 
 const jobs = ['shop', 'blog', 'wiki']

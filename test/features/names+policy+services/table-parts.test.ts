@@ -12,7 +12,7 @@ import { makeLeaseRequest } from '../../core/addresses/allocator-fixture.ts'
 import { TestCluster } from '../../core/agent/harness.ts'
 import { testNode } from '../../core/fixtures.ts'
 import { makeLinksReadEvent } from '../policy/links.ts'
-import { featureParts, featureTables, serviceBackendFixture } from './parts.ts'
+import { featureParts, nftTablesOfFeatures, serviceBackendFixture } from './parts.ts'
 
 /** Returns the commands of a script, one for each element, in any order. */
 const commandsIn = (script: string): string[] =>
@@ -41,7 +41,7 @@ test('while containers come and go, the changed parts give all changes, and most
   const random = new Random(1)
   const host = cluster.running(testNode(1), {
     parts: featureParts,
-    tables: featureTables,
+    tables: nftTablesOfFeatures,
   })
   cluster.pass(5_000)
   const running = new Map<string, string>()

@@ -7,10 +7,10 @@ import { createFeatureCore as createNames } from '../../../src/features/names/co
 import { dnsRedirectTable } from '../../../src/features/names/core/table.ts'
 import {
   c,
+  hostOptionsWithPolicyFeature,
   isConnectionAllowed,
   makeNomadWorkload,
   makeRecordWithProjectMembers,
-  policyHostOptions,
   runContainer,
   startHost,
   startHostPair,
@@ -32,8 +32,8 @@ const allowing = (value: string): WorkloadWithDnsNames =>
   withContainerDnsNames({ name: 'db', labels: [['starling.allow', value]] })
 
 const withDns = {
-  parts: [...policyHostOptions.parts, createNames],
-  tables: [...policyHostOptions.tables, dnsRedirectTable],
+  parts: [...hostOptionsWithPolicyFeature.parts, createNames],
+  tables: [...hostOptionsWithPolicyFeature.tables, dnsRedirectTable],
 }
 
 const strangers: readonly (readonly [

@@ -3,13 +3,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { addressOf } from '../../core/fixtures.ts'
-import { createResponderFixture, emptyDockerContainersView } from '../names/serve.ts'
+import { createDnsResponderFixture, emptyDockerContainersView } from '../names/serve.ts'
 import {
   createFeatureCore,
-  problemsOf,
   runContainer,
   runWorkload,
   serviceAddressSeenBy,
+  serviceProblemsOf,
 } from '../services/core/hosts.ts'
 
 const full = (name: string): string => `${name}.starling.internal`
@@ -20,7 +20,7 @@ test("a service's name gives its address, in its project even before the asker's
     resolve: (name: string) => (name === 'api' ? [addressOf('192.0.2.3')] : []),
   }
   const docker = { ...emptyDockerContainersView, at: () => onOwnNetwork }
-  const { ask, containerOf, table, host } = createResponderFixture(
+  const { ask, containerOf, table, host } = createDnsResponderFixture(
     '172.20.0.2 api api.shop',
     docker,
     [createFeatureCore],
@@ -43,7 +43,7 @@ test("a service's name gives its address, in its project even before the asker's
 })
 
 test('running containers win over an empty service', async () => {
-  const { ask, hear, containerOf, table, host } = createResponderFixture(
+  const { ask, hear, containerOf, table, host } = createDnsResponderFixture(
     '',
     emptyDockerContainersView,
     [createFeatureCore],
@@ -57,7 +57,7 @@ test('running containers win over an empty service', async () => {
 })
 
 test("a container that is called like a project's service does not get that name, which is reported", async () => {
-  const { ask, hear, containerOf, table, host } = createResponderFixture(
+  const { ask, hear, containerOf, table, host } = createDnsResponderFixture(
     '',
     emptyDockerContainersView,
     [createFeatureCore],
@@ -65,20 +65,20 @@ test("a container that is called like a project's service does not get that name
   const shop = { from: containerOf('shop') }
   runWorkload(table, host, { name: 'db.shop', labels: [['starling.address', 'auto']] })
   assert.deepEqual(
-    [await ask(full('db.shop')), problemsOf(host)],
+    [await ask(full('db.shop')), serviceProblemsOf(host)],
     [[serviceAddressSeenBy(host, 'db.shop')], []],
   )
   hear('172.20.0.2 shop-db-1 db.shop')
   table.pass(100)
   for (const name of ['db', full('db.shop')])
     assert.deepEqual(await ask(name, 'A', shop), ['172.20.0.2'])
-  assert.deepEqual(problemsOf(host), [
+  assert.deepEqual(serviceProblemsOf(host), [
     { code: 'service-name-taken', container: 'db.shop', name: 'db.shop' },
   ])
 })
 
 test('tasks.NAME gives all containers of a service, unless a container has that very name', async () => {
-  const { ask, hear, containerOf, table, host } = createResponderFixture(
+  const { ask, hear, containerOf, table, host } = createDnsResponderFixture(
     '172.20.0.2 shop-api-1 api.shop',
     emptyDockerContainersView,
     [createFeatureCore],

@@ -12,7 +12,7 @@ import { SimulatedWorld } from '../../../simulations/sim/world.ts'
 import type { Address } from '../../../src/core/ip/address.ts'
 import { containsAddress } from '../../../src/core/ip/prefix.ts'
 import { createFeatureCore as createNames } from '../../../src/features/names/core/names.ts'
-import { seed as first } from '../../seed.ts'
+import { randomSeed as first } from '../../seed.ts'
 import {
   collidingServiceNames,
   createFeatureCore,

@@ -6,7 +6,7 @@ import packet, { type Packet } from 'dns-packet'
 import { rcode } from '../../../src/features/names/message.ts'
 import { addressOf } from '../../core/fixtures.ts'
 import { fc } from '../../seed.ts'
-import { createResponderFixture, fakeUpstreamResponse, sampleNameList } from './serve.ts'
+import { createDnsResponderFixture, fakeUpstreamResponse, sampleDnsNameList } from './serve.ts'
 
 const reverse6 = `2.${'0.'.repeat(15)}0.2.0.0.0.0.0.0.0.1.0.0.0.0.d.f.ip6.arpa`
 
@@ -37,14 +37,14 @@ for (const [name, type, expected] of [
   ['db.notstarling.internal', 'A', 'forwarded'],
 ] as const) {
   it(`${type} of ${name.slice(0, 30)}: ${JSON.stringify(expected)}`, async () => {
-    const { ask } = createResponderFixture(sampleNameList)
+    const { ask } = createDnsResponderFixture(sampleDnsNameList)
     assert.deepEqual(await ask(name, type), expected)
     assert.deepEqual(await ask(name, type, { more: { id: 78 } }), expected, 'when it is repeated')
   })
 }
 
 it('gives each project its own answer, and no answer outlasts a change', async () => {
-  const { ask, hear, containerOf } = createResponderFixture(
+  const { ask, hear, containerOf } = createDnsResponderFixture(
     '172.20.0.2 db.shop\n172.20.0.3 db.blog',
   )
   const shop = { from: containerOf('shop') }
@@ -56,7 +56,7 @@ it('gives each project its own answer, and no answer outlasts a change', async (
 })
 
 it("keeps Docker from answering with another project's container", async () => {
-  const { ask, hear, containerOf } = createResponderFixture('')
+  const { ask, hear, containerOf } = createDnsResponderFixture('')
   const name = 'db.starling.internal'
   const shop = { from: containerOf('shop', 'docker') }
   assert.equal(await ask(name, 'A', shop), rcode.nxDomain)
@@ -69,7 +69,7 @@ it("keeps Docker from answering with another project's container", async () => {
 })
 
 it('names a zone above the name in every negative answer', async () => {
-  const { decoded } = createResponderFixture(sampleNameList)
+  const { decoded } = createDnsResponderFixture(sampleDnsNameList)
   for (const [name, type, zone] of [
     ['none.starling.internal', 'A', 'starling.internal'],
     ['db.starling.internal', 'MX', 'starling.internal'],
@@ -86,7 +86,7 @@ it('names a zone above the name in every negative answer', async () => {
 })
 
 it('follows the rules of EDNS', async () => {
-  const { decoded } = createResponderFixture(sampleNameList)
+  const { decoded } = createDnsResponderFixture(sampleDnsNameList)
   const opt = { type: 'OPT', name: '.', udpPayloadSize: 1_232 }
   const withOpts = (...additionals: object[]) =>
     decoded('db', 'A', { additionals, flags: packet.CHECKING_DISABLED } as Packet)
@@ -101,7 +101,7 @@ it('follows the rules of EDNS', async () => {
 })
 
 it("refuses other hosts' containers and strangers, and answers its own host", async () => {
-  const { ask, host, table } = createResponderFixture(sampleNameList)
+  const { ask, host, table } = createDnsResponderFixture(sampleDnsNameList)
   const ifindex = host.kernel.addLink('lo')
   host.kernel.addAddress({ ifindex, address: addressOf('127.0.0.1'), length: 8 })
   table.settle()
@@ -112,7 +112,7 @@ it("refuses other hosts' containers and strangers, and answers its own host", as
 })
 
 it("answers on a runtime's bridge while it is up, and on no other network of the host", async () => {
-  const { ask, host, table } = createResponderFixture(sampleNameList)
+  const { ask, host, table } = createDnsResponderFixture(sampleDnsNameList)
   for (const [name, text] of Object.entries({ docker0: '192.168.1.1', office0: '192.168.2.1' })) {
     const ifindex = host.kernel.addLink(name)
     host.kernel.addAddress({ ifindex, address: addressOf(text), length: 24 })
@@ -128,7 +128,7 @@ it("answers on a runtime's bridge while it is up, and on no other network of the
 })
 
 it('changes the order of several answers, and says if they do not fit', async () => {
-  const { ask } = createResponderFixture(
+  const { ask } = createDnsResponderFixture(
     Array.from({ length: 80 }, (_, at) => `172.20.0.${at + 2} web`).join('\n'),
   )
   const name = 'web.starling.internal'
@@ -143,17 +143,17 @@ it('changes the order of several answers, and says if they do not fit', async ()
 })
 
 it('waits for other nodes after a start, for three seconds', async () => {
-  const { ask, startJoining, clock, hear } = createResponderFixture('172.20.0.9 db')
+  const { ask, startJoining, clock, hear } = createDnsResponderFixture('172.20.0.9 db')
   startJoining()
   const waiting = ask('db')
   await clock.advance(2_900)
-  hear(sampleNameList)
+  hear(sampleDnsNameList)
   await clock.advance(100)
   assert.deepEqual(await waiting, ['172.20.0.2'])
 })
 
 it('answers no response and no scrap, and survives any bytes', async () => {
-  const { ask, responder, client } = createResponderFixture(sampleNameList)
+  const { ask, responder, client } = createDnsResponderFixture(sampleDnsNameList)
   assert.equal(await ask('db', 'A', { more: { type: 'response' } }), 'nothing')
   assert.equal(responder.respond(Buffer.alloc(11), client, 'udp'), undefined)
   const valid = packet.encode({ questions: [{ name: 'db.starling.internal', type: 'A' }] })
@@ -171,7 +171,7 @@ it('answers no response and no scrap, and survives any bytes', async () => {
 })
 
 it('repeats labels of any bytes, which the library reads as text', async () => {
-  const { responder, client } = createResponderFixture(sampleNameList)
+  const { responder, client } = createDnsResponderFixture(sampleDnsNameList)
   const start = packet.encode({ questions: [{ name: '.', type: 'A' }] }).subarray(0, 12)
   const end = packet.encode({ questions: [{ name: 'starling.internal', type: 'A' }] }).subarray(12)
   const byte = fc.oneof(fc.constantFrom(0, 10, 13, 46, 92, 255), fc.nat(255))

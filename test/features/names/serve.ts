@@ -16,7 +16,7 @@ import { defaultPool, makeClaim, makeRecord, poolOf, testNode } from '../../core
 
 export const fakeUpstreamResponse = Buffer.from('the answer of a resolver')
 
-export const sampleNameList =
+export const sampleDnsNameList =
   '172.20.0.2,fd00:10:0:20::2 db\n172.20.0.3 old localhost com db.shop a.b.blog\n172.21.0.3 db.stolen'
 
 const tables = features.flatMap((feature) => feature.tables ?? [])
@@ -28,7 +28,7 @@ export const emptyDockerContainersView: DockerContainersView = {
   isPending: () => false,
 }
 
-export function createResponderFixture(
+export function createDnsResponderFixture(
   list: string,
   docker = emptyDockerContainersView,
   more: readonly FeaturePartFactory[] = [],

@@ -15,7 +15,7 @@ export interface ServiceTestContainer {
   stop(): Promise<unknown>
 }
 
-export const autoAddressLabel = 'starling.address=auto'
+export const labelForAutomaticServiceAddress = 'starling.address=auto'
 
 const runtimes = new WeakMap<LabHost, Promise<CniRuntime>>()
 let count = 0

@@ -12,7 +12,7 @@ import type { Base } from '../../../core/feature-part.ts'
 import { parseAddress } from '../../../core/ip/address.ts'
 import { defineLineBasedList } from '../../../core/lists/list-kind.ts'
 import type { PublishedList } from '../../../core/lists/own-list.ts'
-import type { ListChangeUrgency } from '../../../core/lists/pacing.ts'
+import type { UrgencyOfListChange } from '../../../core/lists/pacing.ts'
 import { allLinesOfList, type PagedList } from '../../../core/lists/pages.ts'
 import type { NodeId, NodeRecord } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
@@ -148,7 +148,7 @@ export class PodAddressPublisher {
    * Publishes this node's Pod list. The list may be truncated, so the most important addresses come first: those that
    * other nodes cannot yet learn correctly from the API server.
    */
-  #publish(urgency: ListChangeUrgency): void {
+  #publish(urgency: UrgencyOfListChange): void {
     const needed: string[] = []
     const lingering: string[] = []
     let endsAt: Millis | undefined

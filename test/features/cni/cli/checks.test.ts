@@ -7,10 +7,10 @@ import {
   registerTestsForDoctorChecks,
   unreadableFact,
 } from '../../../cli/doctor/cases.ts'
-import { healthyFacts } from '../../../cli/doctor/facts.ts'
+import { doctorFactsOfHealthyHost } from '../../../cli/doctor/facts.ts'
 
 const sound = (): CniFacts => ({
-  ...healthyFacts(),
+  ...doctorFactsOfHealthyHost(),
   cniConfDir: '',
   cni: knownFact({ files: [], ours: [], unread: [], versions: [], plugin: 'unknown' }),
 })

@@ -32,7 +32,7 @@ import {
   makeLease,
   makeNetworkConfig,
   makeParsedCniRequest,
-  sampleNamespace,
+  sampleNetworkNamespace,
 } from './calls.ts'
 
 const result = (leases: Parameters<typeof formatCniAddResult>[0], fields: object): unknown =>
@@ -243,20 +243,26 @@ describe('the time of a call', () => {
 
   it('does not affect whether two namespaces are the same', () => {
     assert.equal(
-      areDifferentNamespaces(sampleNamespace, { ...sampleNamespace, path: '/elsewhere' }),
+      areDifferentNamespaces(sampleNetworkNamespace, {
+        ...sampleNetworkNamespace,
+        path: '/elsewhere',
+      }),
       false,
     )
     assert.equal(
-      areDifferentNamespaces(sampleNamespace, { ...sampleNamespace, inode: '' }),
+      areDifferentNamespaces(sampleNetworkNamespace, { ...sampleNetworkNamespace, inode: '' }),
       false,
       'unknown',
     )
     assert.equal(
-      areDifferentNamespaces(sampleNamespace, { ...sampleNamespace, inode: '4:1' }),
+      areDifferentNamespaces(sampleNetworkNamespace, { ...sampleNetworkNamespace, inode: '4:1' }),
       true,
     )
     assert.equal(
-      areDifferentNamespaces(sampleNamespace, { ...sampleNamespace, bootId: 'another' }),
+      areDifferentNamespaces(sampleNetworkNamespace, {
+        ...sampleNetworkNamespace,
+        bootId: 'another',
+      }),
       true,
     )
   })

@@ -74,7 +74,7 @@ export function expectCniFailure(
   return request
 }
 
-export const sampleNamespace: NamespaceIdentity = {
+export const sampleNetworkNamespace: NamespaceIdentity = {
   bootId,
   path: '/run/netns/c1',
   inode: '4:4026532281',
@@ -87,7 +87,7 @@ export function makeLease(address: string, subnet: string, more: Partial<Lease> 
     subnet: prefixOf(subnet),
     name: '',
     sinceMs: 0,
-    witness: sampleNamespace,
+    witness: sampleNetworkNamespace,
     seenBy: '',
     mac: '',
     ...more,

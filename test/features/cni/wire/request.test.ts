@@ -15,7 +15,7 @@ import {
   makeCniCall,
   makeNetworkConfig,
   makeParsedCniRequest,
-  sampleNamespace,
+  sampleNetworkNamespace,
 } from './calls.ts'
 
 describe('the body of a call', () => {
@@ -54,7 +54,7 @@ describe('an ADD', () => {
   it('names its attachment, its namespace and its time', () => {
     const { attachment, witness: seen, name, requested } = makeParsedCniRequest('add')
     assert.deepEqual(attachment, { door: 'cni', network: 'net', id: 'c1', ifname: 'eth0' })
-    assert.deepEqual(seen, sampleNamespace)
+    assert.deepEqual(seen, sampleNetworkNamespace)
     assert.equal(name, '')
     assert.deepEqual(requested, [])
     assert.deepEqual(timestampOfCall(makeCniCall('ADD')), { bootId, uptimeMs: 1_000 })

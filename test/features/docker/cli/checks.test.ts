@@ -10,7 +10,7 @@ import {
   registerTestsForDoctorChecks,
   unreadableFact,
 } from '../../../cli/doctor/cases.ts'
-import { healthyFacts } from '../../../cli/doctor/facts.ts'
+import { doctorFactsOfHealthyHost } from '../../../cli/doctor/facts.ts'
 
 /** Docker's table with one rule that drops, as `nft --json` lists it. */
 function dropping(chain: string, ...conditions: readonly object[]): Partial<DoctorFacts> {
@@ -88,6 +88,6 @@ const cases: readonly DoctorCase<DockerCheckFacts>[] = [
 
 registerTestsForDoctorChecks(
   checks,
-  () => ({ ...healthyFacts(), rootlessDocker: undefined }),
+  () => ({ ...doctorFactsOfHealthyHost(), rootlessDocker: undefined }),
   cases,
 )

@@ -13,7 +13,7 @@ import {
   waitUntilAllHealthy,
 } from './kubernetes-checks.ts'
 import { KubernetesCluster, type KubernetesWorker } from './kubernetes-cluster.ts'
-import { assertPoliciesHold } from './kubernetes-policies.ts'
+import { assertNetworkPoliciesAreEnforced } from './kubernetes-policies.ts'
 
 const guide = readCodeBlockFromGuide.bind(null, 'docs/guides/kubernetes.md')
 
@@ -49,7 +49,7 @@ describe('Kubernetes without node CIDRs, and kube-proxy with nftables', () => {
   })
 
   it('enforces NetworkPolicies from the first moment of a Pod, also through Services', () =>
-    assertPoliciesHold(cluster, { server: n1, remote: n3 }))
+    assertNetworkPoliciesAreEnforced(cluster, { server: n1, remote: n3 }))
 
   it('loses no packet while the pool is widened', () =>
     assertNoPacketLoss(cluster, async () => {

@@ -35,7 +35,7 @@ export async function kubectlApply(
  * Asserts that policies are enforced. `server` runs the Pod that the policy selects, and `remote` is a node behind the
  * router.
  */
-export async function assertPoliciesHold(
+export async function assertNetworkPoliciesAreEnforced(
   cluster: KubernetesCluster,
   { server, remote }: Record<'server' | 'remote', KubernetesWorker>,
 ): Promise<void> {

@@ -6,8 +6,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import {
-  commitBeforeEncryption,
   extractEarlierVersion,
+  releaseBeforeEncryption,
 } from '../../../../simulations/chaos/earlier-version.ts'
 import { readCodeBlockFromGuide } from '../../../runtimes/guide.ts'
 import { starlingImage } from '../../../runtimes/images.ts'
@@ -32,7 +32,7 @@ test('an open installation keeps its pool, subnets and admission, and takes a ke
   })
   const released = await mkdtemp(join(tmpdir(), 'starling-released-'))
   t.after(() => Promise.all([cluster.down(), rm(released, { recursive: true })]))
-  if (!(await extractEarlierVersion(released, commitBeforeEncryption)))
+  if (!(await extractEarlierVersion(released, releaseBeforeEncryption)))
     return t.skip('the released version is not in the history of this clone')
   await cluster.up({ [starlingImage]: projectRoot, 'starling:released': released })
   // The released image brings no plugins.

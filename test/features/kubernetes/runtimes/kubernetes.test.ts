@@ -17,7 +17,7 @@ import {
   waitUntilAllHealthy,
 } from './kubernetes-checks.ts'
 import { KubernetesCluster, type KubernetesWorker } from './kubernetes-cluster.ts'
-import { assertPoliciesHold } from './kubernetes-policies.ts'
+import { assertNetworkPoliciesAreEnforced } from './kubernetes-policies.ts'
 
 const guide = readCodeBlockFromGuide.bind(null, 'docs/guides/kubernetes.md')
 
@@ -84,7 +84,7 @@ describe('Kubernetes with node CIDRs in both families, and kube-proxy with iptab
   })
 
   it('enforces NetworkPolicies from the first moment of a Pod, also through Services', () =>
-    assertPoliciesHold(cluster, { server: n1, remote: n3 }))
+    assertNetworkPoliciesAreEnforced(cluster, { server: n1, remote: n3 }))
 
   it('lets kube-proxy refuse a Service without Pods, although forwarding is opened', async () => {
     await cluster.kubectl('create service clusterip empty --tcp 80 --clusterip 10.96.9.9')

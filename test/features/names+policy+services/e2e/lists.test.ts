@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import {
   buildEarlierVersion,
-  commitBeforeForwardPolicy,
+  releaseBeforeForwardingLimits,
 } from '../../../../simulations/chaos/earlier-version.ts'
 import { dig } from '../../../../simulations/lab/dns.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
@@ -14,8 +14,8 @@ import { fetchProblems, until, withLab } from '../../../e2e/lab.ts'
 import { dualStackPoolFlags } from '../../../e2e/pair.ts'
 import {
   assertProblem,
-  autoAddressLabel,
   installCniRuntime,
+  labelForAutomaticServiceAddress,
   pollUntilResultIs,
   startServiceContainer,
   waitForBackends,
@@ -32,7 +32,7 @@ async function fill(host: LabHost, netns: string, count: number): Promise<void> 
   for (let first = 0; first < count; first += startsAtOnce) {
     const calls = Array.from({ length: Math.min(startsAtOnce, count - first) }, (_, at) => {
       const job = `NOMAD_JOB_ID=customer-site-${first + at};NOMAD_GROUP_NAME=backend`
-      const args = `IgnoreUnknown=1;${job};${autoAddressLabel}`
+      const args = `IgnoreUnknown=1;${job};${labelForAutomaticServiceAddress}`
       const attachment = { id: `site${first + at}`, ifname: 'none0', netns, args }
       // A runtime tries again if the agent is busy.
       return until(`${attachment.id} has its addresses`, async () => {
@@ -63,7 +63,7 @@ test('the lists of a full host', (t) =>
   withLab('full-lists', async (lab) => {
     const released = await buildEarlierVersion(
       join(lab.directory, 'released'),
-      commitBeforeForwardPolicy,
+      releaseBeforeForwardingLimits,
     )
     if (!released) return t.skip('the released version is not in the history of this clone')
     const crowded = await lab.addHost()
@@ -83,7 +83,7 @@ test('the lists of a full host', (t) =>
     const db = await startServiceContainer(far, {
       name: 'db',
       service: 'db.shop',
-      labels: `${autoAddressLabel};starling.allow=*`,
+      labels: `${labelForAutomaticServiceAddress};starling.allow=*`,
     })
     const web = await startServiceContainer(link, { name: 'web', service: 'web.shop' })
     const callers = [web.peer, await PeerForServiceTests.start(crowded.namespace, 'host')]

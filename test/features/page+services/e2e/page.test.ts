@@ -7,7 +7,7 @@ import { PortForwarder } from '../../../../simulations/lab/forward.ts'
 import { waitUntilReady, withLab } from '../../../e2e/lab.ts'
 import { accessibilityViolations, collectPageErrors, launchBrowser } from '../../page/browser.ts'
 import {
-  autoAddressLabel,
+  labelForAutomaticServiceAddress,
   startServiceContainer,
   waitForBackends,
 } from '../../services/containers.ts'
@@ -31,7 +31,7 @@ test('the page follows a service, and explains its address', () =>
       const services = page.getByRole('region', { name: 'Services' }).first()
       assert.equal(await services.count(), 0)
 
-      const labels = `${autoAddressLabel};starling.check=8080`
+      const labels = `${labelForAutomaticServiceAddress};starling.check=8080`
       const api = await startServiceContainer(host, { name: 'a', service: 'api.shop', labels })
       const [address = ''] = await waitForBackends([host], 'api.shop', 1)
       await services.getByRole('row', { name: `api.shop ${address} 1 of 1` }).waitFor()

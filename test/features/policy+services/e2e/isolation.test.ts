@@ -6,7 +6,7 @@ import { addNatSite, addPublicHost } from '../../../e2e/internet.ts'
 import { withLab } from '../../../e2e/lab.ts'
 import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import {
-  autoAddressLabel,
+  labelForAutomaticServiceAddress,
   setBridgeNetfilter,
   startServiceContainer,
   waitForBackends,
@@ -35,7 +35,7 @@ test('isolation judges the callers of a service as those of its container', () =
     const db = await startServiceContainer(home, {
       name: 'db',
       service: 'db.shop',
-      labels: `${autoAddressLabel};starling.allow=web.blog:81`,
+      labels: `${labelForAutomaticServiceAddress};starling.allow=web.blog:81`,
     })
     const addresses = await waitForBackends(lab.hosts, 'db.shop', 1)
     const own = await PeerForServiceTests.start(home.namespace, 'home')

@@ -23,11 +23,13 @@ import {
 import { makeLinksReadEvent } from '../links.ts'
 
 export const [a, b, c] = nodesInIdOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
-export const policyHostOptions = { parts: [createFeatureCore], tables: [policyTable] }
+export const hostOptionsWithPolicyFeature = { parts: [createFeatureCore], tables: [policyTable] }
 
 export function startHost(more: TestHostOptions = {}): [TestCluster, TestHost] {
   const cluster = new TestCluster()
-  const host = cluster.running(a, { ...policyHostOptions, ...more }).push(makeLinksReadEvent())
+  const host = cluster
+    .running(a, { ...hostOptionsWithPolicyFeature, ...more })
+    .push(makeLinksReadEvent())
   cluster.pass(5_000)
   return [cluster, host]
 }
@@ -35,7 +37,7 @@ export function startHost(more: TestHostOptions = {}): [TestCluster, TestHost] {
 export function startHostPair(more: TestHostOptions = {}): [TestCluster, TestHost, TestHost] {
   const [cluster, host] = startHost(more)
   const other = cluster
-    .running(b, { ...policyHostOptions, ...more, seeded: true })
+    .running(b, { ...hostOptionsWithPolicyFeature, ...more, seeded: true })
     .push(makeLinksReadEvent())
   cluster.connectAll()
   cluster.pass(5_000)

@@ -28,10 +28,10 @@ import {
   a,
   b,
   c,
+  hostOptionsWithPolicyFeature,
   installedPolicyOf,
   isConnectionAllowed,
   makeRecordWithProjectMembers,
-  policyHostOptions,
   runContainer,
   startHost,
   startHostPair,
@@ -176,7 +176,7 @@ test('the rules of the last run stay while the leases are unreadable', () => {
 
 test('the agent has not converged until its first rules are written', () => {
   const cluster = new TestCluster()
-  const host = cluster.running(a, policyHostOptions)
+  const host = cluster.running(a, hostOptionsWithPolicyFeature)
   cluster.pass(5_000)
   host.kernelIsSlow = true
   host.push(makeLinksReadEvent())

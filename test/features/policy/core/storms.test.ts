@@ -12,7 +12,7 @@ import type { FeaturePartFactory } from '../../../../src/core/feature-part.ts'
 import type { Address } from '../../../../src/core/ip/address.ts'
 import { rulesThatAllowConnection } from '../../../../src/features/policy/core/isolation.ts'
 import { createFeatureCore } from '../../../../src/features/policy/core/projects.ts'
-import { seed as first } from '../../../seed.ts'
+import { randomSeed as first } from '../../../seed.ts'
 import { makeLinksReadEvent } from '../links.ts'
 import { makeNomadWorkload } from './hosts.ts'
 

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import {
   buildEarlierVersion,
-  commitBeforePolicy,
+  releaseBeforeNetworkPolicy,
 } from '../../../../simulations/chaos/earlier-version.ts'
 import {
   fetchProblems,
@@ -19,7 +19,10 @@ import { assertOpenPorts, CniRuntimeForPolicyTests } from './containers.ts'
 
 test('a release without isolation passes members on', (t) =>
   withLab('old-members', async (lab) => {
-    const released = await buildEarlierVersion(join(lab.directory, 'released'), commitBeforePolicy)
+    const released = await buildEarlierVersion(
+      join(lab.directory, 'released'),
+      releaseBeforeNetworkPolicy,
+    )
     if (!released) return t.skip('the released version is not in the history of this clone')
     const seed = await lab.addHost()
     const first = await lab.addHost()

@@ -130,7 +130,7 @@ export function dnatTargetsForAddress(
     .sort()
 }
 
-export const problemsOf = (host: TestHost): Problem[] =>
+export const serviceProblemsOf = (host: TestHost): Problem[] =>
   host.agent.view().problems.filter(({ code }) => /^(service|lan)/.test(code))
 
 /**

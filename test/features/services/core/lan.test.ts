@@ -5,14 +5,14 @@ import { test } from 'node:test'
 import { address as addressOf } from '../../../../src/core/ip/address.ts'
 import { servicesTable } from '../../../../src/features/services/core/table.ts'
 import type { TestHost } from '../../../core/agent/harness.ts'
-import { problemsOf, runContainer, startCluster } from './hosts.ts'
+import { runContainer, serviceProblemsOf, startCluster } from './hosts.ts'
 
 const lanOf = ({ place }: TestHost): string => addressOf(4, place.value | 0xfff0n).text
 const on = (host: TestHost, ports: string) => ({ lan: `${lanOf(host)}:${ports}` })
 const candidacyOf = (host: TestHost) =>
   host.featureEffects('run-elections').at(-1)?.contests[0]?.candidacy
 const causesOf = (host: TestHost): string =>
-  problemsOf(host)
+  serviceProblemsOf(host)
     .flatMap((each) => (each.code === 'lan-address-refused' ? each.cause : []))
     .join()
 

@@ -19,9 +19,9 @@ import {
   collidingServiceNames,
   createFeatureCore,
   dnatTargetsForAddress,
-  problemsOf,
   runContainer,
   serviceAddressSeenBy,
+  serviceProblemsOf,
   startCluster,
 } from './hosts.ts'
 
@@ -98,7 +98,7 @@ describe('the address of a service', () => {
     assert.deepEqual(dnatTargetsForAddress(a, serviceAddressSeenBy(a, 'api.shop') ?? 'none'), [])
     passHours(cluster, 0.5)
     assert.equal(a.desired(servicesTable).at(-1), undefined)
-    assert.deepEqual([a.routes, a.agent.view().own.exclusions, problemsOf(a)], [[], [], []])
+    assert.deepEqual([a.routes, a.agent.view().own.exclusions, serviceProblemsOf(a)], [[], [], []])
   })
 
   it('is remembered for the last hundred services that have ended, however many there were', () => {
@@ -169,7 +169,10 @@ describe('the address of a service', () => {
     receive(cluster, a, 'db/old =172.24.0.10,99999999999 #db +172.20.0.5')
     const own = runContainer(cluster, a, 'db.new', { address: '172.24.0.10' })
     assert.deepEqual(dnatTargetsForAddress(a, '172.24.0.10'), ['172.20.0.5'])
-    assert.match(JSON.stringify(problemsOf(a)), /"container":"new-db-1".*the service db.old has it/)
+    assert.match(
+      JSON.stringify(serviceProblemsOf(a)),
+      /"container":"new-db-1".*the service db.old has it/,
+    )
     receive(cluster, a, 'db/old =172.24.0.10,99999999999 ~1')
     assert.deepEqual(dnatTargetsForAddress(a, '172.24.0.10'), [own.address])
   })
@@ -187,7 +190,7 @@ describe('the address of a service', () => {
     cluster.connectAll()
     cluster.pass(300_000)
     assert.deepEqual(targets(), [[], []])
-    assert.match(JSON.stringify(problemsOf(b)), /db.shop keeps it for 10 minutes/)
+    assert.match(JSON.stringify(serviceProblemsOf(b)), /db.shop keeps it for 10 minutes/)
     const updated = runContainer(cluster, a, 'db.shop', pinned)
     assert.deepEqual(targets(), [[updated.address], [updated.address]])
     updated.stop()
@@ -215,7 +218,7 @@ describe('the address of a service', () => {
     cluster.pass(1_000)
     assert.equal(dnatTargetsForAddress(b, '172.24.0.10')?.length, 3)
     assert.match(
-      JSON.stringify(problemsOf(b)),
+      JSON.stringify(serviceProblemsOf(b)),
       /an older container of that service asks for 172.24.0.10/,
     )
     old.stop()
@@ -224,7 +227,7 @@ describe('the address of a service', () => {
       [
         dnatTargetsForAddress(a, '172.24.0.10'),
         dnatTargetsForAddress(a, '172.24.0.11')?.length,
-        problemsOf(b),
+        serviceProblemsOf(b),
       ],
       [undefined, 2, []],
     )
@@ -263,7 +266,7 @@ describe('the address of a service', () => {
   it('is reported as missing if hosts hold the whole pool', () => {
     const [cluster, a] = startCluster(2, { pools: [poolOf('10.48.0.0/23', 24)] })
     runContainer(cluster, a, 'api.shop')
-    assert.match(JSON.stringify(problemsOf(a)), /has no subnet left/)
+    assert.match(JSON.stringify(serviceProblemsOf(a)), /has no subnet left/)
   })
 })
 
@@ -274,7 +277,7 @@ describe('the containers of a service', () => {
     const targets = () => dnatTargetsForAddress(b, serviceAddressSeenBy(b, 'api.shop'))
     assert.deepEqual(targets(), [])
     assert.match(
-      JSON.stringify(problemsOf(b)),
+      JSON.stringify(serviceProblemsOf(b)),
       /shop-api-1 on .* \(it accepts no connections on port 8080\)/,
     )
     const [check] = a.featureEffects('check-ports').at(-1)?.checks ?? []
@@ -371,9 +374,9 @@ describe('an agent', () => {
     runContainer(cluster, a, 'api.shop')
     cluster.connectAll()
     cluster.pass(5_000)
-    assert.deepEqual(problemsOf(a), [])
+    assert.deepEqual(serviceProblemsOf(a), [])
     cluster.pass(15_000)
-    assert.deepEqual(problemsOf(a), [
+    assert.deepEqual(serviceProblemsOf(a), [
       { code: 'services-unsupported', nodes: [b.agent.view().name] },
     ])
   })
@@ -429,11 +432,11 @@ describe('an agent', () => {
     const oldest = all.slice(0, length).map(({ address }) => address)
     assert.deepEqual(targets(b, 'api.shop'), oldest.sort())
     assert.equal(targets(a, 'api.shop').length, 500)
-    assert.deepEqual(problemsOf(a), [{ code: 'services-left-out', services: 1 }])
+    assert.deepEqual(serviceProblemsOf(a), [{ code: 'services-left-out', services: 1 }])
     assert.ok(!JSON.stringify([...(b.agent.view().services?.all() ?? [])]).includes('health'))
     for (const each of all.slice(0, 100)) each.stop()
     cluster.pass(5_000)
-    assert.deepEqual([targets(b, 'api.shop').length, problemsOf(a)], [400, []])
+    assert.deepEqual([targets(b, 'api.shop').length, serviceProblemsOf(a)], [400, []])
   })
 
   it('asks for the code only when it sees a service, and keeps its rules and its list until it has that', () => {

@@ -9,7 +9,7 @@ import { fetchProblems, runShellCommand, subnetOf, until, withLab } from '../../
 import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import {
   assertProblem,
-  autoAddressLabel,
+  labelForAutomaticServiceAddress,
   pollUntilResultIs,
   setBridgeNetfilter,
   startServiceContainer,
@@ -19,7 +19,10 @@ import { PeerForServiceTests } from '../peer.ts'
 
 const options = ['--seed', '10.1.0.71', ...dualStackPoolFlags, '--refuse-unclaimed']
 const many = { count: 60 }
-const api = { service: 'api.shop', labels: `${autoAddressLabel};starling.check=8080` }
+const api = {
+  service: 'api.shop',
+  labels: `${labelForAutomaticServiceAddress};starling.check=8080`,
+}
 
 test('a service', (t) =>
   withLab('services-cluster', async (lab) => {
