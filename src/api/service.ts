@@ -41,7 +41,7 @@ export interface ProtoFile {
   readonly bytes: string
 }
 
-/** A feature's part of starling.proto. */
+/** The protobuf definitions that one feature adds to the agent's gRPC API (starling.proto). */
 export interface FeatureProtoDefinition {
   /** A protobufjs JSON descriptor. */
   readonly descriptor: object

@@ -91,7 +91,7 @@ export interface AdmissionConfig {
   readonly listen: readonly Address[]
 }
 
-/** Settings for tunnels to hosts behind routers. */
+/** Settings for the VXLAN tunnel, which carries traffic to hosts that are not on this host's LAN. */
 export interface TunnelConfig {
   readonly device: string
   /** The VXLAN network identifier (VNI) of the tunnel's packets. */
@@ -109,7 +109,10 @@ export interface EncryptionConfig {
 
 export interface FirewallConfig {
   readonly masquerades: boolean
-  /** Prefixes that count as internal to the cluster, in addition to the nodes' own prefixes. */
+  /**
+   * Destinations that count as inside the cluster, in addition to the nodes' own prefixes. Traffic to them is not
+   * masqueraded.
+   */
   readonly inside: readonly Prefix[]
   /**
    * Prefixes that nodes may announce. The firewall treats them as internal to the cluster, unless they overlap one of

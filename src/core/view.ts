@@ -22,7 +22,7 @@ export interface AgentView {
   readonly admission: AdmissionMode
   /** The ids of the cluster keys that this node accepts, newest first. There are several during a key rotation. */
   readonly keyIds: readonly string[]
-  /** The settings that are waiting for other nodes before they take full effect. */
+  /** The names of the settings that are not in full effect yet, because some other nodes are not ready for them. */
   readonly staged: readonly string[]
   /** The name of the container bridge. Empty if the agent manages no bridge. */
   readonly bridge: string

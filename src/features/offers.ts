@@ -124,8 +124,8 @@ export interface ContainerNamesView {
 
 export interface NameQuery extends Readonly<Record<'name' | 'project', string>> {
   /**
-   * The services to consult. If a service has the queried name, its addresses are returned instead of those of
-   * containers with that name.
+   * Looks up service names. If a service and containers both have the queried name, the answer is the service's
+   * addresses.
    */
   readonly services?: Pick<ServicesView, 'answerFor'> | undefined
 }

@@ -19,7 +19,10 @@ export interface EventLoopOptions {
   readonly clock: Clock
   /** Schedules a callback after all work that is already queued. Defaults to `queueMicrotask`. */
   readonly soon?: (callback: () => void) => void
-  /** Starts the effects of one batch in order. The results come back as events. */
+  /**
+   * Starts, in order, the effects that the state machine produced for one batch of events. Their results come back as
+   * new events.
+   */
   readonly perform: (effects: readonly Effect[]) => void
   /** Called if the state machine or an effect throws. The loop runs nothing after that. */
   readonly failed: (error: unknown) => void

@@ -28,7 +28,7 @@ export interface KeyRotationRequest {
   /** The new, randomly generated key. */
   readonly key: string
   readonly wallMs: number
-  /** The keys that the running agent accepts. */
+  /** The ids of the cluster keys that the running agent accepts. The new key replaces them. */
   readonly keyIds: readonly string[]
   readonly staying: readonly NodeId[]
   readonly leaving: readonly NodeId[]

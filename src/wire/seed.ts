@@ -5,7 +5,7 @@ import { isIP } from 'node:net'
 export interface SeedAddress {
   /** A host name or an IP address. */
   readonly host: string
-  /** Undefined if none is given. */
+  /** Undefined if the seed address was written without a port. */
   readonly port: number | undefined
 }
 

@@ -8,7 +8,7 @@ import type { RecordOrTombstone, SignedEntry } from '../core/records/record.ts'
 import { AddressParseCache } from './shape.ts'
 import { SignerIdentity } from './signature.ts'
 
-/** The cache sizes. Each cached item takes about 1 KiB. */
+/** The sizes of the caches of verified entries and of their authors. Each cached item takes about 1 KiB. */
 const entriesMax = 512
 const authorsMax = 512
 

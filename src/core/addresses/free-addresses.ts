@@ -14,7 +14,10 @@ import { endOfReservedRange, type ReservedRange } from './reserve.ts'
 /** Limit on remembered released addresses. In an IPv6 subnet the list could otherwise grow without bound. */
 const releasedAddressesMax = 65_536
 
-/** An address that was chosen for a new lease. If it was used before, its previous lease is included. */
+/**
+ * An address that was chosen for a new lease. If the address was used before, `rest` holds its previous lease and the
+ * time of its release.
+ */
 export interface AllocatedAddress {
   readonly address: Address
   readonly rest: ReleasedAddress | undefined

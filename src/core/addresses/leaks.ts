@@ -19,8 +19,8 @@ const alwaysFreedMax = 8
 
 type Check =
   /**
-   * Looks for the containers of new leases for the first time. This is needed because a container must have been seen
-   * alive once before it can count as gone.
+   * The first check that a new lease's container exists. A container must have been seen alive once before a later
+   * check can declare it gone.
    */
   | { readonly type: 'meet' }
   | { readonly type: 'evaluate' }

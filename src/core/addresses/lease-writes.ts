@@ -39,7 +39,7 @@ export class LeaseWriteQueue {
   #pending: readonly QueuedLeaseWrite[] = []
   /** The newest unfinished write for each container interface, keyed by `attachmentKey`. */
   readonly #last = new Map<string, QueuedLeaseWrite>()
-  /** True if a caller has timed out and the store has not responded since. */
+  /** True if a request timed out while waiting for leases to be written to disk, and no write has finished since. */
   isSlow = false
 
   constructor(context: AgentContext) {

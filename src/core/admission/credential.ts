@@ -58,7 +58,7 @@ export const credentialLimits = {
   bytes: 3_072,
   pinned: 2,
   announce: 32,
-  /** Limit on stored revocations. The same limit applies to the stored uses of join tokens. */
+  /** The most revocations that a node stores, and also the most used join tokens that it remembers. */
   kept: 4_096,
   /** Limit on credentials per message. */
   sent: 64,

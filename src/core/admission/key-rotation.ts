@@ -143,9 +143,9 @@ export class KeyRotation {
   refuses(body: RecordOrTombstone, remainMs: Millis): boolean {
     if (!this.hasRotated) return false
     if (body.kind === 'record') return !this.#admitsRecord(body)
-    // Check a tombstone's author only if the tombstone evicts a current member. Accept the rest from anybody:
-    // voluntary departures, expired tombstones and evictions of non-members. They cannot force a member out, and all
-    // nodes need them in order to agree on which prefixes were freed.
+    // The entry is a tombstone, which says that a node has left or was evicted. Check its author only if it evicts a
+    // current member. Accept voluntary departures, expired tombstones and evictions of non-members from anybody. Those
+    // cannot force a member out, and all nodes need them in order to agree on which prefixes were freed.
     if (body.reason === 'left' || remainMs <= 0 || !this.#admitsRecord(body.ended.body))
       return false
     const { author } = body
@@ -204,8 +204,9 @@ export class KeyRotation {
   /** Retires the old keys once no node needs them. */
   review(): void {
     if (!this.#keyring || this.#unfinished.length === 0 || this.#unswitched.size > 0) return
-    // `#awaited` now holds only nodes whose records we lack, so we cannot see whether they have switched keys. Stop
-    // waiting for them once any node has finished the rotation, which shows that nobody needs the old key.
+    // We have no records of the nodes that remain in `#awaited`, so we cannot see whether they have switched keys.
+    // Stop waiting for them once any other node has finished the rotation, because a node finishes only when nobody
+    // needs the old key.
     const isVouchedFor = this.#finished.size > 0 && this.#context.isInSync
     if (this.#awaited.size > 0 && !isVouchedFor) return
     this.#sharedKeyId = this.#keyring.key.id

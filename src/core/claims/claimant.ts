@@ -351,7 +351,10 @@ export class SubnetClaimant {
     this.#exhaustedFamilies.add(family)
   }
 
-  /** Sets the claim, and restarts the wait before it may be confirmed. */
+  /**
+   * Stores `claim` as this node's subnet claim for its address family, and restarts the wait before the claim may be
+   * confirmed.
+   */
   #set(claim: SubnetClaim): void {
     const { now, config } = this.#context
     const { settleMs } = config.timing

@@ -22,7 +22,7 @@ export interface PrefixOwnerLookup {
 export type ReasonToRejectAnnouncedPrefix =
   /** The prefix lies inside another node's subnet. */
   | { readonly why: 'inside-subnet'; readonly of: Prefix; readonly node: NodeId }
-  /** The prefix is inside a pool, but not in the announcer's own subnet. */
+  /** The prefix is inside one of the cluster's address pools, but outside the subnet of the node that announces it. */
   | { readonly why: 'inside-pool'; readonly of: Prefix; readonly node: undefined }
   /** The prefix lies inside a prefix announced by a node that has precedence. */
   | { readonly why: 'inside-extra'; readonly of: Prefix; readonly node: NodeId }

@@ -23,9 +23,9 @@ export interface SubnetChooserDeps {
 }
 
 /**
- * A node can ask the others not to claim parts of the pool. These values limit the fraction of the pool that one
- * request may cover; larger requests are ignored. The search for a free subnet starts with the first limit, and moves
- * to the next whenever it finds nothing.
+ * A node can ask the others not to claim parts of the pool. The search for a free subnet first respects all of these
+ * requests. If it finds nothing, it ignores the requests that cover more than 15/16 of the pool, then those that cover
+ * more than half, and finally all of them.
  */
 const respectedShares = [1, 15 / 16, 1 / 2, 0] as const
 

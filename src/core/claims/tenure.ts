@@ -289,7 +289,7 @@ export class WitnessReportIndex {
     )
   }
 
-  /** Returns the votes on who held the prefix, as pairs of a holder and the nodes that voted for it. */
+  /** Returns each node that is reported to have held the prefix, paired with the nodes that report it. */
   holders(prefix: Prefix): Iterable<readonly [NodeId, ReadonlySet<NodeId>]> {
     return this.#witnessed.get(prefix.text) ?? []
   }

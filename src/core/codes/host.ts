@@ -131,7 +131,10 @@ export const hostEventDefinitions = {
     check: '`sysctl net.ipv4.ip_forward`',
     fix: '[Set it on the host](../guides/containers.md#prepare-the-host). The agent notices by itself.',
   }),
-  /** `how` is `again` if another program had switched forwarding off. */
+  /**
+   * The agent switched IP forwarding on. `how` is `'again'` if another program had switched it off, and `'first'`
+   * otherwise.
+   */
   'forwarding-restored': defineEvent<{ settings: readonly string[]; how: 'first' | 'again' }>({
     meaning:
       'Normal at the first start on a host. Later: another process had switched forwarding off.',

@@ -15,13 +15,16 @@ export type RouteRefusalReason =
    * host.
    */
   | 'same-address'
-  /** The prefix overlaps a local network inside the pool. */
+  /**
+   * Another program on this host has a route inside an address pool, and the prefix would capture part of that route's
+   * traffic.
+   */
   | 'local-network'
   /** The announcing host advertises no address of this family to route through. */
   | 'no-next-hop'
   /** The route would capture part of another node's subnet. */
   | 'inside-subnet'
-  /** The prefix is inside a pool, but not in the announcer's own subnet. */
+  /** The prefix is inside one of the cluster's address pools, but outside the subnet of the node that announces it. */
   | 'inside-pool'
   | 'inside-extra'
   /** The route would capture part of a directly connected network. */

@@ -118,7 +118,10 @@ export const subnetEventDefinitions = {
     check: '`starling peers` shows hosts that are down',
     fix: 'Run `starling evict NODE` for hosts that are gone for good, or [widen the pool](../guides/operations.md#widen-the-pool).',
   }),
-  /** `subject` is the pool, and `reason` is the prefix length of its subnets. */
+  /**
+   * `subject` is the address pool. `reason` is the prefix length of the subnets that the pool is divided into, such as
+   * `/30`.
+   */
   'subnets-cramped': defineProblem<ReportedProblemFields>({
     meaning:
       'The pool was widened, and containers or other nodes kept this host at the small subnets of the earlier one.',

@@ -43,8 +43,8 @@ export function answerBucketDigests(set: RecordMap, theirs: readonly string[]): 
     (part, index, parts) => ({
       type: 'summary',
       buckets: part.map(([bucket]) => bucket),
-      // If one bucket has too many version stamps for a message, drop the excess. At worst, the peer then sends
-      // entries that this node already has.
+      // Each stamp tells the peer which version of an entry this node has. If a single bucket has more stamps than fit
+      // in a message, drop the excess. At worst, the peer then sends entries that this node already has.
       stamps: part.flatMap(([, stamps]) => stamps).slice(0, syncLimits.stamps),
       last: index === parts.length - 1,
     }),

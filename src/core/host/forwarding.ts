@@ -16,7 +16,7 @@ export class IpForwardingResource implements KernelResource<DesiredForwardingSta
   readonly backoff = { minMs: 1_000, maxMs: 8_000 }
   /** The interfaces that routed traffic passes through. Undefined until this host has traffic to forward. */
   links: readonly string[] | undefined
-  /** The address families for which this run had to enable forwarding globally. */
+  /** The address families for which the agent has had to switch on host-wide IP forwarding since it started. */
   switchedOn: readonly Family[] = []
   readonly #context: AgentContext
   #how: 'first' | 'again' = 'first'

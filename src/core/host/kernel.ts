@@ -33,7 +33,10 @@ export class HostKernel {
   readonly #staleness: KernelCacheInvalidator
   readonly #follower: KernelEventHandler
   readonly #resyncTimer: Timer
-  /** The revision of `router.reachable` for which the firewall was last updated. */
+  /**
+   * The revision of `router.reachable` (the other nodes' prefixes that this host may route to) at the last firewall
+   * update.
+   */
   #reachableRevision = 0
   #failedWrites = 0
 

@@ -76,8 +76,8 @@ interface Slot {
   desired: unknown
   observed: ObservedResourceState<unknown>
   /**
-   * The request in progress. If `outcome` is set, the adapter has replied, but the result has yet to be verified by a
-   * kernel dump.
+   * The request in progress to bring the resource to its `desired` state. If `outcome` is set, the request has
+   * finished, but the agent has yet to verify the result by rereading the kernel's state.
    */
   pending?: { readonly desired: unknown; outcome?: ResourceReconcileResult } | undefined
   /** When to reapply the resource even if no difference is known. */
@@ -101,7 +101,7 @@ export class Reconciler {
   readonly #timer: Timer
   readonly #slots: readonly Slot[]
 
-  /** `timer` must trigger another `flush` when it fires. */
+  /** The caller must set up `timer` so that this reconciler's `flush` runs whenever it fires. */
   constructor(
     context: AgentContext,
     timer: Timer,

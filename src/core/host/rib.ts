@@ -343,8 +343,8 @@ export class WantedFib {
    */
   reserved: readonly Prefix[] = []
   /**
-   * True from startup until a feature says which parts of the pools it reserves, by setting `reserved`. Until then,
-   * the agent keeps the routes that its previous run installed for reserved prefixes.
+   * True from startup until `reserved` is first set, for example to the ranges used for service addresses. In the
+   * meantime, the agent keeps the routes that its previous run installed for reserved prefixes.
    */
   awaitsReserved = false
   readonly #config: CoreConfig

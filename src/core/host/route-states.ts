@@ -79,7 +79,8 @@ export class RouteStateTracker {
   }
 
   /**
-   * True if the kernel uses all of our routes and holds no stale ones. Routes that our own policy refuses are ignored.
+   * True if the kernel uses all of our routes and holds no stale ones. Prefixes that this node refuses to route are
+   * ignored.
    */
   get areInUse(): boolean {
     const areUsed = this.#possiblyFaulty.every((selected) => {

@@ -53,7 +53,10 @@ export type CacheInvalidationCause =
   | 'next-hop-moved'
   /** The kernel does not use a route that should exist. */
   | 'route-missing'
-  /** Notifications were lost, or the operator asks for a check. */
+  /**
+   * Anything may have changed: netlink notifications were lost, or the operator asked the agent to recheck the
+   * kernel's state.
+   */
   | 'unknown'
 
 /**

@@ -10,7 +10,10 @@ import type { Millis } from '../step/rng.ts'
 import type { FirewallDeps } from './firewall.ts'
 import { type KernelResource, matchesObservedState } from './reconciler.ts'
 
-/** How long an unused device is kept, so that a flapping host does not cause it to be recreated repeatedly. */
+/**
+ * How long the tunnel device is kept once it is unused. Without the delay, a flapping host would cause the device to
+ * be deleted and recreated repeatedly.
+ */
 const lingerMs = 5_000
 
 export function createTunnelResource(

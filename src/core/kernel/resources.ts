@@ -41,7 +41,7 @@ interface Request<Name, State> {
 export interface ResourceReconcileResult {
   /** The error, if the request failed. The resource may or may not exist afterwards. */
   readonly error?: string | undefined
-  /** The adapter saw that the resource does not exist, and could not create it. */
+  /** True if the resource was found to be missing and could not be created. */
   readonly isAbsent?: boolean
   /** The program that the adapter needs is not installed. */
   readonly isProgramMissing?: boolean
@@ -52,7 +52,7 @@ export interface ResourceReconcileResult {
   readonly findings?: FirewallSurveyFindings
   /** True if the WireGuard device is provided by wireguard-go rather than by the kernel. */
   readonly isUserspace?: boolean
-  /** Counters for the WireGuard peers that have a keepalive. */
+  /** The received-byte counter of each WireGuard peer that has keepalives enabled. */
   readonly counters?: readonly WireguardPeerRxBytes[]
 }
 
@@ -187,7 +187,9 @@ export interface FirewallSurveyFindings {
  */
 export interface BlockingFirewallRule {
   readonly family: 4 | 6
-  /** The interface that the dropped packets come from, if it is not the agent's container bridge. */
+  /**
+   * The incoming interface of the packets that this rule drops. Absent if they come from the agent's container bridge.
+   */
   readonly bridge?: string
   readonly link: string
   readonly rule: string

@@ -75,7 +75,7 @@ export type EncapsulationReason =
   | 'always-there'
   /** Packets sent directly to the other host do not get through. */
   | 'direct-silent'
-  /** Both hosts offer WireGuard. */
+  /** The traffic goes through WireGuard, because both hosts offer encryption. */
   | 'encrypted'
 
 /** The TTL of encapsulated packets. */
@@ -240,7 +240,7 @@ export interface NeighbourScanResult {
 export interface NeighbourProxyConfig {
   /** If true, the bridge answers ARP requests for every address that this host routes through another interface. */
   readonly arp: boolean
-  /** The IPv6 addresses to proxy, in ascending order. */
+  /** The IPv6 addresses for which the bridge answers neighbour solicitations (proxy NDP), in ascending order. */
   readonly neighbours: readonly Address[]
   /**
    * True if the bridge may have stale proxy entries, left by an earlier run of the agent or from before the bridge

@@ -59,7 +59,7 @@ export class PersistedListCache {
     this.#timer.dueBy(dueAt)
   }
 
-  /** Handles the result of a write. */
+  /** Called when a write of container lists to disk has finished. `error` is set if it failed. */
   persisted(error: string | undefined): void {
     const written = this.#writing
     if (!written) return

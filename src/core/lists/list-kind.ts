@@ -1,4 +1,7 @@
-/** Describes a list that a feature publishes about its host's containers. */
+/**
+ * The types for defining a replicated list: information about a host's containers, such as their DNS names, that each
+ * node publishes to the others.
+ */
 
 import {
   type LegacyListField,
@@ -23,7 +26,10 @@ export interface ReplicatedListDefinition extends LegacyListField {
 
 export interface ListAsSingleString {
   readonly text: string
-  /** The number of items that did not fit into `text`. Each feature defines what counts as one item of its list. */
+  /**
+   * The number of list items that did not fit into `text`. The list's `toText` decides what counts as one item, for
+   * example a line.
+   */
   readonly leftOut: number
 }
 

@@ -58,8 +58,8 @@ interface Follower {
 }
 
 /**
- * How many characters of changed lists are passed to a feature at a time. The feature needs a few milliseconds to
- * process such a batch.
+ * Changed container lists are passed to their listeners in batches of this many characters. A listener needs a few
+ * milliseconds to process one batch.
  */
 const batchSize = 131_072
 /**
@@ -115,8 +115,8 @@ export class ListReplicator {
     }
     const replicas = new ReplicasOfLists(context, { records, kinds: this.#kinds, changed })
     const others = stored.filter(({ node }) => node !== self)
-    // If our stored record has no `lists` field, the last run used an older version of the agent. That version does
-    // not update the list files on disk, so ignore them as stale.
+    // Ignore the container lists cached on disk if the last run used an older agent, because older agents do not keep
+    // them up to date. We can tell from our stored record: an older agent writes no `lists` field.
     const former = recordUnlessTombstone(restored.own.entry)
     for (const { node, lists } of former && !former.lists ? [] : others)
       for (const [name, list] of lists) replicas.restore(node, name, list)

@@ -51,7 +51,7 @@ export class PublishedList {
   /** The number of lines that were dropped because their page of the list was full. */
   #overflow = 0
   #text: ListAsSingleString | undefined
-  /** Recent changes by key, oldest first. */
+  /** The list's recently changed lines, by line key, oldest first. */
   readonly #recent = new Map<string, Recent>()
   /**
    * The number of items that older agents do not receive, because their format has a lower size limit. 0 if the cluster
@@ -64,7 +64,7 @@ export class PublishedList {
    */
   isShownEmpty = false
 
-  /** `stored` is the previous run's list, which is used until the feature calls `set`. */
+  /** `stored` is the list as saved by the agent's previous run. It is used until the first call to `set`. */
   constructor(
     kind: ReplicatedListDefinition,
     stored: PagedList,

@@ -44,7 +44,10 @@ export class ListPublisher {
   readonly #timer: Timer
   /** The container lists that this node publishes, most important first. */
   readonly #lists: PublishedList[] = []
-  /** The nodes that run an older agent, which cannot fetch lists in pages. */
+  /**
+   * The nodes that run an older agent. Older agents cannot fetch container lists, so they need a copy embedded in this
+   * node's record.
+   */
   readonly #older = new Set<NodeId>()
   readonly #former: { record: NodeRecord | undefined; lists: ReadonlyMap<string, PagedList> }
   #hasTexts = false

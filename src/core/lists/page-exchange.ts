@@ -42,7 +42,7 @@ const rates = {
   asking: { burst: 16 * 2 ** 20, perMinute: 15 * 2 ** 20 },
   answering: { burst: 20 * 2 ** 20, perMinute: 20 * 2 ** 20 },
 }
-/** The encoding overhead of each list and each page in a message, in bytes. */
+/** The bytes that encoding adds to a message for each container list, and for each page (chunk) of a list. */
 const overheadBytes = { list: 128, page: 8 }
 
 interface Partner {

@@ -217,9 +217,9 @@ export class ReplicasOfLists {
     missing.source = source
     missing.isRefused ||= list !== undefined
     if (!replica || replica.text !== undefined) this.useLegacyText(missing)
-    // A new record resets the backoff for fetching the list, except in two cases:
+    // A new record from the node resets the backoff for fetching its container list, except in two cases:
     // - We have fallen back to the legacy copy of the list, which the record embeds for older agents.
-    // - The list was refused as too large.
+    // - We refused the list as too large.
     if (this.isStandingIn(missing) || missing.isRefused) return
     missing.failures = 0
     if (Number.isFinite(missing.dueAt)) missing.dueAt = Math.min(missing.dueAt, now)

@@ -45,8 +45,8 @@ export class ListPageSearchIndex {
   }
 
   /**
-   * Updates a node's list. An empty list removes the node. Returns the ids of the pages that changed. Once a node is
-   * removed, its page ids may be reused for another node.
+   * Indexes a new version of a node's container list, and returns the ids of the pages (chunks) that changed. An empty
+   * list removes the node from the index, and its page ids may then be reused for another node.
    */
   update(node: NodeId, after: PagedList): ListPageId[] {
     const before = this.listOf(node)

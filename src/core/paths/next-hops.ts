@@ -39,7 +39,10 @@ export class NextHopCache {
   readonly #trie = new PrefixTrie<Set<string>>()
   /** Next hops to look up, because they are new or the kernel has changed. */
   readonly #due = new Set<string>()
-  /** Link-local next hops, indexed by the IPv4 next hop of the same node. */
+  /**
+   * Maps a node's IPv4 next hop to the same node's link-local next hops. Their interface is taken from the IPv4 next
+   * hop, so they are looked up again when its interface changes.
+   */
   readonly #followers = new Map<string, Set<string>>()
   /**
    * Counts the next hops by interface index, with separate keys for off-link and unknown next hops. A key is deleted

@@ -66,7 +66,7 @@ export class Path {
    * other. Probes then cannot travel between the bridge addresses, and use the subnets' network addresses instead.
    */
   sharesGateway = false
-  /** The MTU measured by probes, if it is lower than the candidate's MTU. */
+  /** The MTU measured by probes. Set only if it is lower than the expected MTU, `current.mtu`. */
   measuredMtu: number | undefined
   /**
    * `searching` means that probes fail and other ways to reach the host are being tried. No problem is reported during

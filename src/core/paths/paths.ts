@@ -184,7 +184,10 @@ export class PathTable {
     return (this.here?.paths?.mtu || 1_500) - tunnelOverhead[isOverIpv6 ? 6 : 4]
   }
 
-  /** The endpoints that may send into the tunnel, each with its host's prefixes. */
+  /**
+   * The remote addresses from which this host accepts tunnel packets. Each is paired with the prefixes that its host
+   * may use as inner source addresses.
+   */
   get senders(): TunnelGuardConfig['senders'] {
     const admitted = [...this.#tunnelled].flatMap((path) =>
       admittedBy(path).map((far) => ({ far, prefixes: [...path.prefixes.values()] })),
@@ -363,8 +366,8 @@ export class PathTable {
 }
 
 /**
- * Takes a snapshot of the fields that affect routes, firewall rules and indexes. `change` compares the snapshots from
- * before and after a change to decide what to update.
+ * Takes a snapshot of the path's fields that affect routes, firewall rules and indexes. `PathTable.change` compares
+ * the snapshots from before and after a change to decide what to update.
  */
 function consequencesOf(path: Path) {
   const { current, trial, subnet, prefixes, measuredMtu, state, silence, lack, isUndecided } = path

@@ -26,8 +26,8 @@ export type TrafficDirectionality = 'one-way' | 'both-ways'
  */
 const trafficMs = { 'one-way': 7_000, 'both-ways': 19_000 }
 /**
- * For this long after a path's test goes unanswered, the path is retested as soon as traffic is seen flowing in only
- * one direction.
+ * How long a path is watched closely after an unanswered test. During this time, one-way traffic on the path triggers
+ * another test immediately.
  */
 const missedMs = 12_000
 const sampleMs = 4_000
@@ -44,8 +44,8 @@ const silentBackoff: Backoff = { minMs: 2_000, maxMs: 15_000 }
  */
 const similarMax = 4
 /**
- * Path changes found within this interval of each other count as one incident. Similar paths are retested once per
- * incident, rather than after every change.
+ * A change in the path to one host triggers retests of similar paths to other hosts. Changes within this interval of
+ * each other count as one incident, and each similar path is retested only once per incident.
  */
 const incidentMs = 10_000
 

@@ -142,7 +142,10 @@ export class OwnRecord {
     }
   }
 
-  /** The prefixes to announce: those configured or requested, if the certificate allows them. Ascending. */
+  /**
+   * The prefixes that this node announces in addition to its subnets, in ascending order. They come from the
+   * `announce` setting and from calls to `announce()`. Prefixes that the node's certificate forbids are left out.
+   */
   get extras(): Prefix[] {
     return this.#requested.filter((prefix) => this.#trust.mayAnnounce(prefix))
   }

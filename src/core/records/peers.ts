@@ -60,7 +60,10 @@ export class ConnectedPeers {
     this.#peers.delete(id)
   }
 
-  /** Called when a known member disconnects, before `disconnected`. */
+  /**
+   * Remembers when the connection to a cluster member ended, and the member's address. Call this before
+   * `disconnected`, which forgets the address.
+   */
   lost(id: NodeId, now: Millis): void {
     this.#lost.set(id, { at: now, address: this.addressOf(id) })
   }

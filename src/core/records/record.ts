@@ -429,7 +429,7 @@ export const recordLimits = {
  * largest encodable number, so that a higher version always exists.
  */
 export const versionNumberLimits = {
-  /** The maximum for both `incarnation` and `seqno`. */
+  /** The maximum for each part of a record's version, `incarnation` and `seqno`. */
   version: 2 ** 52,
   fence: 2 ** 32 - 1,
 } as const

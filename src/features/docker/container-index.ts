@@ -19,7 +19,9 @@ interface Tables {
 export class ContainerIndex {
   readonly #leased: (endpoint: DockerEndpoint) => Address | undefined
   readonly #containers = new Map<string, InspectedContainer>()
-  /** Built at the first lookup after a change. */
+  /**
+   * The lookup tables over `#containers`. They are discarded when a container changes, and rebuilt at the next lookup.
+   */
   #tables: Tables | undefined
   #revision = 0
 

@@ -44,7 +44,10 @@ export class KubernetesNodes {
    * registers again.
    */
   readonly #lost = new Set<string>()
-  /** The resource version of our Node at the time of the last patch. */
+  /**
+   * The resource version that our Node had when we last patched its status. It keeps us from repeating the patch while
+   * our cached Node is out of date.
+   */
   #patched: string | undefined
 
   constructor(server: KubernetesClient, options: Omit<ReflectorOptions<KubernetesNode>, 'lost'>) {

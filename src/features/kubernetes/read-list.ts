@@ -16,7 +16,7 @@ export async function parseListStream<T>(
   const open: string[] = []
   let isInString = false
   let isEscaped = false
-  /** The list's text without its items. */
+  /** The JSON text of the Kubernetes list, without the elements of its `items` array. */
   let envelope = ''
   /** The text of the item that is currently being read, or the text between two items. */
   let pending = ''

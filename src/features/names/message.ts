@@ -1,4 +1,4 @@
-/** Decodes queries and encodes responses. */
+/** Decodes DNS queries and encodes DNS responses. */
 
 import packet, { type Answer, type Question } from 'dns-packet'
 import { clusterDomain } from '../../core/addresses/naming.ts'

@@ -31,7 +31,7 @@ export function parseResolvConf(text: string): ResolvConf {
 
 function optionsIn(words: readonly string[]): ResolverOptions {
   const timeout = words.findLast((word) => word.startsWith('timeout:'))?.slice('timeout:'.length)
-  // glibc treats 0 and non-numbers as one second.
+  // Like glibc, treat a timeout that is 0 or not a number as one second.
   const seconds = Math.max(1, Number.parseInt(timeout ?? '', 10) || 0)
   return {
     ...(words.includes('use-vc') && { isTcpOnly: true }),

@@ -1,4 +1,4 @@
-/** Answers questions about the cluster's names and addresses. */
+/** Answers DNS queries for the cluster's names, and reverse queries for its addresses. */
 
 import type { Answer, Question } from 'dns-packet'
 import { clusterDomain, isDnsName } from '../../core/addresses/naming.ts'
@@ -10,7 +10,7 @@ export type DnsRecordData = Address | PtrOrSoaRecordData
 export type PtrOrSoaRecordData = Pick<Answer & { type: 'PTR' | 'SOA' }, 'type' | 'data'>
 
 export interface DnsLookupResult {
-  /** Undefined if the name does not exist. */
+  /** The answer records, or undefined if the queried name does not exist (NXDOMAIN). */
   readonly answers: readonly DnsRecordData[] | undefined
   /** The zone whose SOA record goes in a negative response. */
   readonly zone: string

@@ -10,7 +10,9 @@ export interface DiffableSnapshot {
   readonly lists: Readonly<Record<string, ReadonlyMap<string, object>>>
 }
 
-/** A snapshot with each row serialized as JSON, so that rows are easy to compare. */
+/**
+ * A snapshot of the status page's data. Each table row is serialized as JSON, so that rows can be compared as strings.
+ */
 export interface SerializedSnapshot {
   readonly head: string
   readonly lists: ReadonlyMap<string, ReadonlyMap<string, string>>

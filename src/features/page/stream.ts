@@ -101,7 +101,7 @@ export class WebPageEventStream {
   /** Schedules the next update. `costMs` is how long the last update took. */
   #arm(costMs = 0): void {
     const { clock } = this.#source
-    // Pause longer after a slow update, to limit CPU use in large clusters.
+    // If the last update of the web page was slow, wait longer before the next. This limits CPU use in large clusters.
     const pauseMs = Math.max(paceMs, Math.min(costMs * restPerWork, pauseMsMax))
     this.#cancel = clock.schedule(clock.now() + pauseMs, () => this.#tick())
   }
@@ -168,5 +168,5 @@ const restPerWork = 100
 const pauseMsMax = 5_000
 const beatMs = 15_000
 const recentMax = 200
-/** Limit on events per update. */
+/** The most agent events that are sent to the browser in one update. */
 const newsMax = 100

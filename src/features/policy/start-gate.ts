@@ -8,8 +8,8 @@ import type { PolicyView } from './core/policy.ts'
 import { decideContainerStart } from './core/start.ts'
 
 /**
- * The longest wait for a container's rules. It is shorter than the two seconds for which the CNI plugin waits for our
- * reply.
+ * The longest wait for a new container's policy rules to reach the kernel. It is shorter than the CNI plugin's
+ * two-second timeout for our reply.
  */
 const timeoutMs = 1_500
 /**

@@ -24,7 +24,10 @@ export interface ConfigForTrafficActivityTable {
 export type PrefixesWithRecentTraffic = Readonly<Record<'sent' | 'heard', readonly Address[]>>
 
 export const recentTrafficWindowSeconds = 5
-/** The size limit of each set. When a set is full, the kernel adds no prefix until an entry expires. */
+/**
+ * The size limit of each nftables set of recently active prefixes. When a set is full, the kernel adds no prefix until
+ * an entry expires.
+ */
 const prefixesMax = 16_384
 
 export const trafficActivityTable: NftTableDefinition<ConfigForTrafficActivityTable> = {

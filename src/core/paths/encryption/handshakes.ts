@@ -21,7 +21,9 @@ const answerMs = 240_000
 interface Seen {
   readonly bytes: number
   readonly state: 'new' | 'answers' | 'silent'
-  /** When the peer was first seen, last answered or last failed. */
+  /**
+   * Depending on `state`: when the peer was first seen (`new`), last answered (`answers`) or last failed (`silent`).
+   */
   readonly at: Millis
 }
 

@@ -29,7 +29,10 @@ export interface WireguardPeerChange {
 
 interface History {
   readonly desired: WireguardPeer
-  /** WireGuard's received-byte counter for the peer at the time when the path to it last failed. */
+  /**
+   * The peer's received-byte counter at the last failure of the path to that peer. Comparing it with the current
+   * counter shows whether the peer has answered since.
+   */
   receivedBytes: number
   /** How many times we have recreated the WireGuard peer since we last received packets from it. */
   renewals: number

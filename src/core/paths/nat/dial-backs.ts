@@ -29,7 +29,7 @@ export interface DialBackProberDeps {
  */
 const quickRetryMs = 1_000
 const quickRetriesMax = 4
-/** Backoff after a failed dial-back. */
+/** Backoff after a failed dial-back (a test dial that checks whether a connected peer accepts inbound connections). */
 const failedBackoff: Backoff = { minMs: 15_000, maxMs: 300_000 }
 /**
  * Backoff for a peer that we have dialled successfully, but whose record still says that it is behind NAT. The peer

@@ -24,7 +24,7 @@ export interface RelaySelectorDeps {
   readonly paths: PathTable
   readonly records: RecordMap
   readonly liveness: LivenessTracker
-  /** Called when the list of relays that this host accepts has changed. */
+  /** Called when this host has changed its list of the relay nodes that it is willing to use. */
   changed(): void
 }
 

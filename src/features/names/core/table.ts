@@ -23,8 +23,9 @@ export const dnsListenPort = 7853
  */
 const aliveSeconds = 12
 /**
- * The conntrack zone for queries that go to the fallback resolver. A flow that moves to this zone gets a new conntrack
- * entry, so NAT is evaluated again. That switches even clients that reuse one socket, such as nginx, to the fallback.
+ * The conntrack zone for DNS queries that go to the fallback resolver while the agent is down. In a separate zone, an
+ * existing flow gets a new conntrack entry, so the NAT rules run again. As a result, even a client that reuses one
+ * socket, such as nginx, switches to the fallback.
  */
 const zone = 8353
 /**

@@ -17,8 +17,8 @@ import type { AddressGroup } from './groups.ts'
 export interface ContainerIsolation {
   readonly name: string
   /**
-   * Two containers have the same `identity` if no policy distinguishes between them as peers. Undefined until the
-   * container runtime has supplied the container's metadata.
+   * Two containers have the same `identity` if every policy treats them alike as the remote end of a connection.
+   * Undefined until the container runtime has supplied the container's metadata.
    */
   readonly identity: string | undefined
   readonly ingress: IngressOrEgressPolicy

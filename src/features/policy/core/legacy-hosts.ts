@@ -20,8 +20,8 @@ export class HostsRunningLegacyAgent {
   #rules: readonly AllowRule[] | undefined
 
   /**
-   * Records whether a node runs an older agent that does not publish exact project names. Returns true if the cached
-   * rules were in use and must now be rebuilt.
+   * Records whether a node runs an older agent that does not publish exact project names. Returns true if some
+   * container uses the allow rules for traffic from older agents, and those rules must now be rebuilt.
    */
   update(node: NodeId, record: NodeRecord | undefined): boolean {
     const members = readListFromLegacyField(record, legacyFieldForProjectMembers)

@@ -84,8 +84,8 @@ export function parseMembersFromLegacyText(
 }
 
 /**
- * Converts member list lines to the legacy format. The result may be truncated, so the most important lines come first:
- * projects, then services, then containers.
+ * Converts the list of a node's containers and their projects to the format that older agents read. The result may be
+ * truncated, so the most important lines come first: projects, then services, then containers.
  */
 function textLines(
   lines: readonly string[],

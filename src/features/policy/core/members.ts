@@ -30,7 +30,8 @@ import { decodeNameForAllowLabel, formatProject, isExactNameMatch } from './memb
 /** Tracks whether a name in a `starling.allow` label matches any container's name exactly, including case. */
 interface Spelling {
   /**
-   * The pages that list a container with exactly this name. A page is one chunk of a node's published container list.
+   * The pages that list a container whose name exactly matches the name in the `starling.allow` label. A page is one
+   * chunk of a node's published container list.
    */
   readonly places: Set<ListPageId>
   /**
@@ -53,7 +54,10 @@ export class ProjectAddressGroups {
   readonly #base: Base
   /** For each page of a member list, the addresses that it has added to each group. */
   readonly #added = new Map<ListPageId, ReadonlyMap<AddressGroup, ReadonlySet<string>>>()
-  /** The subnets that each node held when its member list was last read. */
+  /**
+   * The subnets that each node held when we last read its list of containers. If a node's subnets change, its list is
+   * read again.
+   */
   readonly #held = new Map<NodeId, readonly Prefix[]>()
   readonly #stale = new Set<ListPageId>()
   /**

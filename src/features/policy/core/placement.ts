@@ -43,7 +43,7 @@ export class ContainerToBridgePortMatcher {
   #attached: readonly ContainerLeases[] = []
   #isolations: readonly ContainerIsolation[] = []
   #ports: readonly ObservedBridgePort[] = []
-  /** True if the port of some container has changed since the last update. */
+  /** True if any container's bridge port has changed since the last call to `update`. */
   #isOutdated = false
 
   /** `recheck` is a timer that causes `update` to be called again. */

@@ -31,7 +31,9 @@ export class PodIndex {
    */
   readonly #rivals = new Map<string, Pod[]>()
   readonly #published = new Map<string, PodReference>()
-  /** The addresses in `#published`, by the key of their Pod. */
+  /**
+   * Maps each Pod's key to the addresses that nodes have published for that Pod. The reverse index of `#published`.
+   */
   readonly #publishedFor = new Map<string, readonly string[]>()
   #leased: ReadonlyMap<string, Pod | undefined> = new Map()
 

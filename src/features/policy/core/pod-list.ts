@@ -36,7 +36,7 @@ interface Line {
   readonly text: string
   /** When the Kubernetes API server confirmed this entry, by reporting the same Pod at the same address. */
   readonly agreedAt?: Millis
-  /** When the line was first published. */
+  /** When this entry was first published to other nodes. */
   sentAt?: Millis | undefined
 }
 

@@ -39,7 +39,10 @@ export class AddressReuseGuard {
   readonly #identityOf: (lease: Lease) => ContainerIsolation['identity']
   /** The container that currently has each address. After a restart this is rebuilt from the stored leases. */
   readonly #holders: Map<string, Holder>
-  /** The addresses that were leased when the agent started. The first update clears this list. */
+  /**
+   * The addresses that were leased when the agent started. The first call to `update` checks which of them have been
+   * released since, and empties this list.
+   */
   readonly #restored: string[]
   readonly #released = new Map<string, Holder & { readonly releasedAtMs: number }>()
   #inSyncAt: Millis | undefined

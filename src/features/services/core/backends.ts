@@ -16,7 +16,9 @@ import type { Backend, ServiceContainer } from './listing.ts'
 export interface BackendsOfServiceAddress {
   readonly service: string
   readonly backendSet: BackendSet
-  /** The addresses of all backends, ready or not. Existing connections to these addresses are kept. */
+  /**
+   * The addresses of all of the service's backends, ready or not. Existing connections to these addresses are kept.
+   */
   readonly living: ReadonlySet<bigint>
 }
 

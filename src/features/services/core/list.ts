@@ -40,8 +40,8 @@ interface Service {
 }
 
 /**
- * Builds the size-limited form of the list for older agents. If it is too long, every service is capped at the same
- * number of containers, so that a large service cannot crowd out the rest.
+ * Encodes this node's list of services as the size-limited string that older agents read. If the list does not fit,
+ * every service is capped at the same number of containers, so that a large service cannot crowd out the rest.
  */
 function toText(lines: readonly string[]): ListAsSingleString {
   const byService = Map.groupBy(lines, (line) => parseServiceIdFromKey(keyOfListLine(line)))

@@ -74,7 +74,7 @@ export interface LanAddressRequest {
   readonly ports: readonly PortRange[]
   /** The node's MAC address on that LAN, or an empty string. */
   readonly mac: string
-  /** When the node last took the address, or 0. */
+  /** When the node last took the service's LAN address, in seconds since 1970, or 0 if it never has. */
   readonly takenAt: number
   /** The MAC address of a machine outside the cluster that recently answered for the address, or an empty string. */
   readonly stranger: string

@@ -27,7 +27,10 @@ export interface LocalLoadBalancingRule {
 }
 
 export class LocalLoadBalancingRules {
-  /** The rules of all services. The array is replaced only when the rules change. */
+  /**
+   * The rules that send connections to backends on this host, for all services. The array is replaced only when the
+   * rules change.
+   */
   all: readonly LocalLoadBalancingRule[] = []
   readonly #base: Base
   readonly #directory: ServiceDirectory

@@ -27,8 +27,8 @@ export interface LocalServiceContainer extends ServiceContainer {
 
 export interface TcpReadinessCheck {
   /**
-   * Identifies the check. The key changes when the address is leased again, so that the new container gets a separate
-   * check.
+   * A unique key for this readiness check. If the address is leased to a new container, the key changes, so that the
+   * new container is checked separately.
    */
   readonly key: string
   readonly address: Address

@@ -62,7 +62,10 @@ export class LocalServicePublisher {
   readonly #problems = new Map<string, readonly Problem[]>()
   #containers: readonly LocalServiceContainer[] = []
   #isChanged = false
-  /** The recent peak in the number of services that have containers on this host. */
+  /**
+   * The recent peak in the number of services that have containers on this host. This node remembers at most
+   * `rememberedMax` services beyond that peak.
+   */
   #peak: { readonly services: number; readonly at: Millis }
 
   constructor(context: AgentContext, deps: LocalServicePublisherDeps) {
@@ -79,7 +82,10 @@ export class LocalServicePublisher {
     return this.#listings.has(service)
   }
 
-  /** Marks the services so that the next `update` recomputes them. Returns true if this node publishes any of them. */
+  /**
+   * Makes the next `update` recompute what this node publishes about `services`. Returns true if this node publishes
+   * any of them.
+   */
   touch(services: readonly string[]): boolean {
     const own = services.filter((service) => this.has(service))
     for (const service of own) this.#stale.add(service)
@@ -209,8 +215,9 @@ export class LocalServicePublisher {
     if (!hadContainers && old.claims.length === 0)
       return forgets > now && forgets < now + 2 * keptSeconds ? old : undefined
     const { directory } = this.#deps
-    // Choose an expiry later than the cutoff set with `services --forget`, or other nodes would ignore this listing.
-    // If the old expiry is too far in the future, replace it: the clock may have been set back.
+    // Choose when this node's entry for the service expires. The expiry must be later than the cutoff set with
+    // `services --forget`, or other nodes would ignore the entry. If the old expiry is too far in the future, replace
+    // it: the clock may have been set back.
     const fresh = Math.max(now + keptSeconds, directory.forgetsOf(service) + 1)
     const until =
       hadContainers || old.until === 0 || old.until > fresh + graceSecondsForEmptyService

@@ -52,7 +52,7 @@ export interface RivalForLanAddress {
   readonly mac: string
   readonly tenure: LanAddressOwnership | undefined
   readonly takenAt: number
-  /** The services for which the node has a ready container. */
+  /** The services for which the rival node has a ready container. */
   readonly served: readonly string[]
   /**
    * True if the node's host is down, or its agent has been down for so long that the LAN address would have expired on
@@ -71,7 +71,7 @@ export interface ObservedUseOfLanAddress {
 
 export interface LanAddressElectionOutcome {
   readonly tenure: LanAddressOwnership | undefined
-  /** When this host last took the address, in seconds since 1970, or 0. */
+  /** When this host last took the service's LAN address, in seconds since 1970, or 0 if it never has. */
   readonly takenAt: number
   readonly stranger: ForeignMachine | undefined
 }

@@ -33,7 +33,10 @@ export type LanEvent =
       readonly outcomes: ReadonlyMap<string, LanAddressElectionOutcome>
     }
   | ({ readonly type: 'lan-read' } & LanInterfaceInfo)
-  /** Lists the containers whose replies to LAN clients are dropped. */
+  /**
+   * The result of testing whether containers can reply to LAN clients. `dropped` holds the addresses of the containers
+   * whose replies do not get through.
+   */
   | { readonly type: 'lan-answers-checked'; readonly dropped: readonly Address[] }
 
 export interface LanInterfaceInfo {
@@ -51,7 +54,10 @@ export interface InputForLanAddressElection {
   readonly earlier: LanAddressElectionOutcome & { readonly ifindex: number }
 }
 
-/** A test connection that takes the same path as a connection from a LAN client. */
+/**
+ * A test connection that shows whether a container's replies would reach LAN clients. It goes from this host's LAN
+ * address (`from`) to the container (`address`), along the same path as a LAN client's connection.
+ */
 export interface LanReachabilityCheck {
   readonly address: Address
   readonly port: number
