@@ -231,8 +231,8 @@ export class Agent {
     // addresses now that the node records are current.
     keeping.changed()
     liveness.enteredSync()
-    // Process pending record changes before allowing removals. Otherwise a route that was just announced could be
-    // removed as stale.
+    // Apply pending changes to node records before allowing kernel routes to be removed. Otherwise a route that a node
+    // has just announced could be removed as stale.
     this.#evaluateChangedPrefixes()
     if (this.#context.phase === 'in-sync') kernel.allowRemovals()
     else kernel.removeRoutes()

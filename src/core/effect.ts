@@ -126,8 +126,8 @@ export type Effect =
   /** Replaces the stored container lists of one node. The next write is issued only after `lists-persisted`. */
   | ({ readonly type: 'persist-lists' } & StoredContainerLists)
   /**
-   * Stores the lease changes atomically. The core waits for the `leases-persisted` event before it writes leases
-   * again. Other effects do not wait for the write.
+   * Stores the lease changes atomically. Answered by `leases-persisted`. The next lease write waits for that answer,
+   * but other effects do not.
    */
   | {
       readonly type: 'persist-leases'
@@ -175,7 +175,7 @@ export type Effect =
    * by `dialled-back`.
    */
   | { readonly type: 'dial-back'; readonly peer: NodeId; readonly addresses: readonly string[] }
-  /** Answered by `routes-applied`. */
+  /** Applies changes to the kernel's routing table. Answered by `routes-applied`. */
   | { readonly type: 'apply-routes'; readonly changes: readonly RouteChange[] }
   /** Reads the kernel's routes, interfaces and addresses. Answered by `kernel-dumped` or `kernel-unreadable`. */
   | { readonly type: 'dump-kernel' }

@@ -24,7 +24,7 @@ export interface ProblemWithMessage extends DiagnosticMessage {
   readonly code: string
 }
 
-/** Why a node has sent no report. */
+/** Why a node has not answered a request for its health report. */
 export type ReasonForMissingHealthReport = NodeFailureState | 'too-old' | 'no-answer'
 
 export interface NodeHealth {

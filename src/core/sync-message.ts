@@ -63,8 +63,8 @@ export type SyncMessage =
       readonly want: readonly string[]
       readonly last: boolean
       /**
-       * True if the sender is relaying records on behalf of a joining node. While these messages keep arriving, the
-       * receiver can postpone dialling new neighbours.
+       * True if the sender is relaying records on behalf of a joining node. These messages keep the receiver up to
+       * date, so it can postpone connecting to new gossip peers while they keep arriving.
        */
       readonly isSponsored?: true
     }
@@ -97,8 +97,8 @@ export type SyncMessage =
 
 export type ListSyncMessage =
   /**
-   * Requests pages of nodes' container lists. `hashes` identifies the pages that the sender already has, so that only
-   * differing pages are returned. The answer is `pages`, with the same `id`.
+   * Requests pages (chunks) of the container lists that nodes publish. `hashes` identifies the pages that the sender
+   * already has, so that only differing pages are returned. The answer is a `pages` message with the same `id`.
    */
   | {
       readonly type: 'want-pages'

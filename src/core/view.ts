@@ -182,7 +182,9 @@ export type RouteState =
   | 'not-on-link'
   | 'refused'
   | 'failed'
-  /** Installed by starling, but no longer wanted. It is removed once this node is in sync with the cluster. */
+  /**
+   * Starling installed the route, but no longer wants it. It is removed once this node is in sync with the cluster.
+   */
   | 'leftover'
 
 export interface NodeView {

@@ -39,8 +39,8 @@ export function createKeyChange(
   request: KeyRotationRequest,
 ): ClusterKeyChange {
   const { key, wallMs, keyIds, staying, leaving } = request
-  // Also list the nodes locked out by earlier rotations that are still in progress. A host that missed one of those
-  // rotations then locks out the same nodes.
+  // Carry over the locked-out nodes from earlier key rotations that are still in progress. A host that missed one of
+  // those rotations will then still lock those nodes out.
   const earlier = unfinishedKeyChanges(changes, keyIds).flatMap(({ lockedOut }) => lockedOut)
   return {
     key,

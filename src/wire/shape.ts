@@ -13,7 +13,7 @@ export function throwMalformed(what: string): never {
 
 export function expectMap(value: unknown, what: string): Record<string, unknown> {
   if (typeof value !== 'object' || value === null) return throwMalformed(`${what} is not a map`)
-  // msgpack extensions can decode to dates, sets or errors. Only plain objects are maps.
+  // Accept only plain objects, because msgpack can also decode to other objects, such as a Date, Set or Error.
   return Object.getPrototypeOf(value) === Object.prototype
     ? (value as Record<string, unknown>)
     : throwMalformed(`${what} is not a map`)

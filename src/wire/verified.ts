@@ -30,8 +30,8 @@ export class VerifiedEntryCache {
   }
 
   /**
-   * Caches an entry and its signer. Call it only after verifying the signature, or forged entries could displace valid
-   * ones.
+   * Caches a signed record or tombstone, and its signer. Verify the signature before calling this, or forgeries could
+   * push valid entries out of the cache.
    */
   add(entry: SignedEntry, author: SignerIdentity): void {
     this.#entries.set(entry.hash, entry)

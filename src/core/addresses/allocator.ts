@@ -10,7 +10,7 @@ import type { LeaseIndex } from './lease-index.ts'
 import { formatLeaseAddresses, type LeaseWriteQueue } from './lease-writes.ts'
 
 export class AddressAllocator {
-  /** This node's confirmed subnets. */
+  /** The subnets to allocate addresses from: those on which this node has a confirmed claim. */
   serving: readonly Prefix[] = []
   readonly #context: AgentContext
   readonly #book: LeaseIndex

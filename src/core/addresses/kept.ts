@@ -172,9 +172,10 @@ export class AddressesInLostSubnets {
   }
 
   /**
-   * Returns the node that has taken over a lease's address, or undefined if this node may keep the address. The lease
-   * is in a subnet that this node has lost, so the decision is up to the subnet's new holder. `contents` is the set of
-   * addresses that this node publishes as still in use.
+   * Checks a lease in a subnet that this node has lost. Returns the node that has taken over the lease's address, or
+   * undefined if this node may keep the address. The subnet's new holder, if there is one, decides who gets it.
+   *
+   * `contents` holds the addresses that this node publishes as still in use.
    */
   #lostTo({ address }: Lease, contents: ReadonlySet<string>): NodeId | undefined {
     const { cluster } = this.#deps

@@ -24,8 +24,8 @@ export interface ContainerAttachment {
  */
 export interface NamespaceIdentity {
   /**
-   * The host's boot id at the time of the grant. If it has changed since, the host has rebooted and the container's
-   * processes are gone.
+   * The host's boot id when the lease was granted. If the current boot id differs, the host has rebooted and the
+   * container's processes are gone.
    */
   readonly bootId: string
   /** The path of the container's network namespace, as seen from the host. Empty if unknown. */

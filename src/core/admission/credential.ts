@@ -60,7 +60,7 @@ export const credentialLimits = {
   announce: 32,
   /** The most revocations that a node stores, and also the most used join tokens that it remembers. */
   kept: 4_096,
-  /** Limit on credentials per message. */
+  /** The most credentials that one message to a peer may carry. */
   sent: 64,
 } as const
 

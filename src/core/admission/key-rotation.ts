@@ -34,8 +34,9 @@ import {
 } from './keyring.ts'
 
 /**
- * During a key rotation, only existing members and nodes with the new key are admitted. This restriction stays in
- * place for this long after the last host has switched keys, to allow for node records that are still in transit.
+ * How long a key rotation keeps restricting admission after the last host has switched keys. The delay allows for node
+ * records that are still in transit. While the restriction lasts, only existing members and nodes with the new key are
+ * admitted.
  */
 const lingerMs = 60_000
 
@@ -320,8 +321,8 @@ export class KeyRotation {
   }
 
   /**
-   * True if the record's node has a newer key than ours, either from a later rotation or from a concurrent rotation
-   * that supersedes ours.
+   * True if `record` shows that its node has a newer cluster key than ours. The key may come from a later key
+   * rotation, or from a concurrent rotation that supersedes ours.
    */
   #isAhead(record: NodeRecord): boolean {
     const { origin, keys } = record

@@ -17,7 +17,7 @@ export interface ClusterKey {
 
 /** One run of `starling key rotate`. */
 export interface KeyRotationSpec {
-  /** If two rotations begin at the same time, the higher serial wins. */
+  /** Orders key rotations. If two are started concurrently, the one with the higher serial wins. */
   readonly serial: number
   readonly key: ClusterKey
   /** The cluster key that this host used before the rotation. */

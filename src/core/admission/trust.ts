@@ -182,7 +182,7 @@ export class TrustStore {
     return holder && precedes(holder, certificate) ? 'token-used' : undefined
   }
 
-  /** Returns the certificate of another node that already used the same token. */
+  /** If a node other than `node` has already used this join token, returns that other node's certificate. */
   holderOf({
     token,
     node,

@@ -30,7 +30,7 @@ import { AddressOwnersInLostSubnets } from './kept-address-index.ts'
 import { type ClaimWithOwner, PrefixOwnership, type ResolvedClaim } from './ownership.ts'
 import { type ContestedClaim, PrefixHolderTracker, WitnessReportIndex } from './tenure.ts'
 
-/** Minimum interval between periodic re-evaluations of contested prefixes. */
+/** Minimum interval between periodic checks of who wins each prefix that several nodes claim. */
 const pollMs = 1_000
 
 /** Everything that the nodes' records say about one prefix: who claims it, announces it or still uses it. */

@@ -24,12 +24,13 @@ export type ReasonToRejectAnnouncedPrefix =
   | { readonly why: 'inside-subnet'; readonly of: Prefix; readonly node: NodeId }
   /** The prefix is inside one of the cluster's address pools, but outside the subnet of the node that announces it. */
   | { readonly why: 'inside-pool'; readonly of: Prefix; readonly node: undefined }
-  /** The prefix lies inside a prefix announced by a node that has precedence. */
+  /** The prefix lies inside a broader prefix (`of`) that `node` announces. `node` wins because it has the lower id. */
   | { readonly why: 'inside-extra'; readonly of: Prefix; readonly node: NodeId }
 
 /**
- * Returns why `announcer` may not announce the prefix `extra`, or undefined if it may. For example, the prefix must
- * not lie inside one announced by a node with a lower id.
+ * Returns why `announcer` may not announce a route to the prefix `extra`, or undefined if it may. The prefix is
+ * rejected if, for example, it lies inside another node's subnet, or a node with a lower id announces a broader prefix
+ * that contains it.
  */
 export function validateAnnouncedPrefix(
   extra: Prefix,

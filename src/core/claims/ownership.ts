@@ -127,9 +127,9 @@ export class PrefixOwnership {
     const was = this.#standings.has(prefix.text)
     const slot = this.#ours.get(prefix)
     this.#evaluateSlots(slot ? [slot] : [], evaluated)
-    // `#others` holds the claims to prefixes that are not subnets of our pools. Those that overlap this subnet lose to
-    // any claim to it, whichever node makes that claim. So they need re-evaluating only if the subnet has just become
-    // claimed or unclaimed.
+    // Re-evaluate the overlapping claims in `#others` only if this subnet has just become claimed or unclaimed.
+    // `#others` holds claims to prefixes that are not subnets of our pools. They always lose to a claim on a pool
+    // subnet, so it does not matter which node claims the subnet.
     if (was === (slot !== undefined)) return
     for (const other of [...this.#others.overlapping(prefix)]) {
       if (!evaluated.has(other.prefix.text)) this.#evaluateForeign(other.prefix, evaluated)

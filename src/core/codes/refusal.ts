@@ -22,12 +22,14 @@ export type RouteRefusalReason =
   | 'local-network'
   /** The announcing host advertises no address of this family to route through. */
   | 'no-next-hop'
-  /** The route would capture part of another node's subnet. */
+  /** The prefix lies inside another node's subnet, so a route would divert some of that node's traffic. */
   | 'inside-subnet'
   /** The prefix is inside one of the cluster's address pools, but outside the subnet of the node that announces it. */
   | 'inside-pool'
   | 'inside-extra'
-  /** The route would capture part of a directly connected network. */
+  /**
+   * The prefix lies inside a network that this host is directly connected to, so a route would divert local traffic.
+   */
   | 'inside-network'
   /** The limit on routes to announced prefixes is reached. */
   | 'no-room'

@@ -26,7 +26,7 @@ interface ClockReading {
 
 export class PeerClockOffsets {
   readonly #readings = new Map<NodeId, ClockReading>()
-  /** The cached median of the clock offsets. Reset to undefined when a reading changes. */
+  /** The cached median of the offsets between peers' clocks and ours. Cleared when `#readings` changes. */
   #cachedMedian: number | undefined
 
   /**

@@ -43,7 +43,7 @@ export interface ClusterHealthCollectorDeps {
   ownHealth(codec: HealthReportCodec): Omit<HealthReport, 'node' | 'query'>
 }
 
-/** A query that has reached this node. */
+/** This node's state for one cluster-wide request for health reports. */
 interface Query {
   readonly startedAt: Millis
   /**

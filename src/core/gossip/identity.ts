@@ -74,7 +74,7 @@ export class DuplicateIdentityGuard {
    * effect is emitted.
    */
   #isOnline: boolean | undefined
-  /** Clones of this node by address, and when each was last seen. */
+  /** Other hosts that use this node's identity, keyed by address. `at` is when each was last seen. */
   readonly #clones = new Map<string, { readonly address: Address; readonly at: Millis }>()
 
   constructor(
@@ -195,7 +195,9 @@ export class DuplicateIdentityGuard {
     this.#publishClones()
   }
 
-  /** Forgets clones that have stopped probing this host. */
+  /**
+   * Forgets each clone (another host with this node's identity) that has not probed this host for `cloneTimeoutMs`.
+   */
   #forgetClones(): void {
     const { now } = this.#context
     for (const [text, { at }] of this.#clones) {

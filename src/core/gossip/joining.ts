@@ -218,8 +218,8 @@ export class ClusterJoiner {
   }
 
   /**
-   * Returns the hosts that serve containers according to the orchestrator's inventory, but are not known members. They
-   * must be in a separate partition of the cluster.
+   * Returns the hosts that the orchestrator lists as ready for containers, but that this node does not know as cluster
+   * members. Those hosts must be in a separate partition of the cluster.
    */
   #servingNonMembers(): DiscoveredHost[] {
     if (!this.#context.config.hasInventory) return []
@@ -268,12 +268,12 @@ export class ClusterJoiner {
   }
 
   /**
-   * Starts this node on its own after nobody has answered in time.
+   * Starts this node on its own, because no other node answered before the join timeout.
    *
    * If a cluster seems to be running, the node keeps waiting instead, because on its own it might claim a subnet that
    * is in use. Either of these indicates a running cluster:
    * - a seed (a host to join through) is reachable but fails the handshake;
-   * - the orchestrator lists a host as serving containers.
+   * - the orchestrator lists a host as ready for containers.
    */
   #enterAlone(): void {
     const { config } = this.#context

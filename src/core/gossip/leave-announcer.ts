@@ -21,7 +21,7 @@ export class LeaveAnnouncer {
   readonly #timer: Timer
   #tombstone: SignedEntry | undefined
   #times = 0
-  /** True once a peer has acknowledged the tombstone by sending it back. */
+  /** True once a peer has acknowledged that this node is leaving, by sending this node's tombstone back. */
   isConfirmed = false
 
   constructor(context: AgentContext, peers: ConnectedPeers) {

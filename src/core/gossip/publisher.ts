@@ -37,7 +37,7 @@ export interface RecordPublisherDeps {
    */
   contents(): OwnRecordFields
   published(): void
-  /** Schedules an early anti-entropy round to propagate the record. */
+  /** Schedules an early anti-entropy round, so that peers get this node's record sooner. */
   spreadSoon(): void
 }
 

@@ -119,7 +119,7 @@ export class SponsorOfJoiningNodes {
     }
   }
 
-  /** Called when a peer has sent its digest. */
+  /** Stops waiting for `peer`, which has now sent the digest of its node records. */
   answered(peer: NodeId): void {
     if (this.#awaitedPeers.delete(peer) && this.#awaitedPeers.size === 0) this.#timer.dueIn(0)
   }
@@ -154,9 +154,9 @@ export class SponsorOfJoiningNodes {
   }
 
   /**
-   * Confirms tentative claims early, once all live nodes report the same digest of records. Every node has then seen
-   * every claim, so any conflict would be known. This is skipped just after startup, when this node may not know the
-   * whole cluster.
+   * Confirms tentative subnet claims early if all live nodes report the same digest of their records. Equal digests
+   * show that every node has seen every claim, so any conflict would be known. Does nothing just after startup, when
+   * this node may not know the whole cluster.
    */
   #seekAgreement(): void {
     const { records, peers, liveness, claimant } = this.#deps

@@ -183,8 +183,8 @@ export class BridgeResource implements KernelResource<DesiredBridgeState> {
       this.#context.emitToFeatures({ type: 'bridge-configured' })
       this.#context.note({ code: 'bridge-configured', name, addresses })
     }
-    // Do not report reattached ports if there is no gateway address. The bridge is not needed in that case, so none
-    // were reattached.
+    // Skip the `ports-restored` log event if the bridge has no gateway address. Such a bridge is not needed, so no
+    // ports were reattached to it.
     if (addresses.length === 0) return
     if (ports.length > 0) this.#context.note({ code: 'ports-restored', name, ports })
   }

@@ -62,8 +62,9 @@ export class HostKernel {
   }
 
   /**
-   * True if the kernel has exactly the wanted routes and uses them, and the bridge has a gateway address in each of
-   * this node's confirmed subnets.
+   * True if the kernel matches the desired state:
+   * - it has exactly the wanted routes, and uses them;
+   * - the bridge has a gateway address in each subnet on which this node has a confirmed claim.
    */
   get isEqual(): boolean {
     const isServed = this.resources.served.length === this.#deps.claimant.confirmed.length
@@ -174,7 +175,7 @@ export class HostKernel {
     this.#context.emit({ type: 'locate-uplink', subnets })
   }
 
-  // Handles change notifications and request results from the kernel and firewall adapters.
+  // Handles an event from the kernel or firewall adapter: either a change notification, or the result of a request.
 
   handle(event: KernelAdapterEvent): void {
     const { host } = this.router

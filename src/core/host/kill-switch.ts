@@ -43,8 +43,8 @@ export function createKillSwitchResource(
     // would otherwise take the default route in plaintext.
     if (router.mode === 'purged') return isRequired && mayHaveContainers() ? 'undecided' : undefined
     const { here } = router.paths
-    // Install the rules without waiting to synchronize with the cluster. The node records stored on disk are enough
-    // until the first peer answers.
+    // Build the rules that block plaintext traffic even if this node has not yet synchronized with the cluster. The
+    // node records stored on disk are enough until the first peer answers.
     const sources = outermostPrefixes([...subnets(), ...router.paths.subnets])
     const gateways =
       bridge === '' ? [] : (context.isInSync ? served() : router.paths.subnets).map(gatewayOf)

@@ -33,7 +33,7 @@ export type ObservedResourceState<T> =
   | { readonly state: 'unknown' }
 
 export interface KernelResource<T = unknown> {
-  /** Set if the resource is an nftables table. */
+  /** The table's definition, if this resource is an nftables table. */
   readonly table?: NftTableDefinition
   readonly backoff: Backoff
   /**

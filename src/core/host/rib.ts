@@ -67,7 +67,10 @@ export class Rib {
     }
   }
 
-  /** Re-evaluates all announcements for `prefix`. Returns false if no route is wanted. */
+  /**
+   * Chooses the route to `prefix` again, from what the nodes now claim or announce. Returns false if no route is
+   * wanted.
+   */
   select(prefix: Prefix): boolean {
     const before = limitedKind(this.#selected.get(prefix.text))
     if (before) this.#routed[before] -= 1
@@ -235,7 +238,8 @@ interface Holder {
  * Returns the node to route the prefix to, in this order of priority:
  * 1. the node with a confirmed claim on the prefix;
  * 2. a node whose container still uses the address, although the node lost the subnet;
- * 3. the live node with the lowest id among those that announce it as an extra prefix.
+ * 3. a node that announces a route to the prefix. This node comes first, then live nodes, then the rest. The lowest id
+ *    breaks ties.
  */
 function holderOf(announced: PrefixClaimsAndAnnouncers, policy: RoutePolicy): Holder | undefined {
   const { winner, announcers, prefix, world } = announced

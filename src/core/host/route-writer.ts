@@ -64,7 +64,10 @@ export class RouteChangePlanner {
     return changes
   }
 
-  /** True if the route has an outdated metric, but must stay in the kernel until its replacement is installed. */
+  /**
+   * True if this route must stay in the kernel for now. It is being replaced by a route with a different metric, and
+   * the replacement is not installed yet.
+   */
   #isServing(key: RouteKey): boolean {
     const { fib } = this.#kernel
     const current = this.#wanted.keyOf(key.prefix)

@@ -208,8 +208,8 @@ export function canAddressAffectRouting(
 }
 
 /**
- * Classifies a link change. Most links belong to containers, so a link is ignored unless it has, or may get, next hops
- * or routes.
+ * Returns the reasons why a change to a network interface makes cached kernel state stale. Most interfaces belong to
+ * containers and are ignored. An interface matters only if routes or next hops use it, or might come to use it.
  */
 function causesOfLink(
   link: Link,

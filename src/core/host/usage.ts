@@ -119,8 +119,9 @@ export class EffectiveRouteCache {
   }
 
   /**
-   * Chooses the destinations for test route lookups. Some are sample addresses that should take our route. If other
-   * programs have more specific routes inside the prefix, one address from each is added.
+   * Chooses the addresses to look up in the kernel, to check that it really uses our route to `prefix`:
+   * - sample addresses that should take our route;
+   * - one address from each more specific route of another program, up to `innerRoutesMax`.
    */
   #destinations(prefix: Prefix): Address[] {
     const { aliensWithin, isApart, poolOf } = this.#surroundings

@@ -104,7 +104,10 @@ export interface HostAddress {
   readonly address: Address
   /** The on-link prefix length. */
   readonly length: number
-  /** The address has our protocol number, so this agent or an earlier run added it. */
+  /**
+   * True if starling added the address, in this run or an earlier one. Starling recognizes its addresses by the
+   * netlink protocol number that it tags them with.
+   */
   readonly owned?: true
 }
 
@@ -218,7 +221,7 @@ export interface ForwardingCheckResult {
   readonly error?: string
 }
 
-/** Asks whether any neighbour answers for `address`. `from` is this host's address on that link. */
+/** A request to probe `address` by ARP or NDP. `from` is this host's own address on the same link. */
 export interface NeighbourQuery {
   readonly address: Address
   readonly from: Address

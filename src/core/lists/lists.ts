@@ -128,7 +128,7 @@ export class ListReplicator {
     this.#cache = new PersistedListCache(context, stored, (node) => this.#toStore(node))
   }
 
-  // Methods that features call
+  // The members below are the interface through which features, such as DNS and network policy, use container lists.
 
   /**
    * True once the features have received all the lists that other nodes had published when this node joined. Until
@@ -282,8 +282,8 @@ export class ListReplicator {
   }
 
   /**
-   * Returns the node's lists that need storing. Skips lists from older agents, which are embedded in the record and
-   * stored with it.
+   * Returns the node's container lists to write to disk. Skips lists from older agents, because those are embedded in
+   * the node's record and are stored with it.
    */
   #toStore(node: NodeId): StoredContainerLists['lists'] {
     const fetched = [...this.#replicas.of(node)].flatMap(([name, { list, text }]) =>

@@ -86,7 +86,10 @@ export class ListPageExchange {
     return peers.ids().filter((peer) => peers.isResponsive(peer) && records.record(peer)?.lists)
   }
 
-  /** Retries all missing lists immediately. Called for a new peer, which may have pages that the other peers lack. */
+  /**
+   * Retries fetching the missing container lists without waiting for their backoff. Called when a new peer connects,
+   * because it may have data that the other peers lack.
+   */
   retryAll(): void {
     for (const missing of this.#deps.replicas.missing) {
       if (!Number.isFinite(missing.dueAt) || missing.isRefused) continue

@@ -66,7 +66,7 @@ export interface UnfetchedList {
   /** When to request the list's pages from a peer next. Infinite while a request is in progress. */
   dueAt: Millis
   failures: number
-  /** The number of replies for this list that were truncated. */
+  /** How many times a request for this container list's pages got a truncated reply. */
   cuts: number
   /** True if the list was received completely but exceeded the size limit. */
   isRefused: boolean
@@ -77,14 +77,14 @@ interface NodeLists {
   readonly missing: Map<string, UnfetchedList>
   readonly fetched: TokenBucket
   readonly applied: TokenBucket
-  /** The earliest time at which the rate limit allows another request for pages of these lists. */
+  /** The earliest time at which the rate limit allows us to fetch more of the node's container lists. */
   restsUntil: Millis
 }
 
 export interface ReplicasOfListsDeps {
   readonly records: RecordMap
   readonly kinds: ReadonlyMap<string, ReplicatedListDefinition>
-  /** Called after a replica was added, replaced or removed. */
+  /** Called after our copy of `node`'s container list `name` was added, replaced or removed. */
   changed(node: NodeId, name: string): void
 }
 

@@ -37,7 +37,9 @@ interface Known extends AnnouncedNextHop {
 export class NextHopCache {
   readonly #hops = new Map<string, Known>()
   readonly #trie = new PrefixTrie<Set<string>>()
-  /** Next hops to look up, because they are new or the kernel has changed. */
+  /**
+   * The next hops whose interface must be looked up, because they are new or the kernel's network state has changed.
+   */
   readonly #due = new Set<string>()
   /**
    * Maps a node's IPv4 next hop to the same node's link-local next hops. Their interface is taken from the IPv4 next

@@ -43,8 +43,8 @@ export class PathTestSender {
   }
 
   /**
-   * Lets the next path test dial the other agent regardless of the rate limit. Called when one path has changed,
-   * because the same cause may have affected others.
+   * Resets the dial rate limit, so that the next path test can connect to a remote agent at once. Called when the path
+   * to one host has changed, because the same cause may have affected the paths to other hosts.
    */
   allowDial(): void {
     this.#mayDialAt = 0

@@ -21,8 +21,8 @@ export interface PathTestPlan {
   /** `check` tests the candidate path in use, `try` tests an alternative, and `widen` looks for a larger MTU. */
   readonly purpose: 'check' | 'try' | 'widen'
   /**
-   * If true, the agent at the other end of the path joins the test from the first round of probes. Tests with the
-   * purpose `try` always work this way.
+   * If true, the remote agent takes part in the test from the first round of probes. It always does so when `purpose`
+   * is `try`.
    */
   readonly isJoint?: true
   /** The candidate paths to try next if this one fails. */
@@ -83,7 +83,8 @@ export class PathTest {
   #misses = 0
   #answers = 0
   /**
-   * The pause before the next request to the other agent. It returns to its initial value once both hosts are ready.
+   * How long to wait before asking the remote agent again to take part in the test. Reset once both hosts are ready to
+   * probe.
    */
   #pauseMs = roundMs / 2
   /** The total time spent waiting for either host to become ready. */

@@ -180,7 +180,7 @@ export interface StoredRelayChoice {
 }
 
 /**
- * Returns the address used for probing alternative paths: the subnet's network address. No container has it, so
- * rerouting it affects no traffic.
+ * Returns the network address of a host's subnet, which is used to probe alternative paths to that host. No container
+ * has this address, so it can be rerouted without affecting container traffic.
  */
 export const addressForPathTests = ({ family, first }: Prefix): Address => address(family, first)

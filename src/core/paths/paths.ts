@@ -199,7 +199,7 @@ export class PathTable {
     )
   }
 
-  /** All endpoints of the hosts that are reached through the tunnel. */
+  /** For each host that we reach through the tunnel, every address that can serve as its end of the tunnel. */
   get wrappedHosts(): Address[] {
     return [...this.#tunnelled].flatMap((path) =>
       remoteEndpointOf(path) ? tunnelEndpointsOf(path.record) : [],

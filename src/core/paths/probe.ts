@@ -4,7 +4,10 @@ import type { Address, Family } from '../ip/address.ts'
 import type { NodeId } from '../records/record.ts'
 import type { Millis } from '../step/rng.ts'
 
-/** A batch of UDP probes, sent from this node's own port. `sizes` are the lengths of whole IP packets. */
+/**
+ * A batch of UDP probes that test the path to `node`. `port` is the destination port; the source port is always this
+ * node's own. `sizes` holds each probe's length, including its IP and UDP headers.
+ */
 export interface ProbeBatch {
   readonly test: number
   readonly node: NodeId

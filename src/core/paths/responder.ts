@@ -130,8 +130,8 @@ export class PathTestResponder {
     if (!candidate) return 'differs'
     if (step === 'try') {
       if (leads && this.#context.config.self < path.node) return undefined
-      // Accepting the peer's request cancels any test that we are running on this path. Reschedule our test, because
-      // it may have been measuring the MTU.
+      // The peer wants to try an alternative path, which cancels any test that we are running on this one. Reschedule
+      // our test, because it may have been measuring the MTU.
       if (this.#tester.tests.has(path) && !path.isSilent) this.#schedule.add(path, 'news')
       this.#tester.end(path)
       this.#tester.change(path, { trial: candidate })
@@ -142,7 +142,8 @@ export class PathTestResponder {
     // If our own firewall blocked our probes earlier, schedule a test of our own to see whether it still does.
     if (this.#tester.refusal(path) !== undefined) this.#schedule.add(path, 'retry')
     const readiness = this.#tester.readiness(path, candidate)
-    // Send a probe, so that a stateful firewall accepts the other agent's probes as replies.
+    // Send one outbound probe to open this host's stateful firewall. The firewall then treats the peer's incoming
+    // probes as replies, and lets them in.
     if (readiness === 'ready') this.#outbox.probe(path, 0, [probeBytesMin])
     return readiness
   }

@@ -152,7 +152,7 @@ export class PathTestSchedule {
     return [...ofPeers, ...others.slice(0, similarMax)]
   }
 
-  /** Adds the routine tests that are due. */
+  /** Queues the periodic path tests that are due. */
   tick(): void {
     const { now, rng } = this.#context
     if (this.dueAt > now) return

@@ -176,7 +176,8 @@ export class PathTester {
   fellSilent(path: Path, silence: ProbeFailureReason): void {
     if (path.isSilent) return this.change(path, { silence })
     this.change(path, { state: 'searching', silence })
-    // Give an encrypted path more time, because WireGuard retries a lost handshake only after 5 s.
+    // Let an encrypted path stay in the `searching` state longer, because WireGuard waits 5 s to retry a lost
+    // handshake.
     this.limit(path, 'searching', isEncrypted(path.current) ? lifetimeMs.searching : 0)
     this.#testSimilarPaths(
       path,

@@ -130,7 +130,7 @@ export class RecordMap {
     return this.#members.all.length
   }
 
-  /** Nodes with a live record, ascending. */
+  /** The sorted ids of the current members: the nodes that have a record rather than a tombstone. */
   get members(): readonly NodeId[] {
     return this.#members.all
   }
@@ -177,8 +177,8 @@ export class RecordMap {
   }
 
   /**
-   * Returns the live records that list addresses to avoid when choosing a subnet, sorted by node id. See
-   * `canAffectSubnetChoice`.
+   * Returns the records of the members that ask other nodes to avoid some addresses when choosing a subnet. Sorted by
+   * node id. See `canAffectSubnetChoice`.
    */
   excluding(): NodeRecord[] {
     return [...this.#excluding.values()].sort((a, b) => (a.origin < b.origin ? -1 : 1))
@@ -200,8 +200,8 @@ export class RecordMap {
   }
 
   /**
-   * True if any node other than `self` is or was in the cluster. Nodes that left long ago are found in `#fences`,
-   * which keeps their expired tombstones as proof that their prefixes were freed.
+   * True if any node other than `self` is or was in the cluster. A node that left long ago is no longer in `#entries`,
+   * so `#fences` is searched too: for each freed prefix, it keeps the tombstone of the node that held the prefix.
    */
   knowsOtherThan(self: NodeId): boolean {
     for (const node of this.#entries.keys()) if (node !== self) return true

@@ -117,8 +117,9 @@ export interface LocationBehindNat {
    */
   readonly isSeen?: true
   /**
-   * The site numbers that this host used before `site`. A neighbour that is down cannot update its record when the
-   * number changes. This list lets other nodes see that the two hosts are still at the same site.
+   * The previous values of `site`, the number shared by hosts behind NAT that reach each other directly. A neighbour
+   * that is down when the number changes keeps the old one in its record. This list lets other nodes see that the
+   * neighbour and this host still belong together.
    */
   readonly former?: readonly number[]
 }

@@ -97,7 +97,9 @@ export class CniCallHandler {
     await this.#queue.drain()
   }
 
-  /** Handles one call. If no response is sent, the plugin behaves as if no agent were running. */
+  /**
+   * Handles one request from the CNI plugin. If it is left unanswered, the plugin behaves as if no agent were running.
+   */
   async serve(body: Uint8Array, caller: PluginConnection): Promise<unknown> {
     const call = parseCall(body)
     if (!call) return

@@ -39,7 +39,7 @@ export class QueuedCniDelCalls {
 
   async #all(): Promise<ReadonlySet<string>> {
     const names = (await readdir(this.#directory).catch(ignoreMissingFile)) ?? []
-    // Run the DELs concurrently, so that their disk writes are batched.
+    // Run the queued CNI DEL commands concurrently, so that their disk writes are batched.
     const left = await Promise.all(
       names.map((name) => (name.startsWith('.') ? this.#sweep(name) : this.#one(name))),
     )

@@ -10,7 +10,7 @@ import { type Answer, AUTHORITATIVE_ANSWER, decode, encode } from 'dns-packet'
 export const responseTtlMs = 300_000
 
 export interface DiscoveryPacket {
-  /** True if the packet is a query that asks for all of this node's mDNS service names. */
+  /** True if the packet is an mDNS query for every service name that this node uses, rather than just some of them. */
   readonly asks: boolean
   /** The sender's instance name, TCP port and TTL. A TTL of 0 means that the sender is leaving. */
   readonly announcement:

@@ -19,7 +19,7 @@ interface ApiObject {
 }
 
 export interface KubernetesResourceKind<T extends ApiObject, Facts> {
-  /** The name for messages, such as `Nodes`. */
+  /** The resource kind's plural name as shown to the user, such as `Nodes`. */
   readonly plural: string
   /** The path of the collection across all namespaces, such as `/api/v1/nodes`. */
   readonly path: string

@@ -179,7 +179,7 @@ async function propose(
       'agents run, but the Secret starling-cluster was empty: if that lasts, delete the Pod of one',
     )
   }
-  // Configured seeds mean that the node joins an existing cluster, so generate no key.
+  // Do not generate a cluster key if seeds (hosts to join through) are configured: the node joins an existing cluster.
   if (seeds.length > 0) return { ...poolSettings(pools), ...newSettings(loaded.schema) }
   const chosen = {
     ...(former ?? (await choosePools(server, loaded, nodes))),

@@ -32,7 +32,10 @@ export interface ScrapeData
   readonly linesLost: number
   readonly software: string
   readonly isReady: boolean
-  /** How long `convergence.converged` has had its current value. Changes are noticed only during scrapes. */
+  /**
+   * The time since the agent last switched between converged and not converged. A switch is noticed only when metrics
+   * are scraped.
+   */
   readonly convergedMs: number
 }
 
@@ -80,10 +83,7 @@ export function countByLabel<Value extends string, Thing>(
   }))
 }
 
-/**
- * Keeps running totals of the agent's log events by code, and of the routes that those events report as added and
- * removed.
- */
+/** Counts the agent's log events by code. Also totals the routes added and removed, from `routes-written` events. */
 export function startCountingLogEvents(watch: AgentControl['watch']) {
   const byCode = new Map<LogNote['code'], number>()
   const down = { 'agent-down': 0, 'host-down': 0, displaced: 0 }

@@ -39,7 +39,7 @@ export interface DnsListener {
   close(): void
 }
 
-/** Rejects if either socket cannot be bound. */
+/** Listens for DNS queries on UDP and TCP. Rejects if either socket cannot be bound. */
 export async function listenForDns(
   { family, text: host }: Address,
   port: number,
@@ -54,8 +54,8 @@ export async function listenForDns(
   const send = (response: Buffer | undefined, to: RemoteInfo): void => {
     if (response && isOpen) udp.send(response, to.port, to.address)
   }
-  // Compute the responses to all queued queries before sending any, which keeps the CPU caches warm. One turn of the
-  // event loop delivers up to 32 queries.
+  // Answers the queued UDP queries as a batch; one turn of the event loop delivers up to 32. Computing all responses
+  // before sending any keeps the CPU caches warm.
   const answerAll = (): void => {
     const all = arrived
       .splice(0)
@@ -122,7 +122,8 @@ async function serveConnection(
     await new Promise((written) => socket.write(frameForTcp(response), written))
   }
   const open = new Set<Promise<unknown>>()
-  // Keep the socket open when reading ends, because a client may close its side and still wait for the responses.
+  // `destroyOnReturn: false` keeps the socket open after the loop ends. A client may close its sending side and still
+  // wait for the responses.
   for await (const query of readTcpMessages(socket.iterator({ destroyOnReturn: false }))) {
     if (socket.destroyed) return
     const answering: Promise<unknown> = answer(query).then(() => open.delete(answering))

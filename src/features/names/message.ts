@@ -76,7 +76,8 @@ export function decodeQuery(bytes: Buffer): DnsQuery | Buffer {
     packet.encode({ type: 'response', id, flags: (flags & opcodeMask) | code })
   if (flags & opcodeMask) return refuse(rcode.notImp)
   const end = questionEndOffset(bytes)
-  // Check the record counts first, because the library allocates as many records as the header claims.
+  // Check the header's record counts before decoding, because dns-packet allocates as many records as the header
+  // claims. A normal query has one question, no answer or authority records, and at most two additional records.
   const isPlain =
     bytes.readUInt16BE(4) === 1 && bytes.readUInt32BE(6) === 0 && bytes.readUInt16BE(10) <= 2
   const usual = isPlain && end && usualQuery(bytes, end)
@@ -89,7 +90,7 @@ export function decodeQuery(bytes: Buffer): DnsQuery | Buffer {
     const query = { bytes, end, question, edns }
     return opt && opt.ednsVersion > 0 ? encodeFailure(query, rcode.badVers) : query
   } catch {
-    // The library throws on malformed input.
+    // `packet.decode` throws if the query is malformed.
     return refuse(rcode.formErr)
   }
 }

@@ -54,8 +54,8 @@ export class HostResolvers {
   }
 
   /**
-   * Rereads resolv.conf and updates the resolvers. Skips the agent's own addresses (`isOwn`), which the file may list
-   * so that the host can resolve container names.
+   * Rereads resolv.conf and updates the upstream DNS servers. The file may list the agent itself, so that the host can
+   * resolve container names. `isOwn` identifies those entries, and they are skipped.
    */
   async follow(isOwn: (address: Address) => boolean): Promise<void> {
     // Keep the previous contents if the file is missing, as it briefly is while some programs replace it.

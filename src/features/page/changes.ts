@@ -30,7 +30,10 @@ export function serializeSnapshot({ head, lists }: DiffableSnapshot): Serialized
   }
 }
 
-/** Serializes a row. The result is cached by identity, because unchanged rows are the same objects. */
+/**
+ * Serializes a row of one of the web page's tables. The JSON is cached per object, because an unchanged row stays the
+ * same object from one snapshot to the next.
+ */
 function textOf(row: object): string {
   const known = texts.get(row)
   if (known !== undefined) return known

@@ -11,7 +11,10 @@ export interface WebPageStatus extends Omit<api.StatusResponse, 'uptimeMs'> {
   readonly problemsTotal: number
   /** The cluster's DNS domain, or an empty string if DNS is off. */
   readonly domain: string
-  /** True if the list of names is truncated. There is no total, because counting would mean reading all names. */
+  /**
+   * True if the snapshot's list of container names is truncated. `totals` has no count for that list, because counting
+   * would mean reading every name.
+   */
   readonly hasMoreNames: boolean
 }
 
@@ -20,7 +23,7 @@ export type ClaimOnPoolMap = api.ClaimInfo & PoolMapCellRange
 /** A part of a pool that is excluded because hosts use it for other networks. */
 export interface ExcludedPrefixInfo extends PoolMapCellRange {
   readonly prefix: string
-  /** The names of the first few nodes that exclude the prefix. */
+  /** The names of the first few nodes that use the prefix for other networks. */
   readonly by: readonly string[]
   readonly nodes: number
 }

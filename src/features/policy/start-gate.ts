@@ -51,7 +51,7 @@ export class PolicyStartGate {
     }
   }
 
-  /** Evaluates all waiting containers again. */
+  /** Wakes every pending `wait` call, so that it checks again whether its container may start. */
   recheck(): void {
     for (const wake of this.#waiting) wake()
   }

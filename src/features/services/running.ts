@@ -57,7 +57,8 @@ export async function startServiceAdapters(context: DaemonContext): Promise<Runn
         request.isStale(family, flow),
       )
     swept = request
-    // Pause between sweeps, because each makes the kernel walk its whole conntrack table.
+    // Pause before the next cleanup of stale flows, because each cleanup makes the kernel walk its whole conntrack
+    // table.
     await sleep(clock, Math.min(1_000, 4 * (clock.now() - from)))
   })
 

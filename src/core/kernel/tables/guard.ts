@@ -34,8 +34,8 @@ export const tunnelGuardTable: NftTableDefinition<TunnelGuardConfig> = {
 }
 
 function contentsOf(wanted: TunnelGuardConfig): NftTableContents {
-  // The SNAT rules need the bridge's name. If nft cannot express that name, omit those rules by clearing `gateways`.
-  // No other rule uses the name, and the tunnel works without SNAT.
+  // Omit the SNAT rules if the bridge's name has characters that nft cannot express. Clearing `gateways` omits them.
+  // This is safe: no other rule uses the name, and the tunnel works without SNAT.
   const guard = isInterfaceNameUsableInRules(wanted.bridge) ? wanted : { ...wanted, gateways: [] }
   const { senders } = guard
   const bySender = Map.groupBy(senders, ({ address }) => chainOf(address))

@@ -18,7 +18,7 @@ import { buildTunnelSnatChains, buildTunnelSnatSets, type TunnelSnatConfig } fro
  */
 export interface DesiredKillSwitchState extends TunnelSnatConfig {
   readonly covered: readonly Prefix[]
-  /** This host's own networks that lie inside `covered`. Their traffic does not have to use WireGuard. */
+  /** Exceptions to `covered`: this host's own networks inside those prefixes. Their traffic may bypass WireGuard. */
   readonly spared: readonly Prefix[]
   /**
    * The address pools to which containers may never send plaintext. Covering whole pools also protects traffic to

@@ -2,7 +2,7 @@
 
 import type { Address, Family } from '../../ip/address.ts'
 
-/** A packet as the firewall sees it. `isReply` is true if it answers a packet that was accepted. */
+/** A packet as the firewall sees it. `isReply` is true if it is a reply to a packet that the firewall let through. */
 export interface Packet {
   readonly family: Family
   readonly from: Address

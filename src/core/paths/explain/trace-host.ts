@@ -44,7 +44,10 @@ export interface PacketTraceContext {
    * nothing.
    */
   readonly reply?: ContainerProbeResult | undefined
-  /** The agent's problem with its route to `to`, and the suggested fix. Both are empty if there is no problem. */
+  /**
+   * What is wrong with the agent's route to the packet's destination (`reason`), and how to fix it (`mend`). Both are
+   * empty if nothing is wrong.
+   */
   readonly routing: { readonly reason: string; readonly mend: string }
 }
 
@@ -75,8 +78,8 @@ export function tracePacketOnHost(facts: PacketTraceContext): TraceStep[] {
   const steps: TraceStep[] = [ends.to ? subnetStep(facts) : sourceStep(facts), routeStep(facts)]
   if (tables && !ends.from) steps.unshift(...tracePacketThroughTunnelGuard(facts, tables))
   if (!isRouteUsable(ahead) || steps.some(({ verdict }) => verdict === 'wrong')) return steps
-  // IP forwarding applies only if the packet enters on one interface and leaves on another. That excludes traffic
-  // within one bridge, and traffic to or from the host itself.
+  // Run the forwarding checks only if the packet enters on one interface (`back`) and leaves on another (`ahead`).
+  // Traffic within one bridge is not forwarded, and neither is traffic to or from the host itself.
   const isForwarded = back.type !== 'own' && ahead.type !== 'own' && back.ifindex !== ahead.ifindex
   if (isForwarded && back.ifindex === 0) {
     const message = `cannot tell on which link it arrives: no route leads back to ${from.text}`

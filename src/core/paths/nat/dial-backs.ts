@@ -32,8 +32,9 @@ const quickRetriesMax = 4
 /** Backoff after a failed dial-back (a test dial that checks whether a connected peer accepts inbound connections). */
 const failedBackoff: Backoff = { minMs: 15_000, maxMs: 300_000 }
 /**
- * Backoff for a peer that we have dialled successfully, but whose record still says that it is behind NAT. The peer
- * may have missed our result, so we dial it again. Other reachable peers are dialled every `maxMs`.
+ * Backoff between test dials to a peer that accepts our connections, although its record says that it is behind NAT.
+ * We repeat the test because the peer may not have learned that it passed. Other reachable peers are tested every
+ * `maxMs`.
  */
 const passedBackoff: Backoff = { minMs: 15_000, maxMs: 1_800_000 }
 /**

@@ -85,7 +85,7 @@ export class RelaySelector {
       if (paths.to(node).every(({ isSilent }) => isSilent)) return false
       return !isNodeDown(liveness.of(node)) || (before.includes(node) && this.#outlivesAgent(node))
     })
-    // If no relay is known to work, use all that are offered.
+    // If no relay is known to work, choose among all nodes that offer to relay.
     const able = sound.length > 0 ? sound : offered
     // Include a dual-stack relay, which is needed to reach hosts of the other address family.
     const joining = able.find((node) => {

@@ -20,7 +20,7 @@ export interface CniNetwork {
   readonly further: readonly OptionalPlugin[]
   /** True if the agent serves DNS. */
   readonly dns?: boolean | undefined
-  /** True if one of the plugins always fails on CHECK. */
+  /** True if one of the network's CNI plugins always fails the CHECK command, as some versions of `bandwidth` do. */
   readonly failsAtCheck: boolean
   /** The CNI spec versions that all of the network's plugins support, in ascending order. Never empty. */
   readonly versions: readonly CniVersion[]

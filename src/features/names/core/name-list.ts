@@ -77,7 +77,10 @@ export function linesContainingWord(list: string, word: string): string[] {
 
 const isBorder = (character = ' '): boolean => ' ,\n'.includes(character)
 
-/** Parses a line. Ignores unrecognized words, which later versions may add. */
+/**
+ * Parses one line of a node's published name list: a container's addresses, followed by its DNS names. Ignores
+ * unrecognized words, which later versions may add.
+ */
 export const parseNameListLine = (line: string): ContainerWithDnsNames => ({
   addresses: addressesInLine(line),
   names: line

@@ -6,7 +6,10 @@ import type { ClaimOnPoolMap, ExcludedPrefixInfo, WebPageTables } from '../messa
 import type { PoolMapLayout } from '../pool-map.ts'
 import type { ClientSnapshot } from './snapshot.ts'
 
-/** The cell states, most severe first. A cell that covers several subnets shows the first state that applies. */
+/**
+ * The states of a cell in the grid that shows an address pool, most severe first. If a cell covers several subnets, it
+ * shows the most severe of their states.
+ */
 export const cellStates = [
   'contested',
   'host-down',

@@ -166,7 +166,7 @@ function useCanvas(cells: readonly PoolCell[], bits: number) {
   const paint = useRef(() => {})
   paint.current = () => {
     const element = canvas.current
-    // Fits the drawing to the available width.
+    // Measure the width of the enclosing `.pool` element, so that the canvas can be sized to fit it.
     const room = element?.closest('.pool')?.clientWidth ?? 0
     if (!element || room === 0) return
     const { columns, rows } = gridSizeFor(bits)

@@ -15,7 +15,9 @@ import { labelKeysByFeature } from '../../offers.ts'
 import { isValidNameInAllowLabel } from './member-tokens.ts'
 
 export interface PolicyLabels {
-  /** The callers that `starling.allow` admits. Undefined if the container has no such label. */
+  /**
+   * The clients that may connect to the container, from its `starling.allow` label. Undefined if it has no such label.
+   */
   readonly allowed: readonly AllowedClient[] | undefined
   readonly routes: readonly Prefix[]
 }

@@ -33,7 +33,7 @@ export interface ProjectMember {
    * the exact one is unknown. In the published list an exact spelling starts with `=`, which is removed here.
    */
   readonly words: readonly string[]
-  /** The container's project and names in their DNS spelling. */
+  /** The container's project and names, in the form used in DNS: for example, `@shop` for the project `Shop`. */
   readonly plain: readonly string[]
 }
 

@@ -49,8 +49,8 @@ export const decodeNameForAllowLabel = (word: string): string =>
   isPlain(word) ? word.replace(/^@/, '') : replaceDisallowed(partsOf(word).join('.'))
 
 /**
- * True if a published container or project name needs no decoding, which is nearly always the case. Without this
- * shortcut, decoding would take most of the time spent reading a member list.
+ * True if a published container or project name needs no unescaping, which is nearly always the case. Callers then
+ * skip the decoder, which would otherwise dominate the time spent reading a node's list of containers.
  */
 const isPlain = (word: string): boolean => !/^@|%/.test(word) || /^@[\w-]{1,200}$/.test(word)
 

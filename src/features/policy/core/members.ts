@@ -61,8 +61,8 @@ export class ProjectAddressGroups {
   readonly #held = new Map<NodeId, readonly Prefix[]>()
   readonly #stale = new Set<ListPageId>()
   /**
-   * Maps each search index key (a project or container name) to the address groups that use it, with a reference count
-   * per group.
+   * For each project or container name, the address groups that should contain the matching containers. The inner map
+   * holds a reference count per group. Names are spelled as in the search index.
    */
   readonly #wanted = new Map<string, Map<AddressGroup, number>>()
   readonly #spellings = new WeakMap<AddressGroup, Spelling>()
@@ -74,8 +74,9 @@ export class ProjectAddressGroups {
   }
 
   /**
-   * Returns a counted reference to the group of a project's container addresses. `word` identifies the project, as in
-   * `@Shop`. Older agents publish only its DNS spelling, `dnsWord`, as in `@shop`.
+   * Acquires a reference to the group that holds a project's container addresses. Groups are reference-counted. `word`
+   * is the project's name as nodes publish it, such as `@Shop`. `dnsWord` is its DNS form, such as `@shop`, which is
+   * the only form that older agents publish.
    */
   useProject(word: string, dnsWord: string | undefined): AddressGroupReference {
     const group = this.groups.hold(`project ${word.slice(1)}`)

@@ -1,8 +1,9 @@
 /**
- * Pairs each container's policy with its bridge port.
+ * Pairs each container's network policy with the container's bridge port.
  *
- * Most containers are "settled": they have a port, are not blocked after address reuse, and have no problem to report.
- * A settled container is re-evaluated only if its leases, policy or port change.
+ * Most containers are "settled", and are re-evaluated only if their leases, policy or port change. A container is
+ * unsettled if it has no port, has a problem to report, or is blocked because its address recently belonged to another
+ * container.
  */
 
 import type { ContainerLeases } from '../../../core/addresses/lease.ts'
@@ -22,7 +23,7 @@ import type { AddressReuseGuard } from './reuse.ts'
 type Holds = Pick<AddressReuseGuard, 'update' | 'waitsUntil'>
 
 export class ContainerToBridgePortMatcher {
-  /** All local containers. The same array object is reused until a container changes. */
+  /** All containers on this host. The array is replaced only when a container changes. */
   containers: readonly LocalContainer[] = []
   /**
    * The containers that need attention, in the same order as `containers`. Each has no bridge port, is blocked because

@@ -51,7 +51,7 @@ export class PodAddressPublisher {
   /** The lines of the Pod list that this node publishes, by address. */
   #own = new Map<string, Line>()
   readonly #lists = new Map<NodeId, PagedList>()
-  /** For each other node, the valid pairs of address and Pod in its published list. */
+  /** The address-to-Pod pairs that each other node has published, without any addresses that the node does not own. */
   readonly #places = new Map<NodeId, Places>()
   readonly #stale = new Set<NodeId>()
 
@@ -104,7 +104,7 @@ export class PodAddressPublisher {
     if (node === this.#context.config.self) this.#sent()
   }
 
-  /** Called when addresses may have moved from one node to another. */
+  /** Marks the other nodes' Pod lists for rereading. Called when an address may now belong to a different node. */
   touched(): void {
     for (const node of this.#places.keys()) this.#stale.add(node)
   }
@@ -160,8 +160,8 @@ export class PodAddressPublisher {
         endsAt = Math.max(endsAt ?? 0, agreedAt + lingerMs)
       }
     }
-    // An entry stays in the list for `lingerMs` after the API server reports the same Pod at that address. Set the
-    // timer to the latest expiry time, so that a single update removes all expired entries.
+    // Our published Pod list keeps each address for `lingerMs` after the Kubernetes API server has confirmed it. Set
+    // the timer for the address that expires last, so that a single update removes them all.
     this.#expiry.dueAt(endsAt ?? Number.POSITIVE_INFINITY)
     this.#list.set([...needed, ...lingering])
     this.#list.publish(urgency)

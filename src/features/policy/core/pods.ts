@@ -38,7 +38,7 @@ import { unknownContainerIdentity } from './reuse.ts'
 
 declare module '../../../core/event.ts' {
   interface FeatureEvents {
-    pods: /** This event is not delivered until Pods, namespaces and NetworkPolicies have all been listed. */
+    pods: /** Reports changed Kubernetes objects. First sent once all Pods, namespaces and NetworkPolicies have been loaded. */
       | { readonly type: 'objects-changed'; readonly changes: readonly KubernetesObjectChange[] }
       | { readonly type: 'lists-late'; readonly kinds: readonly string[] }
   }

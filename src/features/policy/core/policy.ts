@@ -76,13 +76,15 @@ export interface PolicySource extends Pick<FeaturePart, 'touched'> {
    */
   readonly isKnown: boolean
   /**
-   * True while this policy source is loading its data. If loading takes so long that a problem is reported, this
-   * becomes false even though loading continues.
+   * True while the data needed to compute policies is loading. Becomes false early if loading takes so long that the
+   * delay is reported as a problem.
    */
   readonly isAwaited?: boolean
   /** Handles an event. Returns true if `classify` must be called again. */
   handle?(event: FeatureEvent): boolean
-  /** Handles a changed node record. Returns true if the containers must be classified again. */
+  /**
+   * Handles a changed node record. Returns true if `classify` must be called to recompute the containers' policies.
+   */
   changed(change: RecordChange): boolean
   /** Takes the full list of local containers, and returns the network policy that applies to each. */
   classify(containers: readonly ContainerLeases[]): ContainerIsolation[]
@@ -237,8 +239,8 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
   changed(change: RecordChange): void {
     this.#gateways.isStale ||= hasUnderlayChanged(change)
     if (this.source.changed(change)) this.#reclassify()
-    // When this node's record changes, recheck the Pods that are waiting to start. Each waits until this node has
-    // published the Pod's address.
+    // A new Pod may not start until this node has published the Pod's address. Publishing changes this node's record,
+    // so check whether any waiting Pod can start now.
     if (change.node === this.#context.config.self) this.#recheckStarts()
     this.#context.wake('host')
   }

@@ -1,4 +1,6 @@
-/** Collects the sets and chains that rules refer to, and deduplicates them by content. */
+/**
+ * Collects the nftables sets and chains that policy rules refer to. Those with identical contents are created once.
+ */
 
 import type { NftTableChain, NftTableObjects } from '../../../core/kernel/tables/table.ts'
 import { fnv1a } from '../../../core/text/fnv1a.ts'

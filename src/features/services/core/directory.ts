@@ -56,8 +56,8 @@ export class ServiceDirectory {
   readonly #services = new Map<string, Service>()
   readonly #stale = new Set<string>()
   /**
-   * The competing claims for each address. Cached until the next change, because thousands of services may claim one
-   * address.
+   * Caches which services compete for each address, and which one wins. This is costly to compute, because thousands
+   * of services may claim one address.
    */
   readonly #contests = new Map<string, Contest>()
 
@@ -97,7 +97,7 @@ export class ServiceDirectory {
     return Math.max(0, ...listings.map(({ forgets }) => forgets))
   }
 
-  /** Returns all claims on the address, including losing claims. */
+  /** Returns the claims of all services that want this address, including the services that did not get it. */
   claimsOn(address: Address): readonly Rival[] {
     return this.#contestFor(address).rivals
   }

@@ -76,7 +76,10 @@ export interface LanAddressRequest {
   readonly mac: string
   /** When the node last took the service's LAN address, in seconds since 1970, or 0 if it never has. */
   readonly takenAt: number
-  /** The MAC address of a machine outside the cluster that recently answered for the address, or an empty string. */
+  /**
+   * The MAC address of a machine outside the cluster that recently answered ARP or NDP for the service's LAN address.
+   * Empty if there is none.
+   */
   readonly stranger: string
 }
 

@@ -1,4 +1,7 @@
-/** Decides whether a DNS name leads to a service, or to containers that have the same name. */
+/**
+ * Decides whether a DNS name resolves to a service's address or directly to containers, since a service and a
+ * container can have the same name.
+ */
 
 import type { Base } from '../../../core/feature-part.ts'
 import { type Address, includesAddress } from '../../../core/ip/address.ts'

@@ -40,7 +40,7 @@ export interface LocalServicePublisherDeps {
   readonly ranges: ServiceAddressRanges
   /** Makes `directory` re-evaluate the services that have changed. */
   settle(): void
-  /** The subnets that have service addresses. */
+  /** Returns the subnets that contain at least one service's address. */
   inUse(): Prefix[]
 }
 
@@ -192,9 +192,11 @@ export class LocalServicePublisher {
   }
 
   /**
-   * Drops the oldest services that have no containers, once there are too many services in total. The limit is
-   * `rememberedMax` plus the recent peak number of running services. Adding the peak ensures that no service is
-   * dropped when all containers stop at once.
+   * Limits how many services this node remembers, by dropping the oldest ones that have no containers. `served` is the
+   * number of services running now.
+   *
+   * The limit is `rememberedMax` plus the highest recent value of `served`. Using the current value instead could drop
+   * services when all containers stop at once.
    */
   #forgetOldest(served: number): void {
     const { now } = this.#context

@@ -27,7 +27,9 @@ interface Written {
 }
 
 export class ServiceRuleset {
-  /** Describes the rules that were last written to the kernel. Undefined if the kernel may not have them. */
+  /**
+   * Describes the services' nftables rules as last written. Undefined if we cannot be sure that the kernel has them.
+   */
   written: Written | undefined
   readonly #context: AgentContext
   readonly #base: Base

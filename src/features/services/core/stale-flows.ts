@@ -68,8 +68,8 @@ function mustMove(
 }
 
 /**
- * Returns the local backends that an unanswered flow should go to. Returns undefined if the flow has had a reply, or
- * need not be served on this host.
+ * Some clients must use a service's backends on this host. If the flow comes from such a client and has had no reply
+ * yet, returns those backends. Otherwise returns undefined.
  *
  * This helps to find stuck flows. A flow that began before the local backends existed may still go to a remote
  * backend, whose network policy rejects it.

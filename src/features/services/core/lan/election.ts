@@ -217,8 +217,8 @@ export class LanAddressElection {
     const stranger = this.#foreignMachines.among(claims, candidacy, now)
     if (stranger) this.#foreignMachines.heard(stranger, now)
     const isBarred = !candidacy.mayTake || this.#foreignMachines.hasOne(now)
-    // A host takes the address once its probes have gone unanswered for long enough, counted from `#silentSince`. Keep
-    // restarting that wait while this host is not allowed to take the address.
+    // This host takes the LAN address once its probes have gone unanswered for long enough, counted from
+    // `#silentSince`. Keep restarting that countdown while the host is not allowed to take the address.
     if (isBarred) this.#silentSince = now
     if (claims.length > 0) this.#silentSince = undefined
     if (claims.length > 0 || isBarred) this.#burstProbes = 0

@@ -27,15 +27,18 @@ interface Nodes {
  */
 const rememberedMs = 300_000
 /**
- * A machine outside the cluster counts as silent once it has not answered for this long. This is longer than the
- * interval between probes.
+ * A machine outside the cluster counts as silent after this long without answering our ARP or NDP probes for the LAN
+ * address. This is longer than the interval between probes.
  */
 const silentMs = 6_000
 /** Delay before an unknown machine is reported, because it may be a node whose record has not arrived yet. */
 const unreportedMs = 2_000
 /** A machine that was seen for less than this time is assumed to have sent only a stray packet. */
 const strayMs = 300
-/** How long a former node's MAC address is remembered. A node may still answer after its record is removed. */
+/**
+ * How long a MAC address still counts as a cluster node's after the node's record is removed. The node may still
+ * answer ARP or NDP, and must not be mistaken for a machine outside the cluster.
+ */
 const formerNodeMs = 60_000
 
 export class ForeignMachineTracker {
@@ -66,8 +69,8 @@ export class ForeignMachineTracker {
     const hasOldHolder = rivals.some((rival) => rival.tenure && rival.mac === '')
     for (const [each, at] of this.#nodes)
       if (!hasOldHolder && now > at + formerNodeMs) this.#nodes.delete(each)
-    // Believe that another node holds the address only if some machine on the LAN answers for it. Our copy of that
-    // node's record may be stale, and the node may have released the address since.
+    // `holders` are the nodes whose records say that they hold the LAN address. Those records may be stale, so trust
+    // them only if some machine actually answers ARP or NDP for the address (`claims`).
     const hasLivingHolder = holders.length > 0 && claims.length > 0
     if (hasLivingHolder || this.#nodes.has(this.#last?.mac ?? '')) this.#last = undefined
     const isHeld = this.#wasHeld || holders.length > 0

@@ -27,7 +27,7 @@ import { buildRulesToProbeLanAddresses, type ProbedLanAddress } from './probe-ru
 import { type PublishedLanAddressRequest, RequestsForLanAddresses } from './requests.ts'
 
 export type LanEvent =
-  /** The election outcomes, indexed by LAN address. */
+  /** The outcomes of the elections that decide which host holds each service's LAN address, keyed by address. */
   | {
       readonly type: 'lan-elected'
       readonly outcomes: ReadonlyMap<string, LanAddressElectionOutcome>
@@ -42,7 +42,7 @@ export type LanEvent =
 export interface LanInterfaceInfo {
   /** The MAC address of each interface, by ifindex. */
   readonly macs: ReadonlyMap<number, string>
-  /** Of the LAN addresses that services request, those that this host's routes already use as gateways. */
+  /** The gateways in this host's routes that a service has also requested as its LAN address. */
   readonly gateways: readonly Address[]
 }
 
@@ -144,7 +144,8 @@ export class LanAddressPlanner {
   get answerChecks(): LanReachabilityCheck[] {
     return this.#plans.flatMap(({ forwards, candidacy }) => {
       const from = candidacy?.host
-      // Skip IPv6. These checks detect containers' replies being dropped by rp_filter, which exists only for IPv4.
+      // Check only IPv4 addresses. The check finds out whether rp_filter drops containers' replies to LAN clients, and
+      // IPv6 has no rp_filter.
       if (from?.family !== 4) return []
       return forwards.flatMap(({ targets }) =>
         targets.map((address) => ({ address, port: discardPort, from })),

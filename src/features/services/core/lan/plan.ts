@@ -29,7 +29,7 @@ import {
 
 export interface PlanForLanAddress {
   readonly address: Address
-  /** This node's requests for the address, indexed by service. */
+  /** The requests of this node's services to use `address`, keyed by service. */
   readonly requests: ReadonlyMap<string, LanAddressRequest>
   /** The services that this host serves while it holds the address. */
   readonly forwards: readonly LanPortForward[]

@@ -80,8 +80,8 @@ function arpInput(probed: ProbedLanAddress): string[] {
   return [
     `${on('iif', probed)} arp saddr ip ${address.text} ${collect('claims', probed, 'arp saddr ether')}`,
     `${on('iif', probed)} ${request} arp saddr ip != ${address.text} ${collect('callers', probed, 'arp saddr ether')}`,
-    // Drop ARP requests for the address until this host is confirmed as its owner (`isMuted`). Drop them on every
-    // interface, because Linux would also answer on a second interface in the same LAN.
+    // `isMuted` means that this host is not yet confirmed as the LAN address's owner, so drop ARP requests for the
+    // address. Drop them on every interface, because Linux would also answer on a second interface in the same LAN.
     ...(isMuted ? [`${request} drop`] : []),
   ]
 }
