@@ -307,7 +307,7 @@ export class Agent {
     if (this.#context.phase === 'left') kernel.wake()
   }
 
-  // The order in which components run
+  // Running the agent's components
 
   /**
    * Runs the components that were scheduled with `context.wake`. A component runs once even if it was woken several

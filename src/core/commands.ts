@@ -191,8 +191,8 @@ export class CommandHandler {
     if (!result.ok) return this.#reply(id, result)
     this.#deps.store.changed()
     this.#context.wake('subnets')
-    // A node that is not ready cannot publish its record, so reply as soon as the change is on disk. The change is
-    // published later.
+    // This node cannot publish its record until it is ready. Do not make the command wait for that: reply as soon as
+    // the command's change is on disk, and publish it later.
     if (!this.#context.isReady) return this.#replyOnceStored(id, result)
     this.#context.wake('record')
     this.#pending = [...this.#pending, { id, until: 'published', result: () => result }]

@@ -25,7 +25,7 @@ export interface CoreConfig {
   readonly hash: StringHasher
   /** Identifies the host's present boot. Empty if unknown. */
   readonly bootId: string
-  /** Wall clock minus monotonic clock, in ms, read once at the start. */
+  /** The wall clock minus the monotonic clock, in ms. Measured once, when the agent starts. */
   readonly wallOffsetMs: number
   /** The pools from which subnets are claimed, at most one per address family. */
   readonly pools: readonly Pool[]

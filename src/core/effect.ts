@@ -48,7 +48,8 @@ export interface OwnNodeState {
   readonly credentials?: readonly Uint8Array[]
   readonly rotation?: KeyRotationProgress
   /**
-   * Some settings take full effect only once all nodes are ready for them. This lists the ones that have taken effect.
+   * The names of the staged settings that have taken effect. A staged setting takes full effect only once all nodes
+   * are ready for it.
    */
   readonly inEffect?: readonly string[]
 }

@@ -148,7 +148,7 @@ export type AgentEvent =
   | { readonly type: 'sync-received'; readonly peer: NodeId; readonly message: SyncMessage }
   | { readonly type: 'digest-received'; readonly peer: NodeId; readonly root: string }
   | { readonly type: 'kernel-dumped'; readonly dump: KernelDump }
-  /** The kernel could not be read. Another attempt follows. */
+  /** Dumping the kernel's network state failed. The dump will be retried. */
   | { readonly type: 'kernel-unreadable'; readonly reason: string }
   | { readonly type: 'kernel-changed'; readonly changes: readonly KernelChange[] }
   /**

@@ -131,7 +131,7 @@ export type DeltaMessage = Extract<SyncMessage, { type: 'delta' }>
 export const syncLimits = {
   /** Limit on one encoded message. The transport refuses longer ones. */
   messageBytes: 65_536,
-  /** Senders split messages at about this size. */
+  /** The size to aim for when a large payload is split into several messages. */
   targetBytes: 49_152,
   buckets: 64,
   stamps: 600,

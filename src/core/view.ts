@@ -58,7 +58,7 @@ export interface AgentView {
 export interface DnatExplanation {
   /** Describes the address. The text completes the sentence "<address> is ...". */
   readonly text: string
-  /** The addresses to which packets are redirected. Empty if they are rejected. */
+  /** The addresses to which DNAT redirects the packets. Empty if the packets are rejected instead. */
   readonly targets: readonly Address[]
   /** Advice for the operator if `targets` is empty. */
   readonly fix: string

@@ -60,8 +60,8 @@ export type ContainerStartGate = (leases: readonly Lease[]) => Promise<string | 
 
 export interface DnsSettingsSource {
   /**
-   * Returns the resolver settings for the container with these leases, or undefined if its queries would not reach the
-   * agent.
+   * Returns the DNS settings for the container that holds `leases`. Returns undefined if the container's DNS queries
+   * would not reach the agent.
    */
   settingsFor(
     leases: readonly Lease[],

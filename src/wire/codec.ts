@@ -34,9 +34,11 @@ export type DecodeResult<T> =
   | {
       readonly ok: false
       /**
-       * - `unsupported`: written by a newer version, which is not the sender's fault.
-       * - `forged`: not signed by its author.
-       * - `overdrawn`: not verified, because the sender exceeded its rate limit.
+       * Why the data was rejected:
+       * - `malformed`: it is not in a valid format.
+       * - `unsupported`: a newer version wrote it, which is not the sender's fault.
+       * - `forged`: it was not signed by its stated author.
+       * - `overdrawn`: its signature was not checked, because the sender exceeded its rate limit.
        */
       readonly code: 'malformed' | 'unsupported' | 'forged' | 'overdrawn'
       readonly reason: string

@@ -12,7 +12,7 @@ import { SignerIdentity } from './signature.ts'
 const entriesMax = 512
 const authorsMax = 512
 
-/** The rate limit on signature checks for the peer that sent an entry. */
+/** Limits the rate at which one peer can make us verify the signatures of records and tombstones. */
 export interface RateLimitOnSignatureChecks {
   /** Called before verifying `signatures` signatures. Returns false if the peer has exceeded its limit. */
   mayCheck(body: RecordOrTombstone, signatures: number): boolean

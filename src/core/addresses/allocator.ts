@@ -139,7 +139,8 @@ export class AddressAllocator {
 
   rest(rest: ReleasedAddress): void {
     const { address } = rest.lease
-    // During startup, the address's subnet may not be available for allocation yet. Set the address aside until it is.
+    // During startup, the allocator may not have a subnet of this address family yet. Set the released address aside
+    // until it has one.
     if (!this.#subnets.has(address.family)) {
       this.#restored = [...this.#restored, rest]
       return

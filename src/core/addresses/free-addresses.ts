@@ -55,7 +55,9 @@ export class FreeAddresses {
     return this.#released
   }
 
-  /** True if a container can have the address. */
+  /**
+   * True if the address is in the part of the subnet that can be assigned to containers, whether or not it is free.
+   */
   isUsable({ value }: Address): boolean {
     const behind = value - this.subnet.first - 2n
     return behind >= 0n && behind < this.#size
@@ -127,7 +129,7 @@ export class FreeAddresses {
     return { address: requested, rest }
   }
 
-  /** Undoes `take` and `claim`. */
+  /** Rolls back an allocation made by `take` or `claim`, so that the address is available again. */
   giveBack({ address: taken, rest }: AllocatedAddress): void {
     this.#end(taken)
     if (rest) this.#released = new Map([[taken.text, rest], ...this.#released])

@@ -117,8 +117,8 @@ export class Ipam {
   }
 
   /**
-   * The subnets that have at least one address in use. Empty until the first leases are on disk. Otherwise a crash
-   * could leave a subnet marked as used although no lease was stored.
+   * The subnets that have at least one address in use. The list stays empty until the first leases are on disk, so
+   * that a crash cannot leave a subnet marked as used without any stored lease.
    */
   get used(): readonly Prefix[] {
     if (!this.#hasStored) return []

@@ -249,8 +249,8 @@ export class SubnetClaimant {
     if (!own && (this.#withdrawnFamilies.has(family) || this.#deps.inventory.isAwaited))
       return false
     if (!own) {
-      // If the last search found no free subnet, delay the next one briefly. Searching a full pool is slow, and the
-      // delay lets one search cover a whole burst of updates.
+      // If the last search found no free subnet, wait briefly before searching again. Searching a full pool is slow,
+      // so a burst of changes in the cluster should trigger only one search.
       if (this.#exhaustedFamilies.has(family) && !isDue) return this.#rechooseSoon()
       return this.#choose(pool)
     }

@@ -251,8 +251,9 @@ export function resolveClaims(
       winners.set(prefix, each)
       return { ...owned, standing: 'winner' }
     }
-    // Record the rule that made this claim lose. The rule is `pool` if the claim overlaps a claimed subnet of our
-    // address pools (`isOut`). Those subnets are resolved in a separate call, and always beat other claims.
+    // Record the rule by which this claim lost. The rule is `pool` if the claim overlaps a subnet that a node has
+    // claimed from our address pools (`isOut`). Claims on pool subnets are resolved separately, and always beat other
+    // claims.
     const lostBy = isOut || !before ? 'pool' : (firstDifference(before, each)?.step ?? 'prefix')
     return { ...owned, standing: isFenced ? 'fenced' : 'yielding', lostBy }
   })

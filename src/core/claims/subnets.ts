@@ -134,7 +134,7 @@ function joinLastTwo(joined: Prefix[]): boolean {
 /** How many of a pool's subnets are in each state. The counts add up to the whole pool. */
 export interface PoolUsage {
   readonly claimed: bigint
-  /** Not claimed, but unusable for some host. */
+  /** The number of subnets that no node has claimed, but that overlap some host's own networks. */
   readonly excluded: bigint
   readonly free: bigint
 }

@@ -220,9 +220,9 @@ export class PrefixHolderTracker {
   }
 
   /**
-   * True if `holder` has already lost the vote on who held the prefix, so there is no point in waiting for more votes.
-   * It has lost once a single rival has a majority. Only nodes that we have known for at least `tenureMs` count as
-   * voters.
+   * When several nodes claim a prefix, the other nodes vote on who held it before the conflict. Returns true if one of
+   * the rivals of `holder` has a majority, so that there is no point in waiting for more votes. Only nodes that we
+   * have known for at least `tenureMs` count as voters.
    */
   #isOverruled(prefix: Prefix, holder: NodeId, now: Millis): boolean {
     for (const [other, published] of this.#deps.witnesses.holders(prefix)) {

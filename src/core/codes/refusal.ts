@@ -31,7 +31,7 @@ export type RouteRefusalReason =
    * The prefix lies inside a network that this host is directly connected to, so a route would divert local traffic.
    */
   | 'inside-network'
-  /** The limit on routes to announced prefixes is reached. */
+  /** This host has reached its limit on the number of routes to prefixes that other nodes announce. */
   | 'no-room'
 
 export function describeRouteRefusal(why: RouteRefusalReason, by = ''): string {

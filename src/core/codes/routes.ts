@@ -19,7 +19,7 @@ type RefusedRoute = Readonly<{
   kind: 'claim' | 'extra' | 'kept'
   why: RouteRefusalReason
   name?: string
-  /** What the route would conflict with. */
+  /** Describes what the refused route conflicts with, such as another node's prefix. */
   by?: string
   via?: string
 }>

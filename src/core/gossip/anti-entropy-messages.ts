@@ -89,8 +89,8 @@ export function buildDeltaMessages(
   exchange: { give: readonly string[]; want: readonly string[]; last: boolean },
   now: Millis,
 ): DeltaMessage[] {
-  // Deduplicate by hash, because two ids in `give` can resolve to the same tombstone. One is the departed node's id,
-  // and the other identifies a prefix that its departure freed.
+  // Deduplicate by hash, so that no tombstone is sent twice. `give` can refer to the same tombstone by two ids: the id
+  // of the departed node, and the id of a prefix that its departure freed.
   const byHash = new Map<string, SignedEntryWithTtl>()
   for (const id of exchange.give) {
     const item = set.carried(id, now)

@@ -201,8 +201,8 @@ export class AntiEntropy {
     const { records, peers, rotation } = this.#deps
     const { self, timing } = this.#context.config
     const { now } = this.#context
-    // Postpone the comparison while this node is overloaded. Its digest differs because it is behind on gossip, and
-    // comparing would only add to its load.
+    // Postpone comparing digests with peers while this node is overloaded. The digests differ because this node is
+    // behind on gossip, and comparing them would only add to its load.
     if (this.#isOverloaded) return this.#agreementTimer.dueAt(this.#overload.until)
     const open = peers
       .differing(records.root)

@@ -27,7 +27,10 @@ import { type HealthMessage, syncLimits } from '../sync-message.ts'
  * must be checked.
  */
 const timeout = { baseMs: 2_000, perNodeMs: 1 }
-/** Minimum interval between this node's queries. Callers that arrive in between share the next query. */
+/**
+ * The minimum interval between this node's cluster-wide health queries. Commands that arrive during the interval all
+ * get the result of the next query.
+ */
 const spacingMs = 500
 /** Health reports are collected for this long before they are forwarded, so that one message carries many. */
 const batchMs = 5

@@ -106,8 +106,8 @@ export class ClusterJoiner {
   isFormerSeed({ code, subject, heard }: ProblemReport): boolean {
     const { records, inventory, rotation } = this.#deps
     const isLockedOut = code === 'handshake-failed' && rotation.hasRotated
-    // An unreachable seed may have left the cluster. Do not assume so if it was discovered on the LAN (`heard`) or the
-    // orchestrator lists it, because then we know that the host still exists.
+    // An unreachable seed may have left the cluster. But a seed is known to still exist if it was discovered on the
+    // LAN (`heard`) or the orchestrator lists it, so return false in those cases.
     const isSilent = (code === 'seed-unreachable' || code === 'seed-unresolvable') && !heard
     if (!(isLockedOut || isSilent) || inventory.hasAddress(subject)) return false
     if (!this.#hasKnownOthers) return false

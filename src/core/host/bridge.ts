@@ -53,7 +53,10 @@ export class BridgeResource implements KernelResource<DesiredBridgeState> {
    * other address.
    */
   gateways: readonly IpAddressOnInterface[]
-  /** The subnets that are being scanned for containers. The scan needs the bridge to have a gateway address in each. */
+  /**
+   * The subnets that are being scanned for containers that have no lease. The scan needs the bridge to have a gateway
+   * address in each subnet.
+   */
   searched: readonly Prefix[] = []
   readonly #context: AgentContext
   readonly #deps: BridgeResourceDeps

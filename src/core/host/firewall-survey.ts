@@ -39,7 +39,7 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
    * containers.
    */
   inbound: InboundFirewallCheck | undefined
-  /** True if the firewall also applies to traffic between this host's own containers. */
+  /** True if traffic between containers on this host's bridge passes through the host's firewall. */
   isBridgeFiltered = false
   readonly #context: AgentContext
   readonly #router: Router

@@ -35,7 +35,9 @@ export class KernelEventHandler {
     seeksLinks: () => this.#router.nextHops.anyOffLink(),
     anyObstacle: () => this.#router.kernel.anyObstacle,
   }
-  /** True if a link or an address has changed since all prefixes were last evaluated. */
+  /**
+   * True if one of this host's interfaces or addresses has changed since we last selected the routes for all prefixes.
+   */
   #isOutdated = false
 
   constructor(context: AgentContext, router: Router, staleness: KernelCacheInvalidator) {
@@ -49,7 +51,9 @@ export class KernelEventHandler {
     this.#router.kernel.needDump()
   }
 
-  /** Schedules a refresh of one cache of kernel state. Ignores caches that other components refresh. */
+  /**
+   * Schedules a refresh of one cache of kernel state. Does nothing if another component is responsible for that cache.
+   */
   refresh(cache: KernelCacheName): void {
     const { kernel, nextHops, writer, checks } = this.#router
     if (cache === 'fib') kernel.needDump()
@@ -120,8 +124,8 @@ export class KernelEventHandler {
         else removed += 1
         checks.markStaleAround(change.key.prefix)
       }
-      // Queue the route for another comparison with the kernel, because the desired route may have changed during the
-      // write. Queuing it does not by itself retry a failed write.
+      // The desired route may have changed during the write, so queue it to be compared with the kernel's route again.
+      // This is not a retry: failed writes are retried separately.
       writer.mark(change.key)
     }
     if (added + removed > 0) {

@@ -41,7 +41,7 @@ export interface KernelResource<T = unknown> {
    * disappears, this resource is removed too.
    */
   readonly needs?: readonly string[]
-  /** If true, containers get no addresses until the agent has written this resource. */
+  /** If true, containers get no addresses until the agent has set up this resource in the kernel. */
   readonly withholdsAddresses?: boolean
   /** Minimum time between two requests to apply this resource. */
   readonly spacingMs?: Millis
@@ -167,7 +167,7 @@ export class Reconciler {
       for (const { name } of rules) this.markDirty(name)
   }
 
-  /** Rewrites all nftables tables, even those that the adapter considers up to date. */
+  /** Forces a rewrite of all our nftables tables, even those that appear to be up to date. */
   resyncFirewall(): void {
     for (const slot of this.#slots) slot.isResync = slot.resource.table !== undefined
     this.firewallChanged()

@@ -180,7 +180,10 @@ export interface SelectedRoute {
     | Reached
     /** The address belongs to a container on this host. */
     | { readonly onBridge: true }
-    /** The route is refused. `by` describes the conflicting prefix and its node. */
+    /**
+     * This host refuses to install the route. If the reason is a conflict, `by` names the conflicting prefix and the
+     * node that it belongs to.
+     */
     | { readonly refusal: RouteRefusalReason; readonly by?: string }
 }
 
@@ -342,8 +345,8 @@ export interface WantedFibDeps {
 export class WantedFib {
   mode: RouteWritingMode = 'held'
   /**
-   * Parts of the pools that a feature has reserved. They are routed to the bridge, so that the host's own processes can
-   * reach them.
+   * Parts of the address pools that a feature has reserved, for example for service addresses. They are routed to the
+   * bridge, so that the host's own processes can reach them.
    */
   reserved: readonly Prefix[] = []
   /**
@@ -361,7 +364,10 @@ export class WantedFib {
 
   keyOf = (prefix: Prefix): RouteKey => ({ prefix, metric: this.#config.metric[prefix.family] })
 
-  /** The keys of the fallback routes: an unreachable route for each pool, and a route for each reserved prefix. */
+  /**
+   * The keys of the catch-all routes. Each address pool gets an `unreachable` route if `refusesUnclaimed` is set. Each
+   * reserved prefix, such as a range of service addresses, gets a route to the bridge.
+   */
   get fallbacks(): RouteKey[] {
     const { refusesUnclaimed, pools } = this.#config
     return [
@@ -376,7 +382,12 @@ export class WantedFib {
     return metric >= reservedMetric && this.fallbacks.some(isThis)
   }
 
-  /** True if the route is wanted: its prefix is announced, a path test needs it, or it is a fallback route. */
+  /**
+   * True if the route is wanted for one of these reasons:
+   * - A node announces its prefix.
+   * - It carries the probes of a path test.
+   * - It is the catch-all route for an address pool, or for a reserved part of a pool.
+   */
   isSelected(key: RouteKey): boolean {
     if (this.isFallback(key)) return true
     const { rib, paths } = this.#sources

@@ -226,7 +226,7 @@ export class Router {
     this.#touch(prefix)
   }
 
-  /** Schedules the prefixes for re-evaluation in batches. */
+  /** Queues the prefixes to have their routes selected again. The queue is processed in batches. */
   reselectSoon(prefixes: readonly Prefix[]): void {
     this.#backlog.add(prefixes)
   }

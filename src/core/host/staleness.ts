@@ -89,7 +89,7 @@ export const cachesInvalidatedBy: Readonly<
   unknown: ['fib', 'next-hops', 'usage', 'uplink', 'forwarding'],
 }
 
-/** Changes within this interval are batched into a single check. */
+/** Kernel changes that arrive within this interval trigger only one refresh of the cached kernel state. */
 const coalesceMs = 50
 /**
  * Minimum interval between two refreshes of the same cached kernel state. It is normally `calm`, and rises to `churn`

@@ -9,7 +9,10 @@ import { kernelRequestBatchSize } from '../step/backlog.ts'
 /** Why some packets to a prefix do not take our route. */
 export type WhyRouteIsUnused =
   | { readonly type: 'dead' }
-  /** Another route overrides ours. `part` says whether it captures all of the tested addresses or only some. */
+  /**
+   * Another route overrides ours. We detect this by looking up a few sample addresses in the prefix. `part` says
+   * whether all of them take the other route, or only some.
+   */
   | {
       readonly type: 'shadowed'
       readonly by: string

@@ -119,7 +119,7 @@ function remove<V>(node: Node<V>, key: Prefix): Node<V> | undefined {
 
 function bitAt(key: NumericPrefix, index: number): boolean {
   const shift = addressBits(key.family) - 1 - index
-  // Shifting a number instead of a bigint avoids one allocation per step.
+  // An IPv4 address fits in a number, so shift it as one. Shifting a bigint would allocate on every call.
   if (key.family === 4) return ((Number(key.first) >>> shift) & 1) === 1
   return ((key.first >> BigInt(shift)) & 1n) === 1n
 }

@@ -172,8 +172,8 @@ export class KernelRoutes {
   }
 
   /**
-   * Gives up on route writes that keep failing with EEXIST although we can see no conflicting route, and marks them as
-   * failed.
+   * Marks a route write as failed if the kernel keeps rejecting it with EEXIST although we can see no conflicting
+   * route.
    */
   giveUpBlocked(isWanted: (key: RouteKey) => boolean): void {
     for (const [text, { key, tries }] of this.#blockedTries) {

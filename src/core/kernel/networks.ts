@@ -50,7 +50,10 @@ export class HostInterfaces {
     return this.#byName.get(name)
   }
 
-  /** Returns the changes that turn the cached links and addresses into those of the dump. */
+  /**
+   * Compares a fresh kernel dump with the cached links and addresses. Returns the changes that bring the cache up to
+   * date.
+   */
   changesTo({ links, addresses }: KernelDump): KernelChange[] {
     const placeOf = ({ ifindex, address }: HostAddress) => `${address.text}%${ifindex}`
     const indexes = new Set(links.map(({ ifindex }) => ifindex))

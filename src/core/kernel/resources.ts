@@ -197,7 +197,10 @@ export interface BlockingFirewallRule {
   readonly isOpenable: boolean
 }
 
-/** Firewall rules that accept packets to and from the bridge, where other programs' rules would drop them. */
+/**
+ * Firewall rules that accept packets to and from the container bridge. They are needed on hosts where other programs'
+ * rules would drop those packets.
+ */
 export interface RulesToAcceptForwardedTraffic {
   /**
    * The name of the WireGuard device, set if this host relays traffic for other nodes. The rules then also accept
@@ -206,8 +209,8 @@ export interface RulesToAcceptForwardedTraffic {
   readonly relay?: string
   readonly bridge: string
   /**
-   * The cluster's address pools. Set only if the operator supplied the bridge. On a Docker host, the accept rules are
-   * then limited to these prefixes.
+   * The cluster's address pools. Set only if the operator supplied the bridge. If it is set and the host runs Docker,
+   * the firewall rules accept only these pools' traffic.
    */
   readonly pools?: readonly Prefix[]
   readonly families: readonly (4 | 6)[]

@@ -8,7 +8,7 @@ export interface Uplink {
   readonly name: string
   /** The addresses through which other hosts route to this host, at most one per family. */
   readonly nextHops: readonly Address[]
-  /** Other addresses at which a tunnel may reach this host. */
+  /** Addresses besides `nextHops` that other hosts can try as the endpoint of a tunnel to this host. */
   readonly alternates?: readonly Address[]
   readonly mtu?: number
   readonly lack?: MissingUplinkReason

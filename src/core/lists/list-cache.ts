@@ -16,7 +16,7 @@ const ownDelayMs = 1_000
  * constantly in a large cluster.
  */
 const othersDelayMs = 60_000
-/** The rate limit on disk writes, in characters. Each file counts as at least `charactersMin` characters. */
+/** Limits how fast container lists are written to disk. Each file counts as at least `charactersMin` characters. */
 const pace = { charactersPerMs: 256, charactersMin: 8_192 }
 /**
  * Delay before a failed write is retried. A timer is needed, because nothing signals that the disk is writable again.

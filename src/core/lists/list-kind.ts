@@ -17,8 +17,8 @@ import { splitPageIntoLines, truncateLinesToLimit } from './pages.ts'
  */
 export interface ReplicatedListDefinition extends LegacyListField {
   /**
-   * Builds the single string from which older agents read the list. `lines` must be in the order in which the feature
-   * set them.
+   * Encodes the list as the single string that older agents read. `lines` must be in their original order, as set by
+   * the feature that publishes the list.
    */
   toText(lines: readonly string[]): ListAsSingleString
   fromText(text: string): readonly string[]

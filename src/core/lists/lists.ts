@@ -52,7 +52,7 @@ export interface ListReplicatorDeps {
 interface Follower {
   readonly name: string
   readonly listener: (change: ReplicatedListChange) => void
-  /** The version of each node's list that was last passed to the listener. */
+  /** For each node, the version of its container list that was last passed to `listener`. */
   readonly shown: Map<NodeId, PagedList>
   readonly stale: Set<NodeId>
 }
@@ -167,8 +167,8 @@ export class ListReplicator {
   }
 
   /**
-   * True if the node publishes this list, and we have fetched the list's current version and passed it to the
-   * features.
+   * True if the features have been given the current version of a node's container list. False if the node does not
+   * publish `list`, or if we have yet to fetch it or pass it on.
    */
   has(record: NodeRecord, list: LegacyListField): boolean {
     const isShown = this.#followers.every(({ stale }) => !stale.has(record.origin))

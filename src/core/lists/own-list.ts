@@ -95,8 +95,8 @@ export class PublishedList {
   }
 
   /**
-   * The number of list items that are dropped because of size limits, from either the paged list or the text for older
-   * agents.
+   * How many items are left out of the published list because of size limits. The list has two formats, pages and a
+   * single string for older agents, so this is the larger of the two counts.
    */
   get leftOut(): number {
     return Math.max(this.#overflow, this.leftOutOfText)

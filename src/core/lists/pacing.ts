@@ -22,8 +22,8 @@ export type UrgencyOfListChange = 'stop' | 'start' | 'cleanup'
 const bursts: Readonly<Record<UrgencyOfListChange, number>> = { stop: 8, start: 5, cleanup: 2 }
 const spacingMsMin = 200
 /**
- * Thresholds for the cluster-wide rate of list changes, in records per second. Nodes begin to slow down at `calm`, and
- * are slowest at `most`. The gossip rate limit is somewhat higher.
+ * Thresholds for the cluster-wide rate of changes to container lists, in records per second. Above `calm`, nodes
+ * publish their changes less often, and they are slowest at `most`. The gossip rate limit is somewhat higher.
  */
 const load = { calm: 25, most: 50 }
 /** The time constant of the exponentially weighted average that measures the cluster-wide rate of list changes. */

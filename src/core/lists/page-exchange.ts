@@ -48,7 +48,7 @@ const overheadBytes = { list: 128, page: 8 }
 interface Partner {
   readonly asking: TokenBucket
   readonly answering: TokenBucket
-  /** The earliest time for the next request to this peer. */
+  /** The earliest time at which we may ask this peer for more pages of container lists. */
   restsUntil: Millis
   /** The number of consecutive requests to this peer that timed out. */
   timeouts: number

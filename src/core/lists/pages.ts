@@ -116,7 +116,7 @@ export function changedPageIndexes(before: PagedList, after: PagedList): number[
   return indexes
 }
 
-/** Returns the size of the changed pages, in characters. */
+/** Returns the total size, in characters, of the pages (chunks) that differ between two versions of a list. */
 export const sizeOfChangedPages = (before: PagedList, after: PagedList): number =>
   changedPageIndexes(before, after).reduce(
     (sum, index) =>

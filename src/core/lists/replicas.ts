@@ -42,8 +42,8 @@ const fetchedRate = { burst: 8 * 2 ** 20, perMinute: 8 * 2 ** 20 }
  */
 const appliedRate = { burst: 16 * 2 ** 20, perMinute: 60 * 2 ** 20 }
 /**
- * The minimum rate limit cost of one change to a list, as a fraction of the list's size. There is a minimum because
- * even a change with no effect may require reading the whole list.
+ * Each change to a container list is charged to the rate limit for at least this fraction of the list's size. Even a
+ * change with no effect has a cost, because it may require reading the whole list.
  */
 const touchedShare = 1 / 16
 const draftsMax = 32
@@ -94,7 +94,7 @@ export class ReplicasOfLists {
   readonly #context: AgentContext
   readonly #deps: ReplicasOfListsDeps
   readonly #byNode = new Map<NodeId, NodeLists>()
-  /** The partly fetched lists, least recently used first. */
+  /** Other nodes' container lists that we have only partly fetched, least recently used first. */
   readonly #drafts = new Map<UnfetchedList, PagedList>()
   #size = 0
 

@@ -277,7 +277,10 @@ export class EvictionTracker {
     return record !== undefined && records.successorOf(record)?.record.name === record.name
   }
 
-  /** Counts the live nodes on the ring between `node` and this node. */
+  /**
+   * Returns how many live nodes get a turn to evict `node` before this node does. Turns go in order of node id,
+   * starting after `node` and wrapping around.
+   */
   #turnAfter(node: NodeId): number {
     const { records, liveness } = this.#deps
     const { members } = records
@@ -292,8 +295,8 @@ export class EvictionTracker {
   }
 
   /**
-   * Counts live and known nodes for the majority check. A node is not counted if another node has taken over its
-   * address.
+   * Counts the live nodes and all known nodes, so that automatic evictions can be held back unless a majority is
+   * alive. A node is not counted if another node has taken over its address.
    */
   #census(): { readonly living: number; readonly known: number } {
     const { records, liveness } = this.#deps
@@ -315,7 +318,8 @@ export class EvictionTracker {
   #seemsDown(node: NodeId): boolean {
     const { records, liveness } = this.#deps
     if (!this.#context.isInSync || !records.record(node)) return true
-    // This node can neither dial nor monitor `node`, so trust the eviction and assume that `node` is down.
+    // We can neither dial nor monitor `node`, so we cannot check it ourselves. Trust whoever is evicting it, and
+    // assume that it is down.
     if (!liveness.sites.canDial(node) && !liveness.watched.has(node)) return true
     return isNodeDown(liveness.of(node)) || liveness.misses(node)
   }

@@ -18,7 +18,10 @@ export class HostInventory {
   readonly #records: RecordMap
   /** Called when the orchestrator has deleted hosts. */
   readonly #deleted: () => void
-  /** The hosts, keyed and sorted by name. Undefined until the first list arrives. */
+  /**
+   * The hosts that the orchestrator (such as Kubernetes) lists, keyed and sorted by name. Undefined until its first
+   * list arrives.
+   */
   #hosts: ReadonlyMap<string, InventoryHost> | undefined
   #addresses: ReadonlySet<string> = new Set()
   #subnets: ReadonlySet<string> = new Set()

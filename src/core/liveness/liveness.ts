@@ -233,7 +233,7 @@ export class LivenessTracker {
     this.#connectionsChanged()
   }
 
-  /** Handles any message from a peer. */
+  /** Records that a message has arrived from the peer. A message of any type shows that the peer is alive. */
   received(peer: NodeId): void {
     const { peers } = this.#deps
     this.#watch.received()

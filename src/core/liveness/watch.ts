@@ -60,7 +60,7 @@ export interface RingFailureDetectorDeps {
 }
 
 interface Target {
-  /** When the target was first found unresponsive. */
+  /** When the monitored node was first found to be unresponsive. */
   readonly since: Millis
   dueAt: Millis
   probing: boolean

@@ -21,7 +21,7 @@ export class Path {
   readonly prefixes = new Map<string, Prefix>()
   /** The remote host's container subnet. The host answers probes at this subnet's gateway address. */
   subnet: Prefix | undefined
-  /** The possible ways to reach the host, best first. */
+  /** The possible ways to reach the remote host (directly or through a tunnel, for example), best first. */
   candidates: readonly PathCandidate[] = []
   /** True if a better way to reach the host has appeared, and no test of it is scheduled yet. */
   hasNewCandidate = false
@@ -31,7 +31,7 @@ export class Path {
   refusal: EncryptionRefusalReason | undefined
   /** True if both hosts are behind NAT and appear to be on different LANs (their `nat.site` ids differ). */
   crossesSites = false
-  /** Counts the tests that an encrypted path has failed. */
+  /** How many connectivity tests this path has failed. Counted only for encrypted paths. */
   failures = 0
   /** True if the path cannot be probed and WireGuard gets no answer from its peer. */
   lacksHandshake = false

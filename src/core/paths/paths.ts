@@ -87,12 +87,15 @@ export class PathTable {
   /** Paths that need the tunnel device. */
   readonly #tunnelled = new Set<Path>()
   readonly #byRemoteEndpoint = new PrefixTrie<Set<Path>>()
-  /** Maps each temporary host route to the path being tested. These routes carry the probes while a test runs. */
+  /**
+   * While a path is being tested, a temporary /32 or /128 route carries its probes. This maps the route's prefix to
+   * the path.
+   */
   readonly #testRoutes = new Map<string, Path>()
 
   readonly #detours: Map<string, StoredRelayChoice>
 
-  /** `detours` lists the relays that were in use as fallbacks before the agent restarted. */
+  /** `detours` lists the relay nodes that paths had fallen back to before the agent restarted. */
   constructor(
     context: AgentContext,
     surroundings: PathTableDeps,
@@ -108,8 +111,8 @@ export class PathTable {
   }
 
   /**
-   * Returns the prefixes whose traffic may pass through `relay`, because this host or the remote host lists it as a
-   * relay.
+   * Returns the prefixes whose traffic may pass through the node `relay`. A prefix is included if either end of its
+   * path accepts that node as a relay.
    */
   prefixesThrough(relay: NodeId): Prefix[] {
     const lists = (host: UnderlayInfo | undefined) => host?.wireguard?.relays.includes(relay)
@@ -228,8 +231,8 @@ export class PathTable {
       new Path(record, prefix.family, this.#context.config.mtu)
     this.#paths[prefix.family].set(record.origin, path)
     this.#byPrefix.set(prefix.text, path)
-    // Shortcut: if the prefix is just being added to an existing direct path, skip recomputing the path. Only that
-    // prefix's route is affected.
+    // Shortcut: when a host that we reach directly gains a prefix other than its subnet, just add the prefix to the
+    // path. The path need not be recomputed, because only that prefix's route is affected.
     const isAdded =
       before !== path && !isSubnet && path.current && hasSameUnderlay(path.record, record)
     if (isAdded && !this.#tunnelled.has(path) && !this.encrypted.has(path))

@@ -166,7 +166,8 @@ export class PathTestSchedule {
     // Prefer paths to connected peers, because testing them needs no new connection. Drop that preference on every
     // eighth retry, so that the other paths get a turn.
     const isCheap = ({ node }: Path) => this.#retries % 8 === 7 || this.#peers.has(node)
-    // Failed paths have their own queue, so that they do not wait behind degraded paths that still work.
+    // Retry one failed path and one path that is degraded but still works. The two kinds are queued separately, so
+    // that failed paths never wait behind working ones.
     const queues = Map.groupBy(this.#degraded, ({ isSilent }) => isSilent)
     for (const path of [...queues.values()].flatMap(
       (queue) => queue.find(isCheap) ?? queue[0] ?? [],

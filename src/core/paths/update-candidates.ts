@@ -32,9 +32,9 @@ export interface PathCandidateContext {
   readonly here: UnderlayInfo | undefined
   readonly hop: AnnouncedNextHop
   readonly reach: NextHopReachability
-  /** The target of our route to the host, as currently installed in the kernel. */
+  /** The target of our route to the remote host, as currently installed in the kernel. */
   readonly installed: RouteTarget | undefined
-  /** The relay that probing chose for this path, in this run or the previous run. */
+  /** The relay node that probing chose for this path. The choice may date from before the agent restarted. */
   readonly detour: NodeId | undefined
   placeOf(node: NodeId): UnderlayInfo | undefined
 }
@@ -47,8 +47,8 @@ export function updatePathCandidates(path: Path, facts: PathCandidateContext): v
   if ((ours && theirs) || ours?.isRequired || theirs?.isRequired) reviewEncrypted(path, facts)
   else reviewPlain(path, facts)
   const { current, candidates, trial } = path
-  // Replace the candidate path under test with its recomputed version. It has the same id, but the other host's address
-  // may have changed.
+  // `trial` is the candidate path that is being tested. Look it up again among the recomputed candidates, because the
+  // remote host's address may have changed.
   path.trial = trial && candidates.find(({ id }) => id === trial.id)
   const own = facts.here?.nat
   const other = path.record.nat

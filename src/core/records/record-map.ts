@@ -31,8 +31,8 @@ interface FenceProof extends PrefixFencingToken {
 }
 
 /**
- * One change of a node's entry. Every addition, replacement and removal is reported this way, so that derived state
- * stays consistent.
+ * Reports that a node's record or tombstone was added, replaced or removed. Every change is reported, so that state
+ * derived from the records stays consistent with them.
  */
 export interface RecordChange {
   readonly node: NodeId
@@ -209,7 +209,7 @@ export class RecordMap {
     return false
   }
 
-  /** Returns all entries, for rebuilding derived state. */
+  /** Returns every node's record or tombstone, so that a caller can rebuild state that is derived from them. */
   entries(): Iterable<SignedEntry> {
     return this.#entries.values()
   }

@@ -31,7 +31,7 @@ export interface SubnetClaim {
 /** A node's report about a prefix that several nodes claim. */
 export interface PrefixWitnessReport {
   readonly prefix: Prefix
-  /** The node that held the prefix before the conflict began, according to the reporting node. */
+  /** The node that held the prefix before other nodes also claimed it, according to the report's author. */
   readonly holder: NodeId
 }
 
@@ -62,9 +62,7 @@ export interface FailureReport {
  * hands, while the previous owner's containers still use addresses in it.
  */
 export interface AddressOwnershipDecision extends PackedAddressList {
-  /**
-   * The node that gets the addresses. The subnet's owner names itself here if its own containers use the addresses.
-   */
+  /** The node that may use the listed addresses. This is the subnet's owner itself if its own containers use them. */
   readonly node: NodeId
 }
 
@@ -82,7 +80,8 @@ export interface AdvertisedTunnelSettings {
   /** True if the tunnel is used even between hosts on the same LAN. */
   readonly isAlways: boolean
   /**
-   * True if the containers' gateway address is configured on the host, so that the host answers packets sent to it.
+   * True if the advertising host has its containers' gateway address on an interface, and so answers packets sent to
+   * that address.
    */
   readonly hasGateway: boolean
 }
@@ -142,7 +141,7 @@ export interface AdvertisedWireguardSettings extends PublicKeyWithProof {
   readonly relays: readonly NodeId[]
 }
 
-/** Shows which cluster keys a node has. */
+/** Proves which cluster keys a node has, without revealing the keys. */
 export interface ProofsOfKeyPossession {
   /** The serial number of the node's last cluster key rotation, or 0. */
   readonly serial: number
@@ -460,7 +459,8 @@ export function createTombstoneFor(
     kind: 'tombstone',
     origin,
     cluster,
-    // Reuse the record's version. No increment is needed, because a tombstone wins over a record of the same version.
+    // Give the tombstone the same version as the record that it replaces. No increment is needed, because the
+    // tombstone wins a tie.
     version,
     fences: claims
       .filter(({ state }) => state === 'confirmed')

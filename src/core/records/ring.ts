@@ -5,7 +5,10 @@ import { sortedIndexOf } from './record-map.ts'
 
 /** How many live ring neighbours a node monitors, and stays connected to, on each side. */
 const ringReach = 2
-/** Limit on the nodes visited on each side, in case most of the cluster is down. */
+/**
+ * The maximum number of nodes to visit in each direction around the ring. It bounds the search for live neighbours
+ * when most of the cluster is down.
+ */
 const walkMax = 256
 
 /**

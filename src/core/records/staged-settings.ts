@@ -46,8 +46,8 @@ export class StagedSettings {
   readonly #deps: StagedSettingsDeps
   readonly #timer: Timer
   /**
-   * The settings that have finished waiting for other nodes to be ready. Each takes full effect only once this set has
-   * been saved to disk.
+   * The names of the settings that no longer have to wait for other nodes to be ready. A setting takes full effect
+   * only once its entry here has been saved to disk.
    */
   readonly #reached: Set<string>
   #waiting: StagedSettingRules[] = []

@@ -38,7 +38,7 @@ export type AgentPrecondition =
   | 'cluster'
   /** The kernel's state has been read. */
   | 'kernel'
-  /** This host's uplink addresses have been looked up. */
+  /** The agent has looked up the addresses of the uplink, the interface that leads to other hosts. */
   | 'uplink'
   | 'admission'
   /** No other host is known to use this node's identity. */

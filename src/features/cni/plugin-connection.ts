@@ -75,7 +75,10 @@ export class PluginConnection {
   }
 }
 
-/** The timeout for reading a call. It exceeds the plugin's own timeout of 2 s. */
+/**
+ * How long the agent waits for the CNI plugin to send its request. This is longer than the plugin's own timeout of 2
+ * s.
+ */
 const callMs = 5_000
 const headBytes = 4
 const answerHeadBytes = 5

@@ -54,8 +54,8 @@ export class ContainerMetadataSync {
   /** For each container with a query in flight, the state changes that have arrived since the query was sent. */
   readonly #news = new Map<string, Partial<InspectedContainer>>()
   /**
-   * Warns about labels on containers that share a network namespace. Undefined unless the setting `isolate` is
-   * `projects`.
+   * Warns about starling labels on a container that shares another container's network namespace. Undefined unless the
+   * `isolate` setting is `projects`.
    */
   readonly #shared: SharedNamespaceWarnings | undefined
 

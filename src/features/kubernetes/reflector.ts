@@ -213,7 +213,9 @@ export class Reflector<T extends ApiObject, Facts> {
   }
 }
 
-/** Reads the objects once, from the server's cache, which may lag. */
+/**
+ * Lists all Kubernetes objects of one kind. The result comes from the API server's cache, so it may be out of date.
+ */
 export async function listWithoutWatching<T extends ApiObject, Facts>(
   server: KubernetesClient,
   kind: KubernetesResourceKind<T, Facts>,

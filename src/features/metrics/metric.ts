@@ -19,7 +19,10 @@ export type MetricValue = number | readonly MetricSample[] | DurationHistogram
 
 export type { MetricSample }
 
-/** The data for one scrape. Each part of the agent's view is read only once. */
+/**
+ * The data from which the metrics of one scrape are computed. Each `AgentView` field is read once and shared by all
+ * metrics.
+ */
 export interface ScrapeData
   extends Pick<
     AgentView,

@@ -13,7 +13,9 @@ export const baseNftTables: readonly NftTableDefinition[] = [
   trafficActivityTable,
 ]
 
-/** The tables that `starling explain` reads, as they were last written. */
+/**
+ * The state that the agent last wrote to its nftables tables. Covers only the tables that `starling explain` needs.
+ */
 export interface LastWrittenNftTables {
   readonly masquerade?: DesiredMasqueradeState | undefined
   readonly guard?: TunnelGuardConfig | undefined

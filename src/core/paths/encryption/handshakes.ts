@@ -43,8 +43,8 @@ export class WireguardHandshakeMonitor {
   }
 
   /**
-   * The delay before WireGuard's counters should be read again to check on new or silent peers. Undefined if all peers
-   * answer.
+   * How long to wait before rereading WireGuard's counters, to see whether new or unresponsive peers have answered.
+   * Undefined if all peers answer.
    */
   get readInMs(): Millis | undefined {
     if (!this.isSettled) return 1_000

@@ -46,7 +46,7 @@ export interface FirewallVerdict {
   readonly verdict: 'pass' | 'drop' | 'unknown'
   /** The rule or policy that decided the verdict. For an unknown verdict, the reason why it is unknown. */
   readonly by: string
-  /** True if `--open-forward` would let the packet pass. */
+  /** True if the firewall would let the packet pass if the agent ran with `--open-forward`. */
   readonly isOpenable?: boolean
 }
 

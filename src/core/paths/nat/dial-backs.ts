@@ -122,8 +122,9 @@ export class DialBackProber {
   }
 
   /**
-   * Returns when to dial the peer back next. The first few failed dials are retried quickly, bypassing the rate limit
-   * (`isHasty`). Quick retries stop once the peer's record says that it is behind NAT.
+   * Returns when we should next dial the peer to test whether it accepts inbound connections. The first few failed
+   * dials are retried quickly, bypassing the rate limit (`isHasty`). Quick retries stop once the peer's record says
+   * that it is behind NAT.
    */
   #next(peer: NodeId, { answeredAt, misses, passes }: Dials): { at: Millis; isHasty: boolean } {
     const isHidden = !!this.#deps.records.record(peer)?.nat

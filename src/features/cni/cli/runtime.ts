@@ -42,7 +42,8 @@ async function find({
       skipped: `${first} is another network; to add starling's, run starling cni install`,
     }
   if (found.ours.length === 0) return { command: ['cni', 'install'] }
-  // Do not reinstall: `cni install` would overwrite any edits that the operator made to the network.
+  // Our CNI network file exists, so do not run `cni install` again. It would overwrite the operator's edits to the
+  // file.
   const advice = found.plugin === 'same' ? '' : '; to update its plugin, run starling cni install'
   return { skipped: `${found.ours[0]} exists${advice}` }
 }

@@ -27,7 +27,7 @@ import {
 } from './name-list.ts'
 import { DnsRedirector } from './redirect.ts'
 
-/** The most containers that one lookup examines. */
+/** The maximum number of containers that one DNS lookup examines. */
 const containersMax = 128
 /**
  * Used to vary where each DNS lookup starts. The published name lists are split into pages, and a name may be on

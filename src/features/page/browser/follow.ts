@@ -38,7 +38,7 @@ export interface NumberedLogEvent extends WebPageLogEvent {
 }
 /** The agent's log events, oldest first. */
 export const events = signal<readonly NumberedLogEvent[]>([])
-/** How many events were dropped because too many occurred at once. */
+/** How many of the agent's log events the page has missed because too many occurred at once. */
 export const missedEventCount = signal(0)
 
 /** The agent's wall clock, updated every few seconds. Durations are relative to it. */

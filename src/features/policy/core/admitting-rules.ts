@@ -117,8 +117,9 @@ interface GatewayEvaluation {
   readonly gateways: readonly GatewayAndNodeAddress[]
   readonly admitted: NftSetWithHash
   /**
-   * True if, for some host, the policy's IP blocks match only one of its main address and its gateway address (on its
-   * container bridge). A policy must treat both addresses alike, so gateway addresses then get a separate rule.
+   * A policy must treat a host's main address and its gateway address (on the container bridge) alike. This is true if
+   * the policy's IP blocks match only one of the two for some host. In that case, gateway addresses get a separate
+   * rule.
    */
   readonly isAnyWrong: boolean
 }

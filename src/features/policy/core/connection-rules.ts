@@ -88,8 +88,9 @@ export function buildPolicyTable(given: PolicyRuleInputs): NftTableContents {
     },
   ])
   const common = { ...layout, containers: [], groups: [], remote: [] }
-  // In `projects` mode, hash the containers into buckets and cache each bucket's rules. In Kubernetes mode, skip the
-  // cache, because every change regenerates the rules of all Pods anyway.
+  // When isolating projects, split the containers into groups by hash and cache each group's rules, so that unchanged
+  // groups are not rebuilt. In Kubernetes mode, skip the cache, because every change regenerates the rules of all Pods
+  // anyway.
   const blocks =
     layout.mode === 'projects'
       ? blocksOfContainers(given.containers, common)

@@ -34,7 +34,7 @@ const propagationMs = 100
 
 interface Line {
   readonly text: string
-  /** When the Kubernetes API server confirmed this entry, by reporting the same Pod at the same address. */
+  /** When the Kubernetes API server caught up with this line, by reporting the same Pod at the same address. */
   readonly agreedAt?: Millis
   /** When this entry was first published to other nodes. */
   sentAt?: Millis | undefined

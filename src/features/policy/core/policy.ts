@@ -105,7 +105,7 @@ export interface PolicySource extends Pick<FeaturePart, 'touched'> {
 }
 
 export interface PolicyView {
-  /** The desired state of the local containers. */
+  /** This host's containers, each with the network policy that should apply to it. */
   readonly containers: readonly LocalContainer[]
   /**
    * The containers whose rules were last written to the kernel. Undefined before this process's first write, and after
@@ -304,8 +304,8 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
     const { name: uplink } = this.#base.own.uplink
     const coversOtherNetworks = hasSideAddresses(containers)
     const reachable = coversOtherNetworks && this.#base.kernel.reachableRevision
-    // Take the subnets from this node's published record. The record is recent enough, because a subnet is always
-    // published before any of its addresses is leased.
+    // Take the subnets from this node's published record. The record cannot be missing a newly used subnet, because a
+    // subnet is always published before any of its addresses is leased.
     const subnets =
       recordUnlessTombstone(this.#base.own.state.entry)?.claims.map(({ prefix }) => prefix) ?? []
     const claimed = subnets.map(({ text }) => text).join()

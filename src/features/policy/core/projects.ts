@@ -69,7 +69,10 @@ class Projects implements PolicySource {
   #areEarlierHostsChanged = false
   /** The names of the nodes on which network isolation between projects is off, by node id. */
   readonly #differing = new Map<NodeId, string>()
-  /** A fingerprint of the leases at start-up. Undefined once a lease has been granted or released. */
+  /**
+   * A fingerprint of this host's leases when the agent started, used to detect the first change to them. Undefined
+   * once a lease has been granted or released.
+   */
   #firstLeases: string | undefined
 
   constructor(context: AgentContext, base: Base) {

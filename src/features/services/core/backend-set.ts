@@ -13,7 +13,10 @@ import {
   nftFamilyKeyword,
 } from '../../../core/kernel/tables/table.ts'
 
-/** The backends of one service address, with the nftables fragments precomputed for them. */
+/**
+ * The backends of one service address, together with the precomputed nftables verdict, map elements and chain that
+ * send traffic to them.
+ */
 export interface BackendSet {
   readonly address: Address
   readonly targets: readonly Address[]

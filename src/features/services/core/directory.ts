@@ -41,7 +41,7 @@ interface Contest {
  */
 interface Lines {
   service?: ServiceListing | undefined
-  /** The service's containers. Each has one line in the published list, and is indexed by that line's key. */
+  /** The service's containers, by their key in the node's published service list, such as `web/shop,172.16.8.2`. */
   readonly containers: Map<string, ServiceContainer>
 }
 

@@ -35,7 +35,9 @@ export const parseServiceIdFromKey = (key: string): string => key.split(',', 1)[
 
 interface Service {
   readonly line: string
-  /** Each container's line, without its key. */
+  /**
+   * The published line of each of the service's containers, without the leading key (such as `web/shop,172.16.8.2`).
+   */
   readonly containers: readonly string[]
 }
 

@@ -67,8 +67,8 @@ export interface LanAddressRequest {
   /** When the service first requested the address, on any node. */
   readonly since: number
   /**
-   * When the oldest competing service requested the address. Equal to `since` if this service has had no older
-   * competitor.
+   * Several services may compete for one LAN address. This is the time at which the earliest of them requested it.
+   * Equal to `since` if no competitor came before this service.
    */
   readonly behind: number
   readonly ports: readonly PortRange[]

@@ -43,8 +43,8 @@ export class LocalLoadBalancingRules {
   }
 
   /**
-   * Recomputes which connections must use a local backend. `reviewed` lists the services whose addresses, containers or
-   * access rules may have changed.
+   * Recomputes which connections to services must go to a backend on this host, because network policy may reject them
+   * elsewhere. `reviewed` lists the services whose addresses, containers or access rules may have changed.
    */
   update(
     containersOf: ReadonlyMap<string, readonly LocalServiceContainer[]>,

@@ -38,7 +38,7 @@ export interface LocalServicePublisherDeps {
   readonly directory: ServiceDirectory
   readonly list: PublishedList
   readonly ranges: ServiceAddressRanges
-  /** Makes `directory` re-evaluate the services that have changed. */
+  /** Brings the service directory up to date, by re-evaluating the services that have changed. */
   settle(): void
   /** Returns the subnets that contain at least one service's address. */
   inUse(): Prefix[]

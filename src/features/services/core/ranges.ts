@@ -61,9 +61,9 @@ export class ServiceAddressRanges {
   }
 
   /**
-   * Returns address ranges that cover the given subnets. Service addresses are reserved in blocks of subnets, so each
-   * subnet is widened to its whole block where possible. A subnet is left out if it overlaps this host's other
-   * networks or routes.
+   * Returns address ranges that cover the given subnets. Subnets are reserved for service addresses in larger blocks,
+   * so the result has the whole block around each subnet where possible. A subnet is left out if it overlaps this
+   * host's other networks or routes.
    */
   covering(subnets: readonly Prefix[]): Prefix[] {
     const { pools, limits } = this.#context.config

@@ -8,7 +8,7 @@ import type { ServiceRuleInputs } from './rules.ts'
 
 export interface LocalServiceRuleInputs
   extends Omit<ServiceRuleInputs, 'families' | 'backendSets' | 'bridge'> {
-  /** The LAN addresses that this host has held. */
+  /** The services' LAN addresses that have been assigned to this host at some point. */
   readonly formerlyHeld: readonly Address[]
 }
 

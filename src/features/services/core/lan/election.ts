@@ -120,7 +120,7 @@ const handoverMs = 15_000
 const never = Number.NEGATIVE_INFINITY
 
 export class LanAddressElection {
-  /** The interface on which the host has the address, or last had it. */
+  /** The interface on which this host has the service's LAN address, or last had it. */
   ifindex: number
   /** When to call `step` next. The caller must also call `step` whenever its `candidacy` argument would change. */
   dueAt: Millis = never

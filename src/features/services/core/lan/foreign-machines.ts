@@ -6,8 +6,8 @@ import { isConfirmedOwnerOfLanAddress, type LanAddressOwnership } from '../listi
 export interface ForeignMachine {
   readonly mac: string
   /**
-   * When the LAN address that this machine was using will count as free. Undefined while the machine still answers for
-   * the address.
+   * When the cluster may consider the service's LAN address free again. Undefined while the machine outside the
+   * cluster still answers for the address.
    */
   readonly freeAt: Millis | undefined
 }
@@ -48,7 +48,8 @@ export class ForeignMachineTracker {
   #wasHeld = false
 
   /**
-   * If a machine outside the cluster was using the LAN address before the agent restarted, `mac` is its MAC address.
+   * `mac` identifies the machine outside the cluster that was using the service's LAN address before the agent
+   * restarted. It is undefined if there was none.
    */
   constructor(mac: string | undefined, now: Millis) {
     this.#last = mac ? { mac, since: now - unreportedMs, heardAt: now } : undefined

@@ -19,7 +19,10 @@ export interface ProbedLanAddress {
   readonly host: Address
   readonly ifindex: number
   readonly link: string
-  /** True if the host must not answer ARP or NDP requests for the address. */
+  /**
+   * True if this host must not answer ARP or NDP requests for `address`, because it is not yet confirmed as the
+   * address's owner.
+   */
   readonly isMuted: boolean
 }
 
