@@ -60,7 +60,7 @@ export interface FeaturePart {
   /** Called with the events of all features. */
   handle(event: FeatureEvent): void
   changed(change: RecordChange): void
-  /** Called when a subnet may have passed to another node, or a host has gone down or come back. */
+  /** Called when a subnet may have a new owner, or when a host has gone down or come back. */
   touched(): void
   /** Called when a path to another host may have stopped answering probes, or works again. */
   pathsChanged?(): void

@@ -98,8 +98,8 @@ export function createAgentComponents(
   })
   const known = { records, cache, lists, peers, trust, own, store }
 
-  // Publish after a random delay, so that the nodes do not all publish at once. Key rotations and cluster-wide setting
-  // changes complete on every node at about the same time.
+  // Publishes this node's record after a random delay. Key rotations and cluster-wide setting changes complete on
+  // every node at about the same time, so without the delay all nodes would publish at once.
   const publishLater = () => publisher.publishCalmlyIn(spreadMs * context.rng())
   const staged: StagedSettings = new StagedSettings(context, { ...known, publishLater })
 

@@ -44,8 +44,8 @@ export type SyncMessage =
    */
   | { readonly type: 'buckets'; readonly root: string; readonly buckets: readonly string[] }
   /**
-   * Lists the versions of the sender's items in the given digest buckets. The answer is `delta`. `last` is true if no
-   * more summaries follow.
+   * Lists the versions of the sender's entries in `buckets`, the buckets whose digests differ between the two nodes.
+   * The receiver answers with `delta`. `last` is true if no more summaries follow.
    */
   | {
       readonly type: 'summary'

@@ -170,7 +170,7 @@ export interface RouteView {
 }
 
 export type RouteState =
-  /** In the kernel and in use. */
+  /** The route is in the kernel, and the kernel uses it. */
   | 'installed'
   /** The route is in the kernel, but another route overrides it for some or all packets. */
   | 'shadowed'

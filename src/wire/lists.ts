@@ -37,7 +37,7 @@ export function packListSyncMessage(message: ListSyncMessage): unknown[] {
   return [message.type, message.id, lists]
 }
 
-/** Throws on malformed input. */
+/** Decodes a request for pages (chunks) of container lists, or the reply to one. Throws on malformed input. */
 export function decodeListSyncMessage(
   type: ListSyncMessage['type'],
   [, packedId, packedLists, isCut]: readonly unknown[],

@@ -214,8 +214,8 @@ export class AddressAllocator {
 
   #forget(address: Address): void {
     this.#book.forget(address)
-    // Delete the address from the lease store. A failed write needs no retry, because the agent deletes the address
-    // after its next start.
+    // Delete the address from the lease store. If the write fails, do not retry: the agent will delete the address
+    // again when it next starts.
     this.#writes.add([{ type: 'forget', address }])
   }
 }

@@ -219,8 +219,8 @@ export class AddressesInLostSubnets {
     const { isInSync, config } = this.#context
     if (cluster.keepers.isEmpty && this.#awarded.length === 0) return
     const before = ownersIn(this.#awarded)
-    // Do not change the owners of addresses until this node is in sync with the cluster and can read its leases.
-    // Meanwhile, avoid allocating the addresses that were assigned to other nodes.
+    // Do not decide which node gets each contested address until this node is in sync with the cluster and can read
+    // its leases. Meanwhile, do not allocate the addresses that earlier decisions gave to other nodes.
     if (!isInSync || ipam.isUnreadable) return ipam.allocator.withhold(this.#leftBefore())
     const awards: AddressOwnershipDecision[] = []
     const contested: AssignedAddress[] = []

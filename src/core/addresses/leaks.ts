@@ -57,7 +57,8 @@ export class LeaseLeakDetector {
     this.#ipam = ipam
     this.#leakMs = leakMs
     this.#neighbourCheck = new LeaseLivenessProber(leakMs, context.now)
-    // Observe the host for a full interval before the first check for leaked addresses.
+    // Wait a full `leakMs` after startup before the first check for leaked addresses, so that the agent has time to
+    // observe the host.
     this.#checkAt = context.now + leakMs
     this.#timer = context.timer('leaks', () => context.wake('leases'))
   }

@@ -17,7 +17,7 @@ export class LeaseIndex {
   readonly #leases = new Map<string, Lease>()
   readonly #granting = new Map<string, Lease>()
   readonly #leaving = new Map<string, Lease>()
-  /** The leases in `#leases`, by attachment. */
+  /** The leases in `#leases`, indexed by the container interface (attachment) that they belong to. */
   readonly #byAttachment = new Map<string, readonly Lease[]>()
   /**
    * The leases sorted by address. This list and the grouping by container are updated incrementally, because features

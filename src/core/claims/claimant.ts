@@ -122,7 +122,8 @@ export class SubnetClaimant {
   }
 
   get #dueAt(): Millis {
-    // Do not confirm a claim while this node is about to choose a different subnet.
+    // If this node is about to choose a different subnet, wake up only for that choice. No claim should be confirmed
+    // before it.
     if (Number.isFinite(this.#rechooseAt)) return this.#rechooseAt
     let next = Number.POSITIVE_INFINITY
     if (!this.#deps.store.isStored) return next

@@ -41,8 +41,8 @@ export interface PrefixClaimsAndAnnouncers {
   /** The nodes that announce this prefix as an extra route, rather than claim it as their subnet. */
   readonly announcers: Iterable<NodeId>
   /**
-   * Returns the node that may keep using this prefix. Applies only if the prefix is a single container address whose
-   * subnet has passed to another node.
+   * When a node loses a subnet, its running containers keep their addresses. If `prefix` is one of those addresses,
+   * returns the node that may go on using it.
    */
   keeper(policy: { readonly self: NodeId; isGone(node: NodeId): boolean }): NodeId | undefined
   readonly world: PrefixOwnerLookup

@@ -20,7 +20,10 @@ interface Slot {
 }
 
 export class PrefixOwnership {
-  /** Claims to subnets of our pools. Any two such subnets are either equal or disjoint. */
+  /**
+   * All nodes' claims to subnets of the address pools that this node is configured with. These subnets never nest: any
+   * two are either equal or disjoint.
+   */
   readonly #ours = new PrefixTrie<Slot>()
   readonly #others = new PrefixTrie<Slot>()
   readonly #standings = new Map<string, readonly ResolvedClaim[]>()

@@ -73,7 +73,10 @@ export class SubnetChooser {
     return undefined
   }
 
-  /** Returns subnets to offer to a joining node: the lowest free subnet of each pool that is not in `taken`. */
+  /**
+   * Returns subnets to offer to a joining node: the lowest free subnet of each pool. Subnets that overlap `taken` are
+   * skipped.
+   */
   vacant(taken: readonly Prefix[]): Prefix[] {
     return this.#context.config.pools.flatMap((pool) => {
       const avoided = this.#avoided(pool, 1, taken)

@@ -21,7 +21,10 @@ import {
 interface Holding {
   readonly holder: NodeId
   readonly since: Millis
-  /** True if the holder was restored from stored state, and so may have left or been evicted in the meantime. */
+  /**
+   * True if this entry was loaded from disk after a restart. `holder` may have left the cluster or been evicted while
+   * this agent was down.
+   */
   readonly isRestored: boolean
 }
 

@@ -53,7 +53,7 @@ export const leaseEventDefinitions = {
     describe: ({ leases }) =>
       infoMessage(`freed ${leases} addresses of containers that the reboot ended`),
   }),
-  /** The agent is still searching these subnets for containers without a lease. */
+  /** The agent is still scanning the subnets in `prefixes` for containers that use an address but have no lease. */
   'leases-sought': defineProblem<{ prefixes: readonly string[] }>({
     meaning:
       "A port of the bridge answers for no leased address, as when this host's state was lost or restored from a copy. The agent searches the subnet before it grants anything: about 2 seconds for a /22.",

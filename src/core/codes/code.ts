@@ -28,7 +28,7 @@ export interface LogEventDefinition<Facts = object> {
 export interface ProblemDefinition<Facts = object> extends LogEventDefinition<Facts> {
   /** How to find the cause. */
   readonly check: string
-  /** What to do in addition to the message's own advice. */
+  /** Further advice on fixing the problem, beyond the advice in the message that `describe` returns. */
   readonly fix?: string
 }
 

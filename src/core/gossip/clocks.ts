@@ -13,8 +13,8 @@ interface ClockReading {
   /** Milliseconds by which the peer's clock is ahead. Negative if it is behind. */
   readonly aheadMs: number
   /**
-   * True if this reading is trusted. A delayed message makes the peer's clock appear to be behind, so a reading that
-   * is far behind is trusted only after a second one.
+   * True if `aheadMs` is trusted. A delayed message makes the peer's clock appear to be behind. So if the clock seems
+   * far behind, a second measurement is required.
    */
   readonly counts: boolean
   /**

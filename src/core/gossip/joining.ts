@@ -116,8 +116,8 @@ export class ClusterJoiner {
   }
 
   /**
-   * True if this node has ever known another node. The stored records alone cannot tell, because a key rotation erases
-   * the records of locked-out nodes. Having been on a rotation's member list therefore counts as well.
+   * True if this node has ever known another node: it has another node's record, or it was on the member list of a key
+   * rotation. The second check is needed because a rotation erases the records of the nodes that it locks out.
    */
   get #hasKnownOthers(): boolean {
     const { records, rotation } = this.#deps

@@ -45,7 +45,7 @@ export class KernelAccessForFeatures {
     return this.#kernel.router.reachableRevision
   }
 
-  /** The parts of the address pools that the feature has set aside, as last passed to `reserve`. */
+  /** The parts of the address pools that are set aside for service addresses, as last passed to `reserve`. */
   get reserved(): readonly Prefix[] {
     return this.#kernel.router.wanted.reserved
   }

@@ -162,7 +162,10 @@ export function firewallResource<T>(
 
 interface Inputs {
   readonly own: readonly unknown[]
-  /** A counter that increases whenever other nodes' state changes in a way that may affect the cached value. */
+  /**
+   * A counter that increases on each relevant change to other nodes' state. It tells `createThrottledCache` that the
+   * cached value needs recomputing.
+   */
   readonly revision: number
 }
 

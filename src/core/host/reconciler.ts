@@ -80,7 +80,7 @@ interface Slot {
    * finished, but the agent has yet to verify the result by rereading the kernel's state.
    */
   pending?: { readonly desired: unknown; outcome?: ResourceReconcileResult } | undefined
-  /** When to reapply the resource even if no difference is known. */
+  /** When to write the resource to the kernel again, even if it appears to be in its desired state. */
   dirtyAt: Millis
   readyAt: Millis
   failures: number

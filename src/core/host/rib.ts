@@ -114,7 +114,10 @@ export class Rib {
       .map(({ prefix }) => prefix)
   }
 
-  /** A single problem report that covers all routes refused because of the route limit. Undefined if there are none. */
+  /**
+   * Reports that this host has reached its maximum number of routes, and how many routes were left out. Undefined if
+   * none were left out.
+   */
   get problem(): Extract<LogNote, { code: 'routes-full' }> | undefined {
     const [first] = this.#leftOut.values()
     if (!first) return undefined

@@ -14,7 +14,10 @@ export type KernelCacheName =
   | 'next-hops'
   /** Whether the kernel actually uses our routes. Checked by a route lookup for an address in each routed prefix. */
   | 'usage'
-  /** The same check as `usage`, limited to the prefixes that a newly added route may have affected. */
+  /**
+   * Whether the kernel uses our routes, like `usage`. Rechecks only the prefixes that a newly added route may have
+   * affected.
+   */
   | 'marked-usage'
   | 'uplink'
   | 'forwarding'

@@ -97,7 +97,8 @@ export class EffectiveRouteChecker {
   }
 
   /**
-   * Requests lookups that show whether the kernel uses the installed routes. Call it only when no writes are pending.
+   * Asks the kernel for route lookups, to check that it really uses the routes that we installed. Call this method
+   * only when no route writes are pending.
    */
   ask(): void {
     const questions = this.usage.ask(

@@ -19,7 +19,7 @@ export type WhyRouteIsUnused =
       readonly part: 'all' | 'some'
       /** True if the route that overrides ours is for a prefix inside one of the cluster's address pools. */
       readonly isInPool: boolean
-      /** The pool that holds the prefix, if any. */
+      /** The address pool that contains the destination prefix of our route, if any. */
       readonly pool?: string
       /** The id of the routing table that holds our routes. Undefined for the main table. */
       readonly table?: number
@@ -66,7 +66,10 @@ export class EffectiveRouteCache {
     this.#due.set(routeKeyString(key), key)
   }
 
-  /** Returns the next batch of route lookups to send to the kernel, and removes those routes from the queue. */
+  /**
+   * Takes a batch of routes off the recheck queue. Returns the kernel lookups that will show whether those routes are
+   * in use.
+   */
   ask(isThere: (key: RouteKey) => boolean): EffectiveRouteQuery[] {
     const questions: EffectiveRouteQuery[] = []
     for (const [text, key] of this.#due) {
@@ -138,8 +141,8 @@ export class EffectiveRouteCache {
       if (insiders.some((inside) => containsAddress(inside, sample))) continue
       if (prefix.first !== prefix.last && isApart(sample)) continue
       found.push(sample)
-      // One sample address is enough inside an address pool, where the agent knows all competing routes. Outside the
-      // pools, sample several addresses to detect unknown routes.
+      // Inside an address pool, looking up the route to one address is enough, because the agent knows all competing
+      // routes there. Outside the pools, look up several addresses to detect routes that it does not know.
       if (poolOf(prefix)) break
     }
     if (found.length === 0) found.push(firstSample(prefix))

@@ -8,7 +8,7 @@ import { contains, type NumericPrefix, type Prefix, toNumericPrefix } from './pr
 
 interface Node<V> {
   readonly prefix: NumericPrefix
-  /** Undefined in nodes that only branch. */
+  /** The value stored for `prefix`. Undefined if this trie node exists only as a branching point. */
   value: V | undefined
   zero: Node<V> | undefined
   one: Node<V> | undefined

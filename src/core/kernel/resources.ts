@@ -45,7 +45,10 @@ export interface ResourceReconcileResult {
   readonly isAbsent?: boolean
   /** The program that the adapter needs is not installed. */
   readonly isProgramMissing?: boolean
-  /** The parts of the resource that the adapter found disabled or missing, and restored. */
+  /**
+   * The parts of the resource, such as a forwarding sysctl, that the kernel adapter had to restore because they were
+   * disabled or missing.
+   */
   readonly restored?: readonly string[]
   /** Set if the adapter removed an nftables table that filtered bridge traffic. */
   readonly wasRemoved?: true
@@ -168,7 +171,7 @@ export interface InboundFlowToCheck {
   readonly port: number
 }
 
-/** The UDP packets of a tunnel. */
+/** Identifies a tunnel's traffic by its UDP port and IP version. */
 export interface TunnelPortAndFamily {
   readonly port: number
   readonly family: 4 | 6

@@ -17,7 +17,7 @@ export interface Uplink {
 export type MissingUplinkReason =
   /** No route leads to peers, and no interface has a usable address. */
   | { readonly type: 'none' }
-  /** Several interfaces are possible, and the settings do not choose one. */
+  /** Several interfaces (`names`) could be the uplink, and the settings do not say which one to use. */
   | { readonly type: 'several'; readonly names: readonly string[] }
   /** The configured interface does not exist. `names` lists those that do. */
   | { readonly type: 'absent'; readonly wanted: string; readonly names: readonly string[] }

@@ -82,8 +82,8 @@ export class PersistedListCache {
     if (this.#writing) return
     let next: { node: NodeId; at: Millis } | undefined
     for (const [node, dueAt] of this.#dueAt) {
-      // Store this node's own lists regardless of the rate limit on disk writes, because they may describe services
-      // that no other node knows.
+      // Exempt this node's own container lists from the rate limit on disk writes. They may describe services that no
+      // other node knows, so they could not be recovered from a peer.
       const at = node === config.self ? dueAt : Math.max(dueAt, this.#restsUntil)
       if (!next || at < next.at) next = { node, at }
     }

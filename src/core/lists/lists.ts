@@ -179,7 +179,10 @@ export class ListReplicator {
 
   // Methods that the rest of the core calls
 
-  /** True while some list is still being fetched or has not been passed to the features. */
+  /**
+   * True while any node's container list is still being fetched, or has yet to be delivered to the features that read
+   * it.
+   */
   get isPending(): boolean {
     const isAwaited = (missing: UnfetchedList) =>
       missing.since + awaitedMs > this.#context.now && !this.#replicas.isStandingIn(missing)

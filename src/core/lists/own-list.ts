@@ -103,10 +103,11 @@ export class PublishedList {
   }
 
   /**
-   * Replaces all lines, and returns the difference. The caller must then call `publish`.
+   * Replaces all lines of this node's list, and returns the added and removed lines. The caller must then call
+   * `publish`.
    *
-   * Keys must be unique. Put the most important lines first, because the last lines are dropped at a size limit. The
-   * comparison is fastest if unchanged lines keep their order.
+   * Each line's key (its first word) must be unique. Put the most important lines first, because the last lines are
+   * dropped if the list is too large. The comparison is fastest if unchanged lines keep their order.
    */
   set(lines: readonly string[]): LineDiff {
     const before = this.#current

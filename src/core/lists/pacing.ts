@@ -18,7 +18,7 @@ import type { Millis, Rng } from '../step/rng.ts'
  */
 export type UrgencyOfListChange = 'stop' | 'start' | 'cleanup'
 
-/** The burst size for each urgency: how many changes may be published without delay. */
+/** How many changes to its container lists a node may publish in a row without delay, for each level of urgency. */
 const bursts: Readonly<Record<UrgencyOfListChange, number>> = { stop: 8, start: 5, cleanup: 2 }
 const spacingMsMin = 200
 /**
@@ -28,7 +28,10 @@ const spacingMsMin = 200
 const load = { calm: 25, most: 50 }
 /** The time constant of the exponentially weighted average that measures the cluster-wide rate of list changes. */
 const averageMs = 2_000
-/** A record of up to this many bytes costs one token in the rate limits. Larger records cost proportionally more. */
+/**
+ * A gossiped node record of up to this many bytes costs one token in the rate limits on list changes. Larger records
+ * cost proportionally more.
+ */
 const bytesPerRecord = 6_000
 /**
  * Rate limit on the container list changes received from any one node. Excess changes are not forwarded, and do not
@@ -89,8 +92,8 @@ export class RateLimiterForPublishingLists {
   dueAt(urgency: UrgencyOfListChange): Millis {
     const { at, tokens, spacingMs } = this.#last
     const lacking = bursts.stop - bursts[urgency] + 1 - tokens
-    // Cap the wait at the time that it takes to refill two tokens. Updates about stopped containers have priority and
-    // can keep the token bucket empty. Without the cap, they would delay all other updates indefinitely.
+    // Delay publishing by no more than the time needed to refill two tokens. Updates about stopped containers have
+    // priority and can keep the token bucket empty. Without this cap, they would delay all other updates indefinitely.
     const waitMs = Math.max(0, Math.min(lacking, 2)) * spacingMs
     return at + (urgency === 'stop' ? Math.min(waitMs, this.#stopWaitMsMax) : waitMs)
   }

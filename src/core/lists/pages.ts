@@ -26,7 +26,7 @@ export const replicatedListLimits = {
 } as const
 
 export interface PagedList {
-  /** The root hash, or an empty string for an empty list. */
+  /** The hash of the whole list, computed from the page hashes in `hashes`. An empty string for an empty list. */
   readonly root: string
   /** The lines of each page, sorted and joined by line feeds. */
   readonly pages: readonly string[]

@@ -30,8 +30,8 @@ import {
 } from './pages.ts'
 
 /**
- * If a node's lists total at most this many characters, they are exempt from the limit on the combined size of all
- * lists. This stops large lists from crowding out small ones.
+ * The combined size of all nodes' container lists is limited. A node is exempt from that limit if its own lists total
+ * at most this many characters, so that large lists cannot crowd out small ones.
  */
 const smallSize = 36_864
 /** Limits how fast this node fetches any one node's container lists, in characters. */
@@ -68,7 +68,7 @@ export interface UnfetchedList {
   failures: number
   /** How many times a request for this container list's pages got a truncated reply. */
   cuts: number
-  /** True if the list was received completely but exceeded the size limit. */
+  /** True if we fetched the whole container list, but rejected it for exceeding the size limit. */
   isRefused: boolean
 }
 
@@ -125,8 +125,8 @@ export class ReplicasOfLists {
   }
 
   /**
-   * True if we are using a fallback copy of the node's list while the real list is being fetched. The copy comes from
-   * the node's record, which embeds the list as a string for older agents.
+   * True if we are using a fallback copy of the node's container list while we fetch the real list. The copy comes
+   * from the node's record, which embeds the list as a string for older agents.
    */
   isStandingIn({ node, name }: UnfetchedList): boolean {
     return this.of(node).get(name)?.text !== undefined && this.#textOf(node, name) !== undefined
@@ -177,8 +177,8 @@ export class ReplicasOfLists {
   }
 
   /**
-   * Replaces our copy of a node's list with the plain-text version embedded in the node's record. The embedded version
-   * is newer, but may be truncated.
+   * Replaces our copy of a node's container list with the plain-text version that the node embeds in its record for
+   * older agents. The embedded version is newer than our copy, but may be truncated.
    */
   useLegacyText({ node, name }: Pick<UnfetchedList, 'node' | 'name'>): void {
     const text = this.#textOf(node, name)

@@ -33,8 +33,8 @@ import type { HostInventory } from './inventory.ts'
 import type { LivenessTracker, NodeOutage } from './liveness.ts'
 
 /**
- * How long to postpone an eviction if the node is not reported as down yet. If it really is down, reports arrive within
- * seconds.
+ * How long to postpone evicting a node that has not been reported as down yet. A short wait is enough: if the node
+ * really is down, failure reports arrive within seconds.
  */
 const postponeMs = 5_000
 /** Delay before evicting a node whose host was reinstalled, in case the failure reports about it are wrong. */

@@ -28,7 +28,7 @@ export type PeerProbeResult =
   | { readonly type: 'hung' }
   /** Neither the agent nor the host answers. */
   | { readonly type: 'silent' }
-  /** Another node answers at the address. */
+  /** A different node answers at the probed node's address. */
   | { readonly type: 'displaced' }
   /** The probe is inconclusive: it could not be sent, or this process was suspended while it ran. */
   | { readonly type: 'unknown' }

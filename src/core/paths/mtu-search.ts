@@ -12,7 +12,7 @@ export const probeBytesMin = 128
 const confirmationsMin = 10
 
 export class MtuSearch {
-  /** The largest size that was answered, or 0. */
+  /** The size in bytes of the largest probe that got a reply, or 0 if none has. */
   largest: number
   readonly #ceiling: number
   /**

@@ -54,8 +54,8 @@ export class NextHopCache {
   #uplink = 0
 
   /**
-   * Sets the uplink interface. If a node announces a link-local next hop but no IPv4 next hop, it is assumed to be
-   * reachable through the uplink.
+   * Sets the uplink, the interface that leads to other hosts. A node's link-local next hop is assumed to be on the
+   * uplink, unless the node also announces an IPv4 next hop.
    */
   set uplink(ifindex: number) {
     if (ifindex === this.#uplink) return

@@ -17,7 +17,7 @@ import type { ProbeFailureReason } from './probe.ts'
 export class Path {
   readonly family: Family
   record: NodeRecord
-  /** The prefixes that take this path. */
+  /** The destination prefixes that are routed over this path. */
   readonly prefixes = new Map<string, Prefix>()
   /** The remote host's container subnet. The host answers probes at this subnet's gateway address. */
   subnet: Prefix | undefined
@@ -33,7 +33,10 @@ export class Path {
   crossesSites = false
   /** How many connectivity tests this path has failed. Counted only for encrypted paths. */
   failures = 0
-  /** True if the path cannot be probed and WireGuard gets no answer from its peer. */
+  /**
+   * True if the remote host does not answer WireGuard's handshakes. Set only for paths that we cannot test with our
+   * own probes.
+   */
   lacksHandshake = false
   /** The address at which we last reached the peer, if it differs from the address in the peer's record. */
   dialledAt: Address | undefined

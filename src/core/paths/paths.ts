@@ -63,7 +63,7 @@ export interface PathDestination {
 export class PathTable {
   /** This host's own addresses and tunnel settings. Undefined until the uplink is known. */
   here: UnderlayInfo | undefined
-  /** This host's subnets whose gateway addresses are on the bridge. */
+  /** This host's container subnets. A subnet is listed only once its gateway address is assigned to the bridge. */
   subnets: readonly Prefix[] = []
   /** Paths that are new, gone or different since the prober last read them. */
   readonly dirty = new Set<Path>()

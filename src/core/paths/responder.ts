@@ -139,7 +139,8 @@ export class PathTestResponder {
     } else if (path.trial) return 'unready'
     else if (path.state === 'works' && mtu !== path.mtu)
       this.#schedule.add(path, mtu < path.mtu ? 'news' : 'retry')
-    // If our own firewall blocked our probes earlier, schedule a test of our own to see whether it still does.
+    // If this host's firewall blocked our earlier probes on this path, schedule a new test from our side to see
+    // whether it still blocks them.
     if (this.#tester.refusal(path) !== undefined) this.#schedule.add(path, 'retry')
     const readiness = this.#tester.readiness(path, candidate)
     // Send one outbound probe to open this host's stateful firewall. The firewall then treats the peer's incoming

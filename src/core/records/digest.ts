@@ -15,8 +15,8 @@ export class Digest {
   readonly #root: Sum = { high: 0, low: 0 }
   readonly #ids: readonly Set<string>[] = this.#buckets.map(() => new Set())
   /**
-   * The digest of the whole set as a string. Cached, because the agent reads it after every event. Undefined after a
-   * change.
+   * Caches `#root`, the digest over all buckets, as a string, because the agent reads it after every event. Reset to
+   * undefined whenever the digest changes.
    */
   #rootText: string | undefined
 

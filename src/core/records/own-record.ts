@@ -123,7 +123,9 @@ export class OwnRecord {
     }
   }
 
-  /** Sets the uplink. Returns true if that changes the record. */
+  /**
+   * Sets the uplink, the interface that leads to other hosts. Returns true if this node's record changes as a result.
+   */
   relocate(uplink: Uplink): boolean {
     const before = this.underlay
     this.#uplink = uplink
@@ -160,7 +162,10 @@ export class OwnRecord {
     return [...all.values()].sort(comparePrefixes)
   }
 
-  /** Adds an extra prefix to announce. Returns false if the record already has the maximum number of them. */
+  /**
+   * Adds a prefix that this node announces in addition to its subnets. Returns false if the node already announces the
+   * maximum number of prefixes.
+   */
   announce(prefix: Prefix): boolean {
     if (this.#requested.length >= recordLimits.extras && !this.#announced.has(prefix.text))
       return false

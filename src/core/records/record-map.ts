@@ -64,7 +64,7 @@ export interface RecordMapLimits {
   isOurs(prefix: Prefix): boolean
 }
 
-/** A node that has taken over another node's address. */
+/** Says that the node described by `record` now has the host address `at`, which used to belong to another node. */
 export interface AddressTakeover {
   readonly record: NodeRecord
   readonly at: Address
@@ -87,7 +87,7 @@ export class RecordMap {
    */
   readonly #excluding = new Map<NodeId, NodeRecord>()
   readonly #digest = new Digest()
-  /** The number of live records with each name. */
+  /** For each node name, the number of nodes that use it. Tombstones are not counted. */
   readonly #names = new Map<string, number>()
   readonly #tombstoneMs: number
   readonly #changed: (change: RecordChange) => void

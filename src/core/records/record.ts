@@ -28,7 +28,7 @@ export interface SubnetClaim {
   readonly confirmedAtMs: number
 }
 
-/** A node's report about a prefix that several nodes claim. */
+/** One node's vote on who holds a prefix that several nodes claim. */
 export interface PrefixWitnessReport {
   readonly prefix: Prefix
   /** The node that held the prefix before other nodes also claimed it, according to the report's author. */
@@ -209,11 +209,11 @@ export interface NodeRecord {
   /** How many times the node's addresses have changed. Absent in records of older agents. */
   readonly moves?: number
   /**
-   * The host's previous addresses, listed for a while after an address change. If a host with the same identity still
-   * answers at one of them, this host has not moved but is a clone of that host.
+   * The host's previous addresses, listed for a while after an address change. They help to tell a move from a clone:
+   * if the same node identity still answers at an old address, this host is a clone.
    */
   readonly formerly?: readonly Address[]
-  /** Addresses of other hosts that use this node's identity. Usually absent. */
+  /** The addresses of this host's clones: other hosts that run with the same node identity. Usually absent. */
   readonly copies?: readonly Address[]
   /** The tunnel endpoint through which hosts behind routers reach this host. Absent if there is none. */
   readonly tunnel?: AdvertisedTunnelSettings
@@ -231,7 +231,10 @@ export interface NodeRecord {
    * key rotation.
    */
   readonly keys?: ProofsOfKeyPossession
-  /** The settings that are waiting for other nodes before they take full effect, if any. */
+  /**
+   * The settings that this node has not fully applied yet, because it is waiting for other nodes to be ready for them.
+   * Absent if there are none.
+   */
   readonly staged?: readonly StagedSetting[]
   /**
    * The current version of each container list that the node publishes. Absent in records of older agents, which cannot

@@ -20,7 +20,7 @@ import type { RecordMap } from './record-map.ts'
 export interface StagedSettingRules {
   readonly setting: string
   readonly value: string
-  /** True if this host is ready for the setting to take full effect. */
+  /** True if this host is ready for the setting named by `setting` to take full effect. */
   isReadyHere(): boolean
   /** True if the node that published `record` would keep working after the setting takes full effect on this host. */
   canFollow(record: NodeRecord): boolean

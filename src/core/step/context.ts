@@ -41,7 +41,7 @@ export type AgentPrecondition =
   /** The agent has looked up the addresses of the uplink, the interface that leads to other hosts. */
   | 'uplink'
   | 'admission'
-  /** No other host is known to use this node's identity. */
+  /** This precondition holds unless another host is known to be using this node's identity. */
   | 'identity'
   /** This node has not left the cluster. */
   | 'membership'
@@ -64,7 +64,7 @@ export class AgentContext {
    * run immediately.
    */
   isKernelAwaited = false
-  /** True from `starling purge` until the next resync. */
+  /** True after `starling purge` has removed this host's routes, until `starling resync` restores them. */
   isPurged = false
   readonly #deadlines: TimerDeadlines = new Map()
   readonly #problems: ProblemsByTopic
@@ -198,7 +198,10 @@ export class AgentContext {
 
   // The problems recorded here are for the operator's information only. The agent must never base a decision on them.
 
-  /** Replaces the problems of a topic, and logs those that are new. Passing no problems clears the topic. */
+  /**
+   * Replaces the problems previously reported under the key `topic` with `found`, and logs the new ones. Pass no
+   * problems to clear the topic.
+   */
   report(topic: string, ...found: readonly (Problem | false | undefined)[]): void {
     const before = this.#problems.get(topic) ?? []
     const problems = found.filter((problem) => typeof problem === 'object')

@@ -179,7 +179,7 @@ interface Unread {
 }
 
 export interface CniInstallationState {
-  /** All network files, in the order in which runtimes read them. */
+  /** All CNI network configuration files, in the order in which container runtimes read them. */
   readonly files: readonly string[]
   /** The files of starling's networks. */
   readonly ours: readonly string[]

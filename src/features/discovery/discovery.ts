@@ -27,7 +27,7 @@ export interface MdnsOptions extends DiscoveryOptions {
 const pauses: Backoff = { minMs: 1_000, maxMs: 120_000 }
 /** Random delay, so that hosts do not answer at the same moment (RFC 6762, 6). */
 const answerMs = { least: 20, spread: 100 }
-/** The minimum time between two responses, which limits the load that queries can cause. */
+/** The minimum time between two of our mDNS responses. It limits the load that other hosts' queries can cause. */
 const answerAgainMs = 1_000
 /**
  * The limit on received packets per second. Above it, the socket is closed for `floodedMs`, so that a flood costs no

@@ -16,7 +16,7 @@ declare module '../../core/note.ts' {
 }
 
 export const codes = {
-  /** `reason`: the names of the containers, separated by spaces. */
+  /** `reason` holds the names of the containers that Docker could not restart, separated by spaces. */
   'docker-containers-down': defineProblem<ReportedProblemFields>({
     meaning:
       'Docker could not restart these containers, because the agent was not there to give them addresses. Docker does not try again.',

@@ -51,7 +51,10 @@ export class ContainerMetadataSync {
    * remembered, because Docker reports the signal only as an event, not in the container's state.
    */
   readonly #stopping = new Map<string, Millis>()
-  /** For each container with a query in flight, the state changes that have arrived since the query was sent. */
+  /**
+   * For each container that we are currently asking Docker about, the state changes that have arrived since we sent
+   * the request.
+   */
   readonly #news = new Map<string, Partial<InspectedContainer>>()
   /**
    * Warns about starling labels on a container that shares another container's network namespace. Undefined unless the

@@ -13,7 +13,7 @@ import { objectOrEmpty, parseObjectOrEmpty } from '../../wire/files/foreign-json
 import type { WorkloadLabels } from './workload.ts'
 
 export class LabelOriginStore {
-  /** Resolves once the latest change is on the disk. */
+  /** Resolves once the latest change to the stored labels has been written to disk. */
   written = Promise.resolve()
   readonly #byId: Map<string, WorkloadLabels>
   readonly #write: () => Promise<void>

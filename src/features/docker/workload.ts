@@ -13,7 +13,7 @@ import {
 } from '../../core/addresses/workload.ts'
 import type { DockerLabels, InspectedContainer } from './engine.ts'
 
-/** The fields of a container's description that are derived from its labels. */
+/** The facts about a container that are derived from its Docker labels. */
 export type WorkloadLabels = Pick<Workload, 'project' | 'service' | 'labels' | 'imageLabels'>
 
 const compose = (key: string): string => `com.docker.compose.${key}`

@@ -19,7 +19,10 @@ const queryTimeoutMs = 4_000
  * The interval between probes of an unresponsive resolver. Probing detects recovery without delaying client queries.
  */
 const probeMs = 5_000
-/** The probe queries the root's NS records. Every resolver can respond to that immediately, and any response counts. */
+/**
+ * The query that tests whether a resolver is alive. It asks for the root zone's NS records, which every resolver can
+ * respond to immediately. Any response counts as success.
+ */
 const probeQuery = packet.encode({
   flags: packet.RECURSION_DESIRED,
   questions: [{ type: 'NS', name: '.' }],
@@ -29,7 +32,7 @@ interface Resolver {
   readonly address: string
   /** `suspect` means that a query timed out, and `down` that a probe timed out too. */
   state: 'untested' | 'up' | 'suspect' | 'down'
-  /** The earliest time for the next probe. Infinity while a probe is running. */
+  /** The earliest time to probe this resolver again with a test query. Infinity while a probe is running. */
   probeAt: Millis
 }
 

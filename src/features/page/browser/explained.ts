@@ -36,7 +36,8 @@ export function watchUrlFragment(): void {
     if (of !== '') void ask(of)
   }
   addEventListener('hashchange', refresh)
-  // Wait for the first snapshot, because the selection may name a node, and nodes are looked up in the snapshot.
+  // Handle the initial URL fragment only once the first snapshot of the agent's state has arrived. The fragment may
+  // name a node, and nodes are looked up in the snapshot.
   const stop = shownSnapshot.subscribe(({ head }) => {
     if (!head) return
     queueMicrotask(() => stop())

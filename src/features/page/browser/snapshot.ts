@@ -10,7 +10,10 @@ export interface ClientSnapshot {
   readonly former: ReadonlyMap<string, string>
 }
 
-/** Contains new or changed rows, and the keys of removed ones. */
+/**
+ * An update to the browser's copy of the agent's state. For each table, `set` holds the new or changed rows, and
+ * `gone` holds the keys of the removed rows.
+ */
 export interface SnapshotChange {
   readonly head?: WebPageStatus
   readonly lists: {

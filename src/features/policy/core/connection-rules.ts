@@ -50,7 +50,10 @@ const ends = {
   egress: { own: nftExprForClientAddress, peer: nftExprForServerAddress, header: 'saddr' },
 } as const
 
-/** The name of the set of isolated addresses. Each element counts the packets dropped for its address. */
+/**
+ * Returns the name of the nftables set that holds the addresses of containers whose traffic is restricted in
+ * `direction`. Each element counts the packets dropped for its address.
+ */
 export const nameOfIsolatedAddressSet = (direction: PolicyDirection, v: Family): string =>
   `${direction}_isolated${v}`
 

@@ -82,7 +82,7 @@ export class AddressGroup {
   /** The name of the group's nftables set. */
   readonly name: string
   readonly hasPorts: boolean
-  /** A token that is replaced on each change, for use as a cache key. */
+  /** A cache key for data derived from this group. It is replaced by a new object whenever the group changes. */
   version: object = {}
   readonly #groups: AddressGroups
   readonly #sets = { 4: new Set<string>(), 6: new Set<string>() }

@@ -24,7 +24,7 @@ import {
 export const inexactNameMarker = '~'
 
 export interface ProjectMember {
-  /** The addresses, which are parsed only when needed. */
+  /** The container's IP addresses. They are kept as strings, and parsed only when needed. */
   readonly addresses: readonly string[]
   /** False if the project is known only by its DNS name, which several projects may share. */
   readonly isExact: boolean
@@ -118,8 +118,8 @@ function namesOf({ workload, naming }: Lease): readonly string[] {
   const plain = naming?.names ?? []
   const exact = workload?.name ? encodeContainerNames(workload) : plain
   if (exact.every(isDnsName) && plain.every((name) => exact.includes(name))) return exact
-  // List both spellings: first the names exactly as the runtime gives them, marked with `=`, then the DNS names. A
-  // node that sees a `=` entry ignores the DNS names. If there are no exact names, emit a bare `=` for the same
-  // effect.
+  // The container's names differ from their DNS forms, so list both. The runtime's exact names come first, each
+  // prefixed with `=`. A node that reads a `=` entry ignores the DNS names. If there are no exact names, emit a bare
+  // `=` for the same effect.
   return [...(exact.length > 0 ? exact : ['']).map((name) => `=${name}`), ...plain]
 }

@@ -52,7 +52,10 @@ export class ProjectAddressGroups {
   readonly groups = new AddressGroups()
   readonly index = new ListPageSearchIndex(indexKeysOfMembersInPage)
   readonly #base: Base
-  /** For each page of a member list, the addresses that it has added to each group. */
+  /**
+   * Records where the addresses in each group came from. The outer key is a page (one chunk of a node's container
+   * list), and the value holds the addresses that the page contributed to each group.
+   */
   readonly #added = new Map<ListPageId, ReadonlyMap<AddressGroup, ReadonlySet<string>>>()
   /**
    * The subnets that each node held when we last read its list of containers. If a node's subnets change, its list is

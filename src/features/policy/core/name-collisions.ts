@@ -22,8 +22,8 @@ export class NameCollisionDetector {
   /** For each DNS name, maps the local projects that use the name to their number of containers. */
   readonly #own = new Map<string, Map<string, number>>()
   /**
-   * Projects on other hosts whose DNS names collide with local names. Keyed by the page (one chunk of a host's
-   * container list) that mentions the project.
+   * The projects on other hosts that use the same DNS name as a local project. Each key is the page (one chunk of a
+   * host's container list) on which the projects were found.
    */
   readonly #rivals = new Map<ListPageId, readonly Holding[]>()
 

@@ -47,7 +47,7 @@ export class ContainerToBridgePortMatcher {
   /** True if any container's bridge port has changed since the last call to `update`. */
   #isOutdated = false
 
-  /** `recheck` is a timer that causes `update` to be called again. */
+  /** This class sets the `recheck` timer when it needs another call to `update`. */
   constructor(reuse: Holds, recheck: Pick<Timer, 'dueBy'>) {
     this.#reuse = reuse
     this.#recheck = recheck

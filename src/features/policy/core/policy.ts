@@ -93,7 +93,7 @@ export interface PolicySource extends Pick<FeaturePart, 'touched'> {
    * result depends only on the lease, which may come from an earlier run of the agent.
    */
   identityOf(lease: Lease): ContainerIsolation['identity']
-  /** Brings the addresses in `groups` up to date. */
+  /** Updates the members of this policy source's address groups (`groups`). */
   fill(): void
   problems(): Problem[]
   find?(name: string): { readonly name: string; readonly addresses: readonly string[] }[]

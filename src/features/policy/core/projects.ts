@@ -45,8 +45,8 @@ interface Classified {
 }
 
 /**
- * Creates policy peers that each match a group of containers: all those in a given project, or all those with a given
- * name.
+ * Creates the `PolicyPeer` values that say whom a rule allows. `project` matches all containers in a project, and
+ * `named` matches all containers with a given name.
  */
 interface GroupPeers {
   project(word: string, dnsWord: string | undefined): PolicyPeer

@@ -138,8 +138,8 @@ export class AddressReuseGuard {
       return isReserved ? { identity: unknownContainerIdentity, releasedAtMs } : undefined
     }
     if (!known && releasedAtMs + this.#spreadMs < this.#lastRunUntil()) return undefined
-    // Also consider the container that had the address before the last one. If the address changed hands twice in
-    // quick succession, other hosts may still apply that earlier container's permissions.
+    // `lease` belongs to the address's last holder. Include the identity of the holder before that, too. If the
+    // address changed hands twice in quick succession, other hosts may still give it the earlier holder's permissions.
     const earlier =
       lease.former && !this.#hasSpread(lease.former.releasedAtMs) && lease.former.identity
     const identities = new Set([known ? known.identity : this.#identityOf(lease), earlier])

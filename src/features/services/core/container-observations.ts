@@ -13,7 +13,10 @@ export interface ObservedBridgeState {
 }
 
 export class ContainerObservations {
-  /** Replaced by a new object after each observation, so that cached evaluations of containers are discarded. */
+  /**
+   * Tells whether a container's TCP port is open, and whether the container has vanished from the bridge. This object
+   * is replaced after each port check or read of the bridge, which invalidates the cached results that depend on it.
+   */
   findings = this.#createFindings()
   bridge: ObservedBridgeState
   readonly #context: AgentContext

@@ -33,7 +33,7 @@ declare module '../../../core/effect.ts' {
 
 declare module '../../../core/view.ts' {
   interface AgentView {
-    /** True once a service has been seen. */
+    /** True once the agent has learned of at least one service, and so needs to load the services feature. */
     readonly needsServices?: () => boolean
   }
 }

@@ -19,8 +19,8 @@ export interface LocalLoadBalancingRule {
   /** The service's address. */
   readonly address: Address
   /**
-   * The destination ports that are exempt from this rule. On these ports every backend accepts the caller, so its
-   * connections can go to any host.
+   * The destination ports on which connections need not stay on this host. Every backend accepts `caller` on these
+   * ports, so the connections can go to any host.
    */
   readonly except: readonly PortRange[]
   readonly targets: readonly Address[]

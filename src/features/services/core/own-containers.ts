@@ -178,8 +178,8 @@ const otherAddressesOf = (
   { isolates }: PoolAndIsolationSettings,
 ): SecondaryAndPrimaryAddress[] =>
   leases.flatMap(({ address, workload, former, port }) =>
-    // With network policy on, ignore a container's addresses on other networks until its anti-spoofing rules are in
-    // place.
+    // A container may also have addresses on other networks (`sideAddresses`). With network policy on, leave them out
+    // until the container's anti-spoofing rules are in place.
     (isolates && (former || !port) ? [] : (workload?.sideAddresses ?? []))
       .flatMap((text) => parseAddress(text) ?? [])
       .filter(({ family }) => family === address.family)

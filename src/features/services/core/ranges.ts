@@ -17,7 +17,8 @@ import { fnv1aWithFinalizer } from '../../../core/text/fnv1a.ts'
 const blockSizeMax = 65_536
 const triesPerBlock = 64
 /**
- * The maximum number of address blocks to search for a free service address. An IPv6 pool has too many to try them all.
+ * The search for a free service address goes through the pool in equal-sized blocks. It gives up after this many
+ * blocks, because an IPv6 pool has too many to try them all.
  */
 const blocksMax = 1_024
 
@@ -43,7 +44,10 @@ export class ServiceAddressRanges {
     return isUsable
   }
 
-  /** True if earlier results of `isUsable` may be outdated. */
+  /**
+   * True if the service addresses that `isUsable` has checked must be checked again, for example because a node has
+   * since claimed or released a subnet that contains one.
+   */
   haveChanged(): boolean {
     const evaluated = [...this.#evaluated.values()]
     const isOutdated =

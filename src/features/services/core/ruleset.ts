@@ -81,7 +81,10 @@ export class ServiceRuleset {
     return canWrite && this.written?.ownRevision !== this.#ownRevision
   }
 
-  /** True if the rules will not be installed: the write failed, or `starling purge` or `starling leave` has run. */
+  /**
+   * True if the services' nftables rules will not be installed, because writing them failed, or because `starling
+   * purge` or `starling leave` has run.
+   */
   get isAway(): boolean {
     return this.#hasFailed || this.#base.kernel.isPurged
   }

@@ -18,7 +18,7 @@ interface ElectionDeps {
 interface Running {
   readonly address: Address
   readonly election: LanAddressElection
-  /** The `candidacy` argument of the last call to `election.step`. */
+  /** This host's bid to hold the LAN address, as last passed to `election.step`. */
   candidacy: CandidateForLanAddress | undefined
   observedAt: Millis
   /**

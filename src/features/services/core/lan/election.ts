@@ -83,7 +83,10 @@ export const lanAddressLifetimeMs = 20_000
 
 const renewMs = 5_000
 const observeMs = 250
-/** Delays between repeated announcements, which repair the caches of neighbours that missed an earlier announcement. */
+/**
+ * Delays between the ARP or NDP announcements that this host holds the LAN address. Announcements are repeated so that
+ * a neighbour that missed one still updates its cache.
+ */
 const announceMs = { afterClaim: 1_000, second: 5_000, later: 30_000 }
 const probeMs = { holding: 2_000, answered: 500, silent: 250, vacated: 40 }
 /**

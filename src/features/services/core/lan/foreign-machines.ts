@@ -42,7 +42,7 @@ const strayMs = 300
 const formerNodeMs = 60_000
 
 export class ForeignMachineTracker {
-  /** When each MAC address was last known to belong to a node. */
+  /** The MAC addresses of cluster nodes, each with the last time that it was known to belong to a node. */
   readonly #nodes = new Map<string, Millis>()
   #last: { readonly mac: string; readonly since: Millis; readonly heardAt: Millis } | undefined
   #wasHeld = false

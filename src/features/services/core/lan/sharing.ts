@@ -15,7 +15,7 @@ export interface LanAddressRequester extends Pick<LanAddressRequest, 'since' | '
 }
 
 export interface LanPortAllocation {
-  /** The services that may use the address, starting with its owner. */
+  /** The services that may share the LAN address. The service that owns the address comes first. */
   readonly admitted: readonly LanAddressRequester[]
   /** Maps each rejected service to an older service that uses one of its ports. */
   readonly clashes: ReadonlyMap<string, LanAddressRequester>
