@@ -43,7 +43,7 @@ export interface ProtoFile {
 
 /** The protobuf definitions that one feature adds to the agent's gRPC API (starling.proto). */
 export interface FeatureProtoDefinition {
-  /** A protobufjs JSON descriptor. */
+  /** The feature's protobuf definitions, as a protobufjs JSON descriptor. */
   readonly descriptor: object
   readonly files: readonly ProtoFile[]
 }
@@ -60,7 +60,7 @@ export function buildGrpcServiceDefinition(
   let messages: protobuf.Namespace | undefined
   const type = (typeName: string): (() => protobuf.Type) => {
     let found: protobuf.Type | undefined
-    // Resolve the type on first use, because most services are never called.
+    // Look up the protobuf message type lazily, because most gRPC services are never called.
     return () => {
       messages ??= protobuf.Root.fromJSON(descriptor as protobuf.INamespace).lookupService(name)
         .parent as protobuf.Namespace

@@ -76,7 +76,10 @@ export interface CoreConfig {
   readonly admission?: AdmissionConfig
   /** The cluster's shared key and its recent rotations. Absent if the cluster has no key. */
   readonly keyring?: Keyring
-  /** The settings that take full effect only once all nodes are ready for them. */
+  /**
+   * The names of the settings that are being rolled out across the cluster. Each takes full effect only once all nodes
+   * report that they are ready for it.
+   */
   readonly staged?: readonly string[]
   readonly health: HealthReportCodec
 }

@@ -58,7 +58,7 @@ export interface AgentConfig extends CoreConfig {
 interface AgentCallbacks {
   changed(change: RecordChange): void
   entered(): void
-  /** Applies pending changes that affect this node's record. */
+  /** Brings the contents of this node's record up to date by applying any pending changes. */
   settle(): void
   ownHealth: ClusterHealthCollectorDeps['ownHealth']
 }

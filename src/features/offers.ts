@@ -76,7 +76,7 @@ export function dnsServersFromStatus(status: object): readonly string[] | undefi
 }
 
 export interface DockerContainersView {
-  /** Increases with each change. */
+  /** Increases whenever the data about Docker's containers changes. */
   readonly revision: number
   /** Returns the running container that has this address on any of its networks. */
   at(address: string): DockerContainerView | undefined

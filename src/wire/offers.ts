@@ -30,7 +30,7 @@ export const packReachabilityFields = ({ tunnel, paths, nat, wireguard }: Offers
   ...(wireguard && { wireguard: packedWireguard(wireguard) }),
 })
 
-/** Throws on malformed input. */
+/** Decodes the fields of a node record that say how to reach the node's host. Throws on malformed input. */
 export const decodeReachabilityFields = (
   { tunnel, paths, nat, wireguard }: Record<string, unknown>,
   parsed: AddressParseCache,

@@ -38,8 +38,8 @@ import {
 } from './lease-writes.ts'
 
 /**
- * Reusing an address within this time of its release counts as early reuse, because other hosts may still send packets
- * to the previous container.
+ * If an address goes to a different container within this time of its release, it is counted in `#reusedEarly`. Early
+ * reuse is risky, because other hosts may still send packets meant for the previous container.
  */
 const earlyReuseMs = 60_000
 /**

@@ -245,8 +245,8 @@ export class LeaseLivenessProber {
   take(held: readonly Lease[], now: Millis): readonly Lease[] {
     if (now < this.#dueAt) return []
     this.#dueAt = now + this.#everyMs
-    // Skip Docker leases without a MAC address. Their containers are not on a starling network, and so cannot answer a
-    // probe on its bridge.
+    // Probe a Docker lease only if it has a MAC address. A missing MAC address means that the container is not on a
+    // starling network, so it could not answer a probe on starling's bridge.
     this.#probed = held.filter(
       (lease) =>
         isPlaceholderLease(lease) || (lease.attachment.door === 'docker' && lease.mac !== ''),

@@ -150,8 +150,8 @@ export class LeaseIndex {
 
   cancelRelease(lease: Lease): void {
     this.#leaving.delete(lease.address.text)
-    // Make the lease active again, unless its original grant has not been written to disk yet. In that case,
-    // `cancelGrant` cleans up the lease.
+    // Undo the release by reactivating the lease. Skip a lease whose grant has not reached the disk yet, because
+    // `cancelGrant` cleans that lease up.
     if (!this.#granting.has(lease.address.text)) this.hold(lease)
   }
 

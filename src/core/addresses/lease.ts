@@ -46,7 +46,10 @@ export interface Lease {
   /** When the lease was granted, in ms since 1970. */
   readonly sinceMs: number
   readonly witness: NamespaceIdentity
-  /** Where the agent saw the container's network namespace: a directory or a process tree. Empty if never seen. */
+  /**
+   * Identifies the directory or process tree in which the agent saw the container's network namespace. The namespace
+   * counts as gone only if it vanishes from the same place. Empty if the agent has never seen it.
+   */
   readonly seenBy: string
   /** MAC address of the container's interface. Empty if unknown. */
   readonly mac: string
@@ -131,7 +134,7 @@ export type LeaseRefusalReason =
   | 'exhausted'
   /** Another container interface has the requested address. */
   | 'address-taken'
-  /** The address is in no subnet of this node. */
+  /** The requested address is outside this node's subnets. */
   | 'address-outside'
   /** The address is the network, gateway or broadcast address. */
   | 'address-unusable'

@@ -44,7 +44,7 @@ export class UnleasedAddressScanner {
    */
   #stage: 'unread' | 'comparing' | 'searching' | 'done' = 'unread'
   #open: NeighbourQuery[] = []
-  /** The bridge ports that have not been matched to a lease yet. */
+  /** The bridge ports whose containers have not been found among the leases yet. */
   #unmatchedPorts: readonly number[] | undefined
   #found: Address[] = []
   /** When the next scan may start. Infinity while one runs. */

@@ -60,7 +60,7 @@ export class ClusterState implements PrefixOwnerLookup {
   readonly #trust: TrustStore
   readonly #peers: ConnectedPeers
   readonly #contestTimer: Timer
-  /** Prefixes whose holder may have changed since `flush`. */
+  /** Prefixes that may belong to a different node than at the last call of `flush`. */
   readonly #reevaluated = new Map<string, Prefix>()
   /** Prefixes whose route must be re-evaluated in the next `flush`, although no node's claim to them has changed. */
   readonly #touched = new Map<string, Prefix>()

@@ -9,9 +9,9 @@ import type { Prefix } from '../ip/prefix.ts'
 import type { AddressOwnershipDecision, NodeId, RecordOrTombstone } from '../records/record.ts'
 
 /**
- * The valid address lists in one node's record:
- * - `kept`: addresses that the node still uses, although it has lost their subnet.
- * - `awarded`: the node's decisions on who owns individual addresses in its own subnet.
+ * Two lists of container addresses from one node's record, after validation:
+ * - `kept`: addresses that the node's containers still use, although the node has lost their subnet.
+ * - `awarded`: contested addresses in the node's own subnet, with its decision on which node may use each.
  */
 interface Assignments {
   readonly kept: readonly PackedAddressList[]
@@ -35,7 +35,10 @@ export class AddressOwnersInLostSubnets {
    * - `awarded`: addresses that several nodes want, and for which the node has chosen a winner.
    */
   readonly #assignments = new Map<NodeId, Assignments>()
-  /** The nodes whose addresses are included in the `#kept` index below. Limited to `keepersMax` nodes. */
+  /**
+   * The nodes that may keep using container addresses from a subnet that they have lost. There are at most
+   * `keepersMax` of them, and only their addresses appear in `#kept`.
+   */
   #counted: ReadonlySet<NodeId> = new Set()
   /** For each address, the nodes that still use it although they have lost its subnet. */
   readonly #kept = new Map<string, Set<NodeId>>()

@@ -147,8 +147,8 @@ export class SubnetChooser {
 
   #exclusionsOfOthers(pool: Pool, shareMax: number): Prefix[] {
     return this.#excludingOthers.flatMap(({ exclusions, kept }) => {
-      // `kept` lists subnets that the other node has lost, but where its containers still have addresses. Avoid those
-      // subnets as well as the node's exclusions.
+      // Avoid the ranges that another node cannot route (`exclusions`). Also avoid subnets that it has lost, but in
+      // which its containers still have addresses (`kept`).
       const inUse = kept.map(({ prefix }) => prefix)
       return [exclusions, inUse].flatMap((each) => exclusionsThatApplyToPool(each, pool, shareMax))
     })

@@ -21,8 +21,8 @@ interface FullPool {
   readonly wider: string
   readonly prefixLength: number
   /**
-   * The pool of the other address family. The suggested `starling set` command must include it unchanged, because one
-   * setting holds both pools.
+   * The IPv6 pool if the full pool is IPv4, and vice versa. One setting holds both pools, so the `starling set`
+   * command that we suggest must repeat this pool unchanged.
    */
   readonly other?: { readonly pool: string; readonly prefixLength: number }
 }

@@ -98,8 +98,8 @@ export function buildDeltaMessages(
   }
   const carried = [...byHash.values()]
   const parts = chunk(carried, ({ entry }) => entry.envelope.length + 16, syncLimits.targetBytes)
-  // Put the requests (`want`) in a separate message. A message with both requests and entries could exceed the size
-  // limit.
+  // Add a message without entries to carry `want`, the ids that we request from the peer. Adding those ids to a
+  // message full of entries could exceed the size limit.
   if (parts.length === 0 || exchange.want.length > 0) parts.push([])
   return parts.map((part, index) => ({
     type: 'delta',

@@ -54,7 +54,7 @@ interface Query {
    * the query.
    */
   readonly upstream: NodeId | undefined
-  /** How many reports each peer has sent. */
+  /** How many health reports each peer has sent in reply to this query. */
   readonly counts: Map<NodeId, number>
   unsent: Uint8Array[]
 }

@@ -159,8 +159,9 @@ export class DuplicateIdentityGuard {
   }
 
   /**
-   * Called when a peer connects. After this host changes its IP addresses, peers must see the new ones for a while
-   * before the change is final. Time without peers does not count, so the wait restarts when the first peer connects.
+   * Called when a peer connects. After an IP address change, this host remembers its old addresses until peers have
+   * had time to see the new ones (`#moveTimer`). Time without peers does not count, so the timer restarts when the
+   * first peer connects.
    */
   connected(): void {
     if (this.#deps.peers.size === 1 && this.#moveTimer.isSet) this.#beginMove()

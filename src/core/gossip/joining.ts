@@ -277,8 +277,8 @@ export class ClusterJoiner {
    */
   #enterAlone(): void {
     const { config } = this.#context
-    // Ignore failed handshakes with hosts found by LAN discovery (`heard`). A failed handshake keeps this node from
-    // starting alone, and any stranger on the LAN could cause one by answering discovery.
+    // A failed handshake normally keeps this node from starting alone. Make an exception for hosts found by LAN
+    // discovery (`heard`). Otherwise any stranger on the LAN could block our startup by answering discovery queries.
     const failing = this.#deps.reports.of('handshake-failed', 'not-admitted')
     const answering = failing.flatMap((report) =>
       report.heard || this.isFormerSeed(report) ? [] : [report.subject],

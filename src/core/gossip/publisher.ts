@@ -13,7 +13,10 @@ import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 
-/** Minimum time between two publications, so that a burst of changes is published once. */
+/**
+ * Minimum time between two publications of this node's record, so that a burst of changes produces only one new
+ * record.
+ */
 const publishMs = 20
 /** Minimum time between two publications of this node's votes on who holds contested prefixes. */
 const witnessMs = 10_000
@@ -154,8 +157,8 @@ export class RecordPublisher {
    */
   refute(foreign: RecordOrTombstone, what: 'eviction' | 'older-self' | 'twin'): void {
     const { now, isInSync } = this.#context
-    // Also spread our newer record by anti-entropy, because gossip does not deliver it to another host that uses our
-    // node id.
+    // `foreign` may come from another host that uses our node id. Gossip would not deliver our new record to that
+    // host, so spread the record by anti-entropy as well.
     this.#deps.spreadSoon()
     if (!this.own.refute(foreign, what === 'twin', now)) return
     this.#context.note({ code: 'refuted', incarnation: this.own.incarnation, what })

@@ -152,8 +152,8 @@ export class GossipEntryReceiver {
   }
 
   /**
-   * True if the gossip rate limit is exceeded. The entry is then spread by anti-entropy, which is slower but sends no
-   * duplicates.
+   * Charges `cost` against the gossip rate limit, and returns true if the limit is exceeded. In that case, schedules
+   * anti-entropy to spread the update instead. Anti-entropy is slower than gossip, but sends no duplicates.
    */
   isBurst(kind: keyof typeof rates = 'news', cost = 1): boolean {
     if (this.#deps.records.size <= fullMeshNodeLimit) return false

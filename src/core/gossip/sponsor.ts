@@ -54,8 +54,8 @@ export class SponsorOfJoiningNodes {
   /** The peers that were asked for the digest of their records and have not answered yet. */
   readonly #awaitedPeers = new Set<NodeId>()
   /**
-   * Each of these messages is sent only once until the digest of our records changes. The fields hold the digest at
-   * the time of the last send:
+   * The digest that our records had when we last sent each of two messages. Neither message is repeated until the
+   * digest changes.
    * - `#polled`: the request for the peers' digests.
    * - `#agreed`: the notice to joining peers that all nodes agree.
    */

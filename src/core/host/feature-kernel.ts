@@ -63,8 +63,8 @@ export class KernelAccessForFeatures {
   }
 
   /**
-   * Registers the resource that supplies the desired contents of one of the feature's declared nftables tables. The
-   * agent then keeps the table in that state.
+   * Has the agent keep an nftables table in the state that `resource` describes. The table must be one that the
+   * feature has declared.
    */
   keepTable(resource: KernelResource & { readonly table: NftTableDefinition }): void {
     this.#kernel.resources.reconciler.replace(resource.table.name, resource)
@@ -91,8 +91,8 @@ export class KernelAccessForFeatures {
   }
 
   /**
-   * After a restart, keeps the existing routes to the prefixes that the feature had reserved. The routes stay until
-   * the feature calls `reserve` with its current prefixes.
+   * After a restart, keeps the routes that an earlier run of the agent installed for this feature's reserved address
+   * ranges. The routes stay until the feature supplies its current ranges by calling `reserve`.
    */
   holdReservedRoutes(): void {
     this.#kernel.router.wanted.awaitsReserved = true

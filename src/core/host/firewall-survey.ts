@@ -75,8 +75,8 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
       this.#surveyOf(forwardingInterfaces, inbound),
     )
     this.#wasDesired ||= survey !== undefined
-    // Return `undecided` until the first firewall check is needed, so that the reconciler does nothing. There is
-    // nothing to clean up from an earlier run of the agent, because checks only read the firewall.
+    // Return `undecided` until the first firewall check is needed, so that the reconciler does nothing. Returning
+    // undefined would request a cleanup. None is needed, even after a restart, because checks only read the firewall.
     return this.#wasDesired ? survey : 'undecided'
   }
 

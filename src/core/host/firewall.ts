@@ -23,7 +23,7 @@ const firewallFollowMs = 1_000
 
 export interface FirewallDeps {
   readonly router: Router
-  /** A timer that makes the reconciler recompute the desired state. */
+  /** When this timer fires, the reconciler recomputes the desired firewall rules. */
   readonly recheck: Timer
   readonly survey: { untracked(port: number): Family[] }
   /** The subnets in which this host's containers have addresses. */

@@ -78,8 +78,8 @@ export class HostKernelResources {
       mayHaveContainers: () => this.#mayHaveContainers,
     }
     this.activity = new PathActivityMonitor(context, shared)
-    // Give each feature's nftables table a default resource that deletes it, which cleans up after disabled features.
-    // An enabled feature replaces the default with its own resource.
+    // By default, have the reconciler delete each feature's nftables table, so that disabled features leave nothing
+    // behind. An enabled feature overrides this default by calling `keepTable`.
     const featureTables = (context.config.tables ?? []).map((table) => [
       table.name,
       nftTableResource(context, table, () => undefined),

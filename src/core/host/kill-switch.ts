@@ -69,8 +69,8 @@ export function createKillSwitchResource(
       return { prefix, links: [...new Set(names)].sort() }
     })
     const { port } = encryption.offer
-    // Do not exempt the WireGuard port from connection tracking if this host is behind NAT. The firewall of a host
-    // behind NAT usually has no open inbound port, and accepts only replies on tracked connections.
+    // Behind NAT, keep connection tracking on for the WireGuard port (0 exempts no port). The firewall of a host
+    // behind NAT usually accepts only replies on tracked connections, so it would drop untracked WireGuard packets.
     const untrackedPort = !here?.nat && survey.untracked(port).length === 2 ? port : 0
     const compute = (): DesiredKillSwitchState => {
       const secret = router.announced.all().flatMap((selected) => {

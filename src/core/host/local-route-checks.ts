@@ -61,7 +61,10 @@ export class LocalRouteChecker {
     return questions
   }
 
-  /** Handles a lookup result. Returns false if the lookup was not requested by this class. */
+  /**
+   * Handles the result of a kernel route lookup, and reports any problem that it reveals. Returns false if another
+   * component requested the lookup.
+   */
   take(answer: EffectiveRouteResult): boolean {
     const { key } = answer.question
     if (key.metric !== metric) return false

@@ -43,7 +43,7 @@ export interface KernelResource<T = unknown> {
   readonly needs?: readonly string[]
   /** If true, containers get no addresses until the agent has set up this resource in the kernel. */
   readonly withholdsAddresses?: boolean
-  /** Minimum time between two requests to apply this resource. */
+  /** Minimum time between two attempts to write this resource's desired state to the kernel. */
   readonly spacingMs?: Millis
   /** Interval between checks, for state that can change without a notification. */
   readonly recheckMs?: Millis

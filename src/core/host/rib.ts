@@ -181,7 +181,7 @@ export interface SelectedRoute {
   readonly name: string
   readonly outcome:
     | Reached
-    /** The address belongs to a container on this host. */
+    /** The route leads to the local bridge, because its destination is a container on this host. */
     | { readonly onBridge: true }
     /**
      * This host refuses to install the route. If the reason is a conflict, `by` names the conflicting prefix and the

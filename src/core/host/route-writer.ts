@@ -90,8 +90,8 @@ export class RouteChangePlanner {
     const wanted = this.#wanted.of(route)
     if (!route.owned || !wanted) return
     if (type === 'route-removed') {
-      // Report that another program removed our route, but only if the route was installed or is being written. A
-      // write in progress counts because the removal can reach us before the kernel's acknowledgement of that write.
+      // Report that another program removed our route, but only if we had installed it or are writing it now. During a
+      // write, the notification of the removal can arrive before the kernel acknowledges the write.
       if (!before && !this.#kernel.isInFlight(route)) return
       drifted.push({ prefix: route.prefix, by: 'removed' })
     } else if (before && !isSameRouteTarget(route.target, wanted.target)) {

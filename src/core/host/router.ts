@@ -135,7 +135,7 @@ export class Router {
       .map(({ prefix }) => prefix)
   }
 
-  /** Everything that other nodes announce, whether or not it gets a route. */
+  /** All prefixes that other nodes announce, including those for which this host installs no route. */
   get announced(): Pick<Rib, 'all' | 'covering'> {
     return this.rib
   }
@@ -192,7 +192,7 @@ export class Router {
     }
   }
 
-  /** Requests all due writes, reads and lookups, and reports problems. */
+  /** Requests the route writes, next-hop lookups and kernel dump that are due, and reports problems with routes. */
   flush(): void {
     const { questions, lost } = this.nextHops.ask()
     this.touchUsersOf(lost)

@@ -12,7 +12,10 @@ export type KernelCacheName =
   | 'fib'
   /** The interface that leads to each next hop. Refreshed by a route lookup for every next hop. */
   | 'next-hops'
-  /** Whether the kernel actually uses our routes. Checked by a route lookup for an address in each routed prefix. */
+  /**
+   * Records whether the kernel actually sends traffic along our routes. Refreshed by a route lookup for one address in
+   * each routed prefix.
+   */
   | 'usage'
   /**
    * Whether the kernel uses our routes, like `usage`. Rechecks only the prefixes that a newly added route may have
@@ -54,7 +57,7 @@ export type CacheInvalidationCause =
   | 'route-found'
   /** The set of interfaces that lead to next hops has changed. */
   | 'next-hop-moved'
-  /** The kernel does not use a route that should exist. */
+  /** A route lookup suggests that one of our routes is missing from the kernel. */
   | 'route-missing'
   /**
    * Anything may have changed: netlink notifications were lost, or the operator asked the agent to recheck the

@@ -309,9 +309,9 @@ export function makeBeforeBreak(
   const add = changes.at(-1)
   if (add?.type !== 'add' || !before) return changes
   const targets = [before, add.target]
-  // If the old route may still carry traffic, a temporary route must cover the gap while we replace it. Assume that it
-  // carries traffic if either route has a tunnel or an MTU. A change between two plain `via` routes means that the
-  // next hop has moved, so the old route is already dead.
+  // Guess whether the old route still carries traffic. If it does, we add a temporary backup route while replacing it.
+  // Assume that it does if the old or new route uses a tunnel or sets an MTU. If both are plain `via` routes, the next
+  // hop must have moved, so the old route is already dead.
   const isLive =
     targets.every(({ type }) => type === 'via' || type === 'tunnel') &&
     targets.some((target) => target.type === 'tunnel' || 'mtu' in target)

@@ -78,8 +78,8 @@ export interface DesiredBridgeState {
   readonly former: readonly IpAddressOnInterface[]
   readonly answers: NeighbourProxyConfig
   /**
-   * The interface indexes of container ports that are known to have been detached from the bridge. The adapter
-   * reattaches all detached ports.
+   * The interface indexes of container ports that we saw being detached from the bridge. Applying this state
+   * reattaches all detached ports, not just those listed here.
    */
   readonly strays?: readonly number[]
   /**
@@ -116,7 +116,8 @@ export interface ForwardedClusterTraffic {
   readonly subnets: readonly Prefix[]
   readonly announced: readonly Prefix[]
   /**
-   * The other nodes' prefixes, which may send traffic to the prefixes in `announced`. Unused if `announced` is empty.
+   * The other nodes' prefixes. Traffic from them is allowed to reach the prefixes that this host announces
+   * (`announced`). Unused if `announced` is empty.
    */
   readonly cluster: readonly Prefix[]
 }

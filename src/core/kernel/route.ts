@@ -235,7 +235,7 @@ export interface NeighbourProbeResults {
 
 export interface NeighbourScanResult {
   readonly answering: readonly Address[]
-  /** The indexes of the bridge's ports on which no address answered. */
+  /** The indexes of the bridge ports on which the scan got no ARP or NDP reply. */
   readonly silentPorts: readonly number[]
 }
 

@@ -93,8 +93,8 @@ export class ListReplicator {
   /** When this node began to fetch other nodes' container lists. */
   #startedAt: Millis | undefined
   /**
-   * The progress of fetching container lists while this node joins. `awaited` holds the lists that were missing after
-   * the initial exchange of node records.
+   * Tracks the download of other nodes' container lists while this node joins the cluster. `awaited` holds the lists
+   * that we still lacked after the initial exchange of node records.
    */
   #joining: { readonly at: Millis; progressAt: Millis; awaited: UnfetchedList[] } | undefined
   #isInSync = false

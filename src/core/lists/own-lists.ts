@@ -28,7 +28,10 @@ import {
 } from './pages.ts'
 import { findListVersionHeader } from './replicas.ts'
 
-/** Changes are batched for this long, because one container often causes several in a row. */
+/**
+ * How long to collect changes to this node's container lists before publishing them. One container often causes
+ * several changes in a row.
+ */
 const gatherMs = 10
 
 export interface ListPublisherDeps {

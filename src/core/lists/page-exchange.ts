@@ -27,7 +27,10 @@ type Request = Extract<ListSyncMessage, { type: 'want-pages' }>
 type Answer = Extract<ListSyncMessage, { type: 'pages' }>
 
 const requestsMax = 8
-/** The request timeout. It grows while a peer does not answer, so that even an overloaded peer can reply in time. */
+/**
+ * The range of the timeout for requesting list pages from a peer. The timeout grows while the peer does not answer, so
+ * that even an overloaded peer can reply in time.
+ */
 const timeouts = { minMs: 1_000, maxMs: 8_000 }
 /**
  * Backoff between requests for a list's pages. The first retries are quick, because a peer that lacks the pages is
@@ -203,7 +206,10 @@ export class ListPageExchange {
     }
   }
 
-  /** Schedules a retry with backoff. Harmless if the list has arrived in the meantime. */
+  /**
+   * Schedules another attempt to fetch the list `missing`, after a backoff. Safe to call even if the list has since
+   * arrived.
+   */
   #failed(missing: UnfetchedList): void {
     const { now, rng } = this.#context
     missing.failures += 1

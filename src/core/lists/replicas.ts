@@ -61,7 +61,7 @@ export interface UnfetchedList {
   readonly node: NodeId
   readonly name: string
   readonly since: Millis
-  /** The peer that is most likely to have the pages. */
+  /** The peer that is most likely to have a copy of this list, if we cannot fetch it from `node` itself. */
   source: NodeId | undefined
   /** When to request the list's pages from a peer next. Infinite while a request is in progress. */
   dueAt: Millis

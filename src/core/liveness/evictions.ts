@@ -37,7 +37,10 @@ import type { LivenessTracker, NodeOutage } from './liveness.ts'
  * really is down, failure reports arrive within seconds.
  */
 const postponeMs = 5_000
-/** Delay before evicting a node whose host was reinstalled, in case the failure reports about it are wrong. */
+/**
+ * How long to wait before evicting a node whose host appears to have been reinstalled. The wait guards against false
+ * reports that the node is down.
+ */
 const replacedMs = 5_000
 /**
  * A node can cancel its eviction by showing that it is alive. It gets at least this fraction of `tenureMs` to do so.

@@ -10,8 +10,8 @@ import { isEqual } from '../step/equal.ts'
 import type { Timer } from '../step/timer.ts'
 
 /**
- * How long after reconnecting this node may still receive old failure reports. In a busy cluster they take about a
- * minute to arrive.
+ * For this long after it reconnects to the cluster, this node treats failure reports as possibly outdated. In a busy
+ * cluster, old reports take about a minute to arrive.
  */
 const returnMs = 120_000
 

@@ -107,8 +107,8 @@ const probesMax = 16
 /** How long a recovered node has to refute our failure report. After that, we withdraw the report ourselves. */
 const refutationMs = 10_000
 /**
- * How long a failure report is kept after its node was evicted here. Other nodes may still need the report to apply the
- * eviction.
+ * How long we keep reporting a node as down after we have applied its eviction. Other nodes may need our report before
+ * they can apply the eviction too.
  */
 const endedMs = 120_000
 /**

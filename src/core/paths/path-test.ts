@@ -10,8 +10,8 @@ import type { Path } from './path.ts'
 import type { ProbeFailureReason, ProbeReply, ReadinessToProbePath } from './probe.ts'
 
 /**
- * The outcome of testing one way to reach a host. `differs` means that the remote host uses a different way, or does
- * not know the one being tested.
+ * The outcome of testing a candidate path to a host, such as a direct route or a tunnel. `differs` means that the
+ * remote host uses a different candidate, or does not know the one being tested.
  */
 export type PathTestResult = 'works' | ProbeFailureReason | 'differs' | 'unable' | 'unknown'
 

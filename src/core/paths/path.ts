@@ -47,7 +47,7 @@ export class Path {
    * to the remote host.
    */
   isUndecided = true
-  /** The candidate path that currently carries traffic to the host. */
+  /** How traffic currently reaches the remote host: directly, through VXLAN or WireGuard, or through a relay. */
   current: PathCandidate | undefined
   /**
    * The candidate path under test, as an alternative to `current`. It carries only probes, between addresses that no

@@ -68,8 +68,9 @@ export class PathTable {
   /** Paths that are new, gone or different since the prober last read them. */
   readonly dirty = new Set<Path>()
   /**
-   * Increases when the tunnel's allowed senders (`senders`) or the addresses of tunnelled hosts (`wrappedHosts`)
-   * change.
+   * Increases when either of these changes:
+   * - `senders`: who may send to this host through the tunnel.
+   * - `wrappedHosts`: the addresses of the hosts that are reached through the tunnel.
    */
   revision = 0
   /** Increases when the paths in `encrypted` change. */
@@ -141,8 +142,10 @@ export class PathTable {
 
   /**
    * Chooses the source and destination addresses for the path's next test. Probes normally use each host's gateway
-   * address (its address on its container bridge). If one gateway address is present on both hosts, probes use the
-   * subnets' network addresses instead. That fallback needs a tunnel or WireGuard device.
+   * address (its address on its container bridge).
+   *
+   * Both hosts can have the same gateway address, for example if one still runs containers in a subnet that it lost to
+   * the other. Probes then use the subnets' network addresses instead, which requires a tunnel or WireGuard device.
    */
   chooseProbeAddresses(path: Path): void {
     const { host, placeOf } = this.#around
@@ -428,8 +431,8 @@ const admittedBy = ({ current, trial, former }: Path): Address[] =>
   [current, trial, former].flatMap((one) => (one?.kind === 'vxlan' ? one.far : []))
 
 /**
- * Returns the path's remote tunnel endpoint, or undefined if none of the path's prefixes is routed through the tunnel.
- * A prefix that contains the endpoint itself is never routed through the tunnel.
+ * Returns the address of the tunnel's remote end, or undefined if none of the remote host's prefixes is routed through
+ * a tunnel. A prefix that contains the remote end's own address does not count, because it is never tunnelled.
  */
 function remoteEndpointOf({ current, prefixes }: Path): Address | undefined {
   if (!current || current.kind === 'direct') return undefined

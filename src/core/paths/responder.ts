@@ -88,8 +88,8 @@ export class PathTestResponder {
    * prove nothing, for example while this agent is overloaded.
    */
   #putOff(path: Path): 'unable' | undefined {
-    // If the path is known to be broken, do not reply. An `unable` reply would make the other agent change the path's
-    // state from failed to untested.
+    // If the path is known to be broken, do not reply. Replying `unable` (cannot test now) would make the peer mark
+    // the path as untested, which would hide the failure.
     if (path.isSilent) return undefined
     this.#tester.owed.add(path)
     this.#schedule.add(path, 'retry')

@@ -32,8 +32,8 @@ const trafficMs = { 'one-way': 7_000, 'both-ways': 19_000 }
 const missedMs = 12_000
 const sampleMs = 4_000
 /**
- * A change in one path triggers retests of similar paths. To limit the work during a burst of changes, the path to a
- * connected peer gets at most one of these retests in this interval.
+ * When the path to one host changes, similar paths to other hosts are retested. This is the minimum interval between
+ * those retests for each connected peer. It limits the work during a burst of changes.
  */
 const restMs = 1_500
 const retryBackoff: Backoff = { minMs: 2_000, maxMs: 60_000 }

@@ -103,8 +103,8 @@ export class OwnStateStore {
   }
 
   /**
-   * Sends an error to callers that have waited too long for the disk. Their changes stay in effect, and will be
-   * written later.
+   * Replies with an error to commands that have waited too long for this node's state to be saved. The changes that
+   * the commands made stay in effect, and will be saved later.
    */
   #failReplies(error: string, since: Millis): void {
     const isLate = (held: Held) => held.since <= since

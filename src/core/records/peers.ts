@@ -98,8 +98,8 @@ export class ConnectedPeers {
   }
 
   /**
-   * True if we have already waited one round for the peer to start a digest comparison. The first call after receiving
-   * the peer's digest starts that wait and returns false.
+   * Gives the peer one anti-entropy round to start comparing digests before we start ourselves. Returns false (keep
+   * waiting) on the first call after the peer's digest arrives, and true on later calls.
    */
   waited(id: NodeId): boolean {
     const peer = this.#peers.get(id)

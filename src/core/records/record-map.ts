@@ -109,9 +109,9 @@ export class RecordMap {
   }
 
   /**
-   * Decides whether to request an item that a peer offers during anti-entropy. `id` is either a node id (for that
-   * node's record) or a prefix (for the proof that it was freed). Returns false only for an unknown node when there is
-   * no room for more records.
+   * Decides whether to request an item that a peer offers during anti-entropy. A node id as `id` stands for that
+   * node's record, and a prefix stands for the tombstone that freed the prefix. Returns false only if the node is
+   * unknown and there is no room for more records.
    */
   takes(id: string): boolean {
     const isFence = id.includes('/')

@@ -89,8 +89,8 @@ export interface AdvertisedTunnelSettings {
 /** Lets other nodes find and test a path to the host. */
 export interface AdvertisedProbeSettings {
   /**
-   * The UDP port on which the host answers path probes. The host listens on the addresses that its containers use as
-   * gateways. 0 if it has no gateway address.
+   * The UDP port on which the host answers path probes. The host listens on its container bridge's addresses. 0 if the
+   * agent manages no bridge.
    */
   readonly probePort: number
   /** The MTU of the host's uplink, or 0 if unknown. */
@@ -242,8 +242,9 @@ export interface NodeRecord {
    */
   readonly lists?: readonly ListVersionHeader[]
   /**
-   * The container lists embedded as plain strings, for older agents that cannot fetch them in pages. Absent if the
-   * cluster has no such agent.
+   * The full text of the lists that the node publishes about its containers, such as their DNS names. Older agents
+   * read the lists from here, because they cannot fetch them separately in pages. Absent if the cluster has no older
+   * agents.
    */
   readonly extensions?: readonly NamedListText[]
   /** The node's certificate as the operator signed it. */

@@ -27,7 +27,10 @@ export class ReportedProblems {
       this.#context.note({ code: 'trouble-over', was: code, subject })
   }
 
-  /** Re-evaluates which active problems are shown. Call it when the `matters` filter may give different results. */
+  /**
+   * Re-evaluates which active problems are shown. Call it when a harmless problem may have become harmful, or the
+   * reverse, as judged by the `#matters` callback.
+   */
   review(): void {
     for (const [topic, report] of this.#active) this.#report(topic, report)
   }

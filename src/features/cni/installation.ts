@@ -40,7 +40,7 @@ export interface CniDirectories {
 }
 
 export interface CniInstallRequest extends CniDirectories {
-  /** The names of the networks to write. Must not be empty. */
+  /** The names of the CNI networks for which to write config files. Must not be empty. */
   readonly networks: readonly string[]
   readonly bridge: string
   /** The interface that leads to other hosts. Empty if unknown. */

@@ -17,7 +17,7 @@ import { optionalPlugins } from './wire/conflist.ts'
  */
 const names = ['bridge', 'loopback', ...optionalPlugins] as const
 const folder = 'starling-plugins'
-/** This directory exists only in starling's container image. */
+/** The directory from which the standard CNI plugins are installed. It exists only in starling's container image. */
 const imagePlugins = '/opt/starling/cni-plugins'
 
 /**

@@ -6,7 +6,10 @@
 import { createHmac, randomBytes } from 'node:crypto'
 import { type Answer, AUTHORITATIVE_ANSWER, decode, encode } from 'dns-packet'
 
-/** The TTL of a response. It is more than twice the longest interval between queries. */
+/**
+ * The TTL of our mDNS responses. It is more than twice the longest interval between queries, so it outlasts one lost
+ * response.
+ */
 export const responseTtlMs = 300_000
 
 export interface DiscoveryPacket {

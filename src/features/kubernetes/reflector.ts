@@ -37,7 +37,10 @@ export interface ReflectorOptions<Facts> {
   readonly clock: Clock
   readonly rng: Rng
   readonly reportProblem: (report: ProblemReport) => void
-  /** Called after each full listing, and whenever the fields that `factsOf` extracts change. */
+  /**
+   * Called after all objects have been listed from the API server, and whenever the cached fields (`Facts`) of an
+   * object change.
+   */
   readonly changed: () => void
   /** Called before `changed`, for each object that was added, changed or removed. */
   readonly each?: (key: string, after: Facts | undefined) => void

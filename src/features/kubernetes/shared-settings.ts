@@ -57,8 +57,8 @@ type Shared = Readonly<Partial<Record<string, string>>>
 const fetchTimeoutMs = 3_000
 
 /**
- * Fetches the shared settings into the local file that `loadConfig` reads. Returns undefined if the agent can start, or
- * else the reason to exit.
+ * Fetches the cluster-wide settings from Kubernetes, and saves them in the local file that `loadConfig` reads. Returns
+ * undefined if the agent can start, or else the reason to exit.
  */
 export async function fetchClusterWideSettings(
   loaded: LoadedConfig,

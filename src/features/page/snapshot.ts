@@ -59,7 +59,7 @@ export async function createSnapshotSource({
     host = await read()
   }
   return {
-    /** Returns a function that builds a snapshot of the agent's current state on each call. */
+    /** Creates a snapshot function. Each call of that function returns the agent's current state. */
     follow: () => {
       const snapshot = createSnapshotBuilder(describe)
       return () => {

@@ -11,7 +11,8 @@ export function parseCredentialFileLines(bytes: Uint8Array): readonly string[] {
     const signed = [credential, ...tokens.map(({ token }) => token)]
     return signed.filter((each) => typeof each === 'string')
   } catch {
-    // Not the expected JSON. Return the raw lines, which the caller reports as invalid.
+    // The file starts with `{`, but is not the JSON that `starling admin` prints. Return its raw lines, so that the
+    // caller reports them as invalid credentials.
     return lines
   }
 }

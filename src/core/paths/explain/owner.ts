@@ -39,7 +39,9 @@ export const allNodeRecords = ({ own, nodes, self }: AgentView): readonly NodeRe
   ...nodes.map(({ record }) => record).filter(({ origin }) => origin !== self),
 ]
 
-/** Picks the record with the longest matching prefix. */
+/**
+ * Returns the record of the node that announces a route to `address`. If several nodes do, the longest prefix wins.
+ */
 function announcerOf(records: readonly NodeRecord[], address: Address): NodeRecord | undefined {
   const found = records.flatMap((record) =>
     record.extras

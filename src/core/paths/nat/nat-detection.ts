@@ -122,8 +122,8 @@ export class NatDetector {
       this.#openSince = undefined
       return outside ? { outside, isSeen: true } : (before ?? this.#presumed())
     }
-    // Wait for `openAfterMs` before concluding that this host is not behind NAT. Restart the wait while any public
-    // node is down: once back, that node might report that it cannot dial us.
+    // Wait for `openAfterMs` before concluding that this host is not behind NAT. Restart the wait while any node that
+    // normally accepts inbound connections is down. When that node returns, it might report that it cannot dial us.
     if (this.#openSince === undefined || [...liveness.missed.keys()].some(isOpen))
       this.#openSince = now
     if (now >= this.#openSince + openAfterMs) return this.#presumed()

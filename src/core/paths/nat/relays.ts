@@ -87,7 +87,8 @@ export class RelaySelector {
     })
     // If no relay is known to work, choose among all nodes that offer to relay.
     const able = sound.length > 0 ? sound : offered
-    // Include a dual-stack relay, which is needed to reach hosts of the other address family.
+    // If any relay has both IPv4 and IPv6, make sure to choose one. An IPv4-only host needs it to reach IPv6-only
+    // hosts, and vice versa.
     const joining = able.find((node) => {
       const record = records.record(node)
       return record && ipFamiliesOf(record).size > 1
@@ -107,6 +108,6 @@ export class RelaySelector {
   }
 }
 
-/** True if the path reaches its host without a relay, or if no way of reaching the host has been chosen yet. */
+/** True if the remote host is reached without a relay. Also true if we have not yet chosen how to reach the host. */
 const isUnrelayed = ({ refusal, lack, current }: Path): boolean =>
   !refusal && !lack && current?.kind !== 'relay'

@@ -23,7 +23,7 @@ import type { DialBackProberDeps } from './dial-backs.ts'
 export interface NatDetectorDeps extends DialBackProberDeps {
   readonly liveness: LivenessTracker
   isOwnAddress(address: Address): boolean
-  /** Called when this host's NAT state (`own.nat`) has changed. */
+  /** Called when this host's location behind NAT (`own.nat`) has changed, for example its external address. */
   moved(): void
 }
 

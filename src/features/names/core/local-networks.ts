@@ -23,7 +23,9 @@ export const isLocalClient = (host: InterfacesView, client: Address): boolean =>
   host.has(client) ||
   networksContainingClients(host, [client]).some(({ bridge }) => runtimeBridge.test(bridge))
 
-/** Returns the host's networks that contain one of the clients. */
+/**
+ * Returns this host's directly connected networks that contain at least one of the DNS client addresses in `clients`.
+ */
 export function networksContainingClients(
   host: InterfacesView,
   clients: readonly Address[],

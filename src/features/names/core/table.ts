@@ -88,8 +88,9 @@ function contentsOf(redirect: DnsRedirectConfig): NftTableContents {
 }
 
 /**
- * A dead man's switch for DNS. If the agent's once-a-second heartbeat stops, these chains put queries in a separate
- * conntrack zone. Queries in that zone go to the fallback resolver.
+ * Chains that fail over to the fallback DNS resolver when the agent is down. The agent sends a heartbeat every second.
+ * If the heartbeat stops, these chains put DNS queries in a separate conntrack zone, whose traffic is redirected to
+ * the fallback resolver.
  */
 const switchChains: readonly NftTableChain[] = [
   {

@@ -61,8 +61,8 @@ export function buildBridgeRules(layout: PolicyRuleInputs): NftTableObjects {
 }
 
 /**
- * Builds the anti-spoofing sets and chain for a subset of the containers. `suffix` makes the subset's chain name
- * unique.
+ * Builds the nftables sets and chain that prevent address spoofing by `layout.containers`, which may be only some of
+ * this host's containers. `suffix` is appended to the chain's name to make it unique.
  */
 export function buildAntiSpoofingRules(layout: PolicyRuleInputs, suffix: string): NftTableObjects {
   const advertised = [

@@ -5,7 +5,7 @@ import { fnv1a } from '../../../core/text/fnv1a.ts'
 import { allocateUniqueName } from './object-names.ts'
 
 export class AddressGroups {
-  /** Increases when a group gains or loses an element. */
+  /** Increases whenever an address is added to or removed from any of the address groups. */
   revision = 0
   #byText = new Map<string, AddressGroup>()
   #used = new Map<string, AddressGroup>()
@@ -23,9 +23,9 @@ export class AddressGroups {
   }
 
   /**
-   * Returns the group for `text`, creating it if needed, and increments its reference count. The group remains until
-   * each call is matched by a `release`. Do not combine this method with `settle`, which drops groups regardless of
-   * their reference counts.
+   * Returns the address group whose key is `text`, creating it if needed, and increments its reference count. The
+   * group exists until every `hold` has been matched by a `release`. Do not combine this method with `settle`, which
+   * drops groups regardless of their reference counts.
    */
   hold(text: string): AddressGroup {
     const group = this.#byText.get(text) ?? this.#create(text, { hasPorts: false })

@@ -2,8 +2,8 @@
  * Keeps a project's containers connected when some hosts run one particular build of starling 0.2.0.
  *
  * That build identifies a project by its DNS name. If the name is not valid in DNS, the build publishes the project's
- * containers as having no project. We cannot tell them from containers that really have none, so the project's local
- * containers must accept traffic from both kinds on those hosts.
+ * containers as having no project. We cannot tell them from containers that really have none. The project's local
+ * containers must therefore accept traffic from every container that those hosts publish without a project.
  */
 
 import { singleAddressPrefix } from '../../../core/ip/prefix.ts'
@@ -16,7 +16,10 @@ import { hasExactProjectNames, parseMembersFromLegacyText } from './member-text.
 
 export class HostsRunningLegacyAgent {
   readonly #records = new Map<NodeId, NodeRecord>()
-  /** The cached rules. Undefined if no container has needed them since the last change. */
+  /**
+   * Caches the rules that allow traffic from hosts with older agents. Cleared when one of those hosts' records
+   * changes, and rebuilt when a container next needs the rules.
+   */
   #rules: readonly AllowRule[] | undefined
 
   /**

@@ -19,8 +19,9 @@ import { legacyFieldForProjectMembers } from './fields.ts'
 import { inexactNameMarker } from './member-list.ts'
 
 /**
- * The maximum number of base addresses in a legacy member list. That format has one base address per subnet, and
- * encodes addresses as offsets from it. Six allows one subnet per family, plus four that the node used to own.
+ * The legacy format of the project member list writes each container address as an offset from its subnet's base
+ * address. This limits the number of base addresses. Six allows one subnet per address family, plus four subnets that
+ * the node used to own.
  */
 const basesMax = 6
 /**

@@ -183,7 +183,10 @@ export class ProjectAddressGroups {
     for (const place of this.index.placesOf(key)) this.#stale.add(place)
   }
 
-  /** Rereads the member list pages that are marked as stale, and returns the address groups that they affect. */
+  /**
+   * Nodes publish their projects' containers in lists, which are split into pages. Rereads the pages that are marked
+   * as stale, and returns the address groups that those pages affect.
+   */
   #readStale(): Set<AddressGroup> {
     const concerned = new Set<AddressGroup>()
     const additions: [AddressGroup, ReadonlySet<string>][] = []

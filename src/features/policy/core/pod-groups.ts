@@ -53,7 +53,10 @@ export class PodAddressGroups {
     return [text, size]
   }
 
-  /** Drops unused groups and fills new ones. Call it after `use` has been called for all rules. */
+  /**
+   * Drops the address groups that no rule uses, and fills new groups with the addresses of matching Pods. Call it
+   * after every rule has requested its groups through `use`.
+   */
   settle(): void {
     const added = this.groups.settle()
     if (added.length === 0) return

@@ -7,8 +7,8 @@ import { isEqual } from '../../../core/step/equal.ts'
 import type { Pod } from './objects.ts'
 
 /**
- * A reference to a Pod in a node's published list. It matches only a Pod on that node with the same creation time, so a
- * recreated Pod does not match.
+ * Identifies a Pod that a node has published as one of its own. Besides the key, the node and creation time must
+ * match, so that a recreated Pod is not mistaken for the old one.
  */
 export interface PodReference extends Pick<Pod, 'node' | 'createdSeconds'> {
   readonly key: string
@@ -49,7 +49,7 @@ export class PodIndex {
     return this.#reported.get(address)
   }
 
-  /** Updates a Pod. Returns true if its old or new status has an address that this node has leased. */
+  /** Updates a Pod in the index. Returns true if any of the Pod's old or new addresses is leased on this node. */
   podChanged(key: string, after: Pod | undefined): boolean {
     const before = this.#pods.get(key)
     const had = podAddressesOf(before)

@@ -153,10 +153,10 @@ export class PodPolicySource implements PolicySource {
   }
 
   /**
-   * Returns `unknownContainerIdentity` for a Pod's lease, and undefined for any other lease.
+   * Returns the policy identity of a lease's container. Policies treat all containers with the same identity alike.
    *
-   * An identity is a key shared by all containers that the policies treat alike. A Pod's identity cannot be derived
-   * from its lease, because the lease does not store the Pod's labels.
+   * For a Pod, the result is always `unknownContainerIdentity`, because its identity depends on labels that the lease
+   * does not store. For any other container, the result is undefined.
    */
   identityOf(lease: Lease): string | undefined {
     return podKeyOf(lease) && unknownContainerIdentity

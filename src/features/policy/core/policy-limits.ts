@@ -43,8 +43,9 @@ interface Selecting {
 
 /**
  * Finds the policies that must be left out because the node's rules would get too large. Smaller policies are kept
- * first. Returns each omitted policy's key with the limit that it exceeds. `sizeOf` returns an address group's key and
- * size.
+ * first. Returns a map from each omitted policy's key to the limit that it exceeds.
+ *
+ * Each Pod selection or named port in a policy needs a set of addresses. `sizeOf` returns that set's key and size.
  */
 export function findOversizedPolicies(
   policies: ReadonlyMap<string, Selecting>,

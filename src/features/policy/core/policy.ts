@@ -71,8 +71,8 @@ export interface PolicySource extends Pick<FeaturePart, 'touched'> {
   readonly mode: 'projects' | 'policies'
   readonly groups: AddressGroups
   /**
-   * True once this source has enough data to generate rules. Until then, the kernel keeps the rules from the agent's
-   * previous run.
+   * True once enough policy data has loaded to generate firewall rules. Until then, the kernel keeps the rules from
+   * the agent's previous run.
    */
   readonly isKnown: boolean
   /**

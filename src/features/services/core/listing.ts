@@ -24,8 +24,8 @@ export interface ServiceListing {
    */
   readonly until: number
   /**
-   * A cutoff time set by `starling services --forget`. A node keeps listing a service for a while after its containers
-   * are gone. All nodes ignore those leftover listings of this service if they expire at or before the cutoff.
+   * A cutoff time, set by `starling services --forget`. Nodes keep listing a service for a while after its containers
+   * are gone. If one of those leftover listings expires at or before the cutoff, all nodes ignore it.
    */
   readonly forgets: number
 }

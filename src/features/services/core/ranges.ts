@@ -76,7 +76,7 @@ export class ServiceAddressRanges {
       const isFree = (range: Prefix) => !own.some((each) => overlaps(each, range))
       const found: Prefix[] = []
       for (const subnet of subnets.filter((each) => contains(pool.prefix, each))) {
-        // Fast path: most subnets are already covered by the range found for the previous subnet.
+        // Fast path: skip a subnet if the last range in `found` already contains it, which is the usual case.
         const previous = found.at(-1)
         if (previous && contains(previous, subnet)) continue
         const block = prefix(subnet.family, subnet.first, blockLengthOf(pool))

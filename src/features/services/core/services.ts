@@ -321,8 +321,8 @@ class Services implements FeaturePart {
     const { removals } = this.#backends
     this.#containers = containers
     this.#otherAddresses = otherAddresses
-    // After a restart, leave this node's published service list unchanged until both the leases and the kernel's
-    // network state have been read.
+    // Stop here until both the stored leases and the kernel's network state have been read. After a restart, this
+    // node's published list of services stays unchanged in the meantime.
     if (this.#base.ipam.isUnreadable || !this.#context.isMet('kernel')) return
     this.#lan.review(containers)
     const { reviewed, refusals } = this.#own.update(containers, this.#lan.listingFieldsOf)

@@ -41,8 +41,8 @@ async function findUnanswering(
     const { address, port } = check
     const isSilent = async () => (await probeTcpPort(check, closing)).answer === 'none'
     if (!(await isSilent())) return []
-    // The probe from the host's LAN address got no reply. Probe from the host's bridge address too, to rule out that
-    // the container has simply exited.
+    // The probe from the host's LAN address got no reply, but the container may simply have exited. Check that it is
+    // alive by probing it from the host's bridge address.
     const { answer } = await probeTcpPort({ address, port }, closing)
     return (answer === 'accepted' || answer === 'refused') && (await isSilent()) ? [address] : []
   })

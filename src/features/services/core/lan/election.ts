@@ -78,7 +78,10 @@ export interface LanAddressElectionOutcome {
 
 export type ActionOnLanAddress = 'probe' | 'announce' | 'hold' | 'release'
 
-/** The address's lifetime. The kernel removes the address unless the agent renews it in time. */
+/**
+ * The lifetime with which a service's LAN address is added to the interface. The kernel removes the address unless the
+ * agent renews it in time.
+ */
 export const lanAddressLifetimeMs = 20_000
 
 const renewMs = 5_000
@@ -226,10 +229,12 @@ export class LanAddressElection {
     if (claims.length > 0) this.#silentSince = undefined
     if (claims.length > 0 || isBarred) this.#burstProbes = 0
     const state = this.#stateOf(candidacy, now)
-    // Probe more often just after another host has released the address. That host may still send a late answer, which
-    // stops our takeover countdown until our next probe. A short pause restarts the countdown sooner.
+    // Probe more often just after another host has released the address. We take the address only after a period
+    // without answers. A late answer from the previous holder cancels that period, and a new one starts only with our
+    // next probe.
     const pauseMs = state === 'vacated' && !isBarred ? probeMs.vacated : probeMs.answered
-    // Hosts further back in line probe less often, to reduce LAN traffic.
+    // `rank` is this host's place in the queue to take over the address. Hosts later in the queue probe less often, to
+    // reduce LAN traffic.
     if (this.#silentSince === undefined || isBarred)
       return this.#probeAfter(pauseMs * (1 + Math.min(candidacy.rank, 9)), now)
     const burstAt = this.#silentSince + silenceMs[state] + candidacy.rank * silenceMs.perRank

@@ -31,7 +31,10 @@ const rememberedMs = 300_000
  * address. This is longer than the interval between probes.
  */
 const silentMs = 6_000
-/** Delay before an unknown machine is reported, because it may be a node whose record has not arrived yet. */
+/**
+ * How long to wait before reporting that an unknown machine answers for a service's LAN address. The machine may turn
+ * out to be a cluster node whose record has not arrived yet.
+ */
 const unreportedMs = 2_000
 /** A machine that was seen for less than this time is assumed to have sent only a stray packet. */
 const strayMs = 300

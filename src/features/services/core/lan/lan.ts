@@ -50,7 +50,9 @@ export interface LanInterfaceInfo {
 export interface InputForLanAddressElection {
   readonly address: Address
   readonly candidacy: CandidateForLanAddress | undefined
-  /** The election's initial state, carried over from before the agent restarted. */
+  /**
+   * The outcome of the election for this address before the agent restarted. The new election starts from that state.
+   */
   readonly earlier: LanAddressElectionOutcome & { readonly ifindex: number }
 }
 
@@ -120,8 +122,8 @@ export class LanAddressPlanner {
   }
 
   /**
-   * The floating LAN addresses (virtual IPs) that this host holds now or held earlier. Established connections to
-   * these addresses may still lead to this host's containers.
+   * The floating LAN addresses (virtual IPs) that this host holds now or held earlier. Released addresses are listed
+   * because established connections to them may still lead to this host's containers.
    */
   get formerlyHeld(): Address[] {
     return [...this.#added.values()].filter((address) => !this.#isHostAddress(address))

@@ -140,8 +140,8 @@ function ownRequests(
 ): Pick<PlanForLanAddress, 'requests'> & { sharing: LanPortAllocation } {
   const { self } = context.config
   const requests = new Map<string, LanAddressRequest>()
-  // Clear `isRunning` on the requests that this node published earlier, because they may be out of date. The loop
-  // below adds a current request for each service that runs here.
+  // Start with the published requests for this LAN address. Mark this node's own requests as not running, because they
+  // may be out of date. The loop below adds a fresh request for each service that does run here.
   const applicants: LanAddressRequester[] = published
     .filter(({ node }) => all.keepsPlace(node))
     .map((each) => (each.node === self ? { ...each, isRunning: false } : each))

@@ -119,8 +119,8 @@ function discoveryOutput(probed: ProbedLanAddress): string[] {
   const { address } = probed
   const rewrite = (use: 'probe' | 'announce') =>
     `icmpv6 type nd-neighbor-solicit ${on('oif', probed)} ${target} ${hexOf(placeholderAddressForProbe(address, use))} ${target} set ${hexOf(address)}`
-  // Rewrites the neighbour solicitation into an advertisement with the Override flag. Writing `ddff` into the reserved
-  // bits cancels out the other edits, so that the ICMPv6 checksum stays valid.
+  // To announce the address, rewrite the outgoing neighbour solicitation into an advertisement with the Override flag.
+  // The value `ddff` in the reserved bits compensates for the changed fields, so that the ICMPv6 checksum stays valid.
   const advertise = '@th,0,8 set 0x88 @th,32,32 set 0x2000ddff @th,192,8 set 0x02'
   return [rewrite('probe'), `${rewrite('announce')} ${advertise} ip6 daddr set ff02::1`]
 }

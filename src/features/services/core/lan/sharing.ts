@@ -17,7 +17,10 @@ export interface LanAddressRequester extends Pick<LanAddressRequest, 'since' | '
 export interface LanPortAllocation {
   /** The services that may share the LAN address. The service that owns the address comes first. */
   readonly admitted: readonly LanAddressRequester[]
-  /** Maps each rejected service to an older service that uses one of its ports. */
+  /**
+   * The services that may not share the LAN address because of a port conflict. Maps each to the older service that
+   * uses the port.
+   */
   readonly clashes: ReadonlyMap<string, LanAddressRequester>
 }
 
