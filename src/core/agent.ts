@@ -183,7 +183,8 @@ export class Agent {
         this.#parts.cache.reported(event.report)
         return this.#parts.reports.reported(event.report)
       default:
-        // Only feature events remain. An unhandled core event would be a compile error here.
+        // Pass all other events to the optional features. If the cases above miss a core event, this call fails to
+        // compile.
         for (const part of this.#parts.features) part.handle(event)
     }
   }

@@ -35,7 +35,10 @@ export interface OwnNodeState {
   /** The last record or tombstone that the node wrote, if any. */
   readonly entry: SignedEntry | undefined
   readonly incarnation: number
-  /** The extra prefixes that the operator announced by command. Prefixes from the configuration are not included. */
+  /**
+   * The prefixes that the operator has told this node to announce in addition to its subnets. Includes only those
+   * added by a command, not those in the configuration.
+   */
   readonly announced: readonly Prefix[]
   /** The addresses that this agent added to the host's interfaces. Containers use them as their gateways. */
   readonly gateways: readonly IpAddressOnInterface[]

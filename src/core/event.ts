@@ -62,7 +62,9 @@ export type AgentCommand =
   | {
       readonly type: 'release'
       readonly attachment: ContainerAttachment
-      /** If set, only this address is released, and the command fails if the attachment holds a different address. */
+      /**
+       * If set, only this address is released. The command fails if the container's lease is for a different address.
+       */
       readonly address: Address | undefined
     }
   /** Updates a lease with details that the container runtime did not supply when it requested the address. */
@@ -187,7 +189,7 @@ export type AgentEvent =
   | { readonly type: 'containers-inspected'; readonly answers: readonly ContainerLivenessResult[] }
   /** The result of `probe-addresses`. `silent` holds the addresses that gave no ARP or NDP reply. */
   | { readonly type: 'addresses-probed'; readonly silent: readonly Address[] }
-  /** `scan` is absent if the scan failed. */
+  /** The result of scanning the container bridge for addresses in use. `scan` is absent if the scan failed. */
   | { readonly type: 'bridge-scanned'; readonly scan?: NeighbourScanResult }
   /** An adapter reports that a problem has begun or ended. */
   | { readonly type: 'problem-reported'; readonly report: ProblemReport }

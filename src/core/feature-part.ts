@@ -21,7 +21,10 @@ import type { AgentView } from './view.ts'
 
 export type FeaturePartFactory = (context: AgentContext, base: Base) => FeaturePart
 
-/** Returns the problems caused by a feature being disabled. Runs only when the problems are queried. */
+/**
+ * A check for a disabled feature: it returns the problems that arise because the feature is off. It runs only when
+ * someone asks for the agent's problems.
+ */
 export type ProblemCheckWhileFeatureIsOff = (base: Base) => Problem[]
 
 /** A read-only view of selected members of a class. */
@@ -46,7 +49,7 @@ export interface Base {
   readonly own: Narrow<OwnRecord, 'uplink' | 'underlay' | 'extras' | 'state'>
   readonly paths: { get(node: NodeId, family: Family): Readonly<Path> | undefined }
   readonly staged: Narrow<StagedSettings, 'add' | 'isWaiting'>
-  /** The status data that the enabled features expose. Complete once all features have been created. */
+  /** The `view` objects of all enabled features, merged into one. It is empty until all features have been created. */
   readonly offered: Partial<AgentView>
 }
 
@@ -57,7 +60,7 @@ export interface FeaturePart {
    * as converged.
    */
   readonly isPending?: boolean
-  /** Called with the events of all features. */
+  /** Called for every feature event, including events that are meant for other features. */
   handle(event: FeatureEvent): void
   changed(change: RecordChange): void
   /** Called when a subnet may have a new owner, or when a host has gone down or come back. */

@@ -11,8 +11,8 @@ export interface AgentViewForTransport {
    */
   knows(node: NodeId): boolean
   /**
-   * True if the node is a known member with an address that can be dialled. False if a different node now answers at
-   * that address.
+   * True if `node` is a known cluster member that this host can dial. A member does not count if another node has
+   * taken over its address.
    */
   hasMember(node: NodeId): boolean
   /**

@@ -72,7 +72,9 @@ export interface DiscoveryView {
 
 export interface ViewOfLeaseInLostSubnet {
   readonly lease: Lease
-  /** The node whose container has taken over this address. Empty if the address remains ours. */
+  /**
+   * The node whose container has taken over the lease's address. Empty if the local container still owns the address.
+   */
   readonly lostTo: string
 }
 

@@ -45,8 +45,8 @@ export const labelKeysByFeature: Readonly<Record<'policy' | 'services', readonly
 }
 
 /**
- * True if a container's labels may make it a service backend. The agent keeps `Workload.state` up to date for such
- * containers.
+ * True if the container's labels suggest that it could be a backend of a service. The agent tracks the readiness of
+ * these containers in `Workload.state`.
  */
 export const mayBeServiceBackend = ({ labels = [], imageLabels = [] }: Workload = {}): boolean =>
   labels.some(([key]) => !labelKeysByFeature.policy.includes(key)) ||
@@ -101,7 +101,7 @@ export interface DockerContainerView {
  * address.
  */
 export interface ContainerNamesView {
-  /** Changes whenever the result of any lookup may have changed. */
+  /** Changes whenever a container name lookup may give a different result than before. */
   readonly revision: number
   /** False from the agent's start until it has received the other hosts' container names. */
   readonly isInSync: boolean
@@ -150,8 +150,8 @@ export interface ServicesView {
 export interface ServiceDnsAnswer {
   readonly addresses: readonly Address[]
   /**
-   * True if this answer takes precedence over a container with the same name on one of the DNS client's other Docker
-   * networks. Set only if the service has containers.
+   * A container on one of the DNS client's other Docker networks may have the same name as this service. If true, the
+   * name resolves to the service rather than to that container. Never true for a service without containers.
    */
   readonly isFirm: boolean
 }

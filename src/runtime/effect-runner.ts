@@ -137,8 +137,8 @@ export class EffectRunner {
         return this.#enqueueKernelRequest(
           () => kernel.lookUpNextHops(effect.questions),
           (answers) => ({ type: 'next-hops-looked-up', answers }),
-          // Report a failed lookup as `kernel-unreadable`, not as `kernel-overrun`. An overrun triggers a kernel dump
-          // and another lookup, so a lookup that keeps failing would loop endlessly.
+          // Report a failed lookup as `kernel-unreadable`. Do not use the `kernel-overrun` event: the core responds to
+          // it by rereading the kernel's state and repeating the lookup, so a persistent failure would loop forever.
           unreadable,
         )
       case 'look-up-usage':

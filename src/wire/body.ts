@@ -381,8 +381,8 @@ function observedFrom(value: unknown): FailureReport {
 }
 
 /**
- * Decodes the record's `kept` field. After a node loses a subnet, its containers may still use addresses in that
- * subnet. This field lists those addresses, and is omitted if there are none.
+ * Decodes a node record's optional `kept` field. The field lists the addresses that the node's containers still use in
+ * subnets that the node has lost.
  */
 function allKeptFrom(value: unknown, parsed: AddressParseCache): PackedAddressList[] {
   const all = expectList(value ?? [], recordLimits.kept, 'kept', (each) => {

@@ -36,7 +36,10 @@ export function deriveWireguardKey(secret: Uint8Array, node: NodeId): WireguardK
   }
 }
 
-/** Caches verified proofs by object identity, because each record's key is checked again after every kernel dump. */
+/**
+ * Maps each verified WireGuard key object to the node that proved it owns the key. This avoids repeating the
+ * verification, because all nodes' keys are checked whenever the kernel's state is reread.
+ */
 const provenFor = new WeakMap<PublicKeyWithProof, NodeId>()
 
 export function verifyWireguardKeyOwnership(key: PublicKeyWithProof, node: NodeId): boolean {

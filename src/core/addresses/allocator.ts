@@ -1,4 +1,4 @@
-/** Chooses the addresses that a request gets, from the subnets that this node serves. */
+/** Chooses IP addresses for new container leases from this node's subnets. */
 
 import { type CommandRefusal, refusalResult } from '../effect.ts'
 import type { Address, Family } from '../ip/address.ts'

@@ -153,15 +153,16 @@ export class AddressesInLostSubnets {
   #updateKeptAddresses(isDue: boolean): void {
     const { ipam } = this.#deps
     const before = this.#kept
-    // The addresses still in use cannot be computed while the lease store is unreadable. Keep publishing the list from
-    // before the agent restarted.
+    // While the stored leases are unreadable, we cannot tell which addresses our containers still use in subnets that
+    // this node has lost. Keep publishing the addresses that were listed before the agent restarted.
     if (ipam.isUnreadable) {
       this.#kept = { leases: [], lists: this.#keptBeforeRestart }
       return
     }
     const strays = this.#context.isMet('membership') ? ipam.strays(this.#claimed) : []
     if (strays.length + before.leases.length + before.lists.length === 0) return
-    // Skip the work in the common case, where only leases in this node's current subnet have changed.
+    // Do not rebuild the address lists if the leases in subnets that this node has lost (`strays`) are unchanged. This
+    // is the common case, because most lease changes are in the current subnet.
     if (!isDue && isSame(strays, before.leases)) return
     const lists = listsOf(strays)
     const listed = new Set(lists.flatMap((list) => [...addressesIn(list)]).map(({ text }) => text))

@@ -176,8 +176,10 @@ export class KeyRotation {
   }
 
   /**
-   * True if `node` uses a different cluster key than this node. The two may then hold different node records. A key
-   * rotation can lock nodes out, and each node drops their records only when it switches to the new key.
+   * True if `node` uses a different cluster key than this node, as happens during a key rotation.
+   *
+   * In that case the two nodes may legitimately hold different records. A rotation can exclude members from the
+   * cluster, and only a node that has switched to the new key has dropped those members' records.
    */
   hasOtherKey(node: NodeId): boolean {
     return this.#unswitched.has(node) || this.#ahead.has(node)
@@ -230,7 +232,7 @@ export class KeyRotation {
     return [...problems, { code: 'key-rotating', nodes: namesOf(this.#unswitched), absent }]
   }
 
-  /** The nodes that the key rotation is still waiting for, but whose records this node does not have. */
+  /** Of the nodes that have yet to switch to the new cluster key, those for which we have no record. */
   get #absent(): NodeAwaitingNewKey[] {
     if (!this.#keyring) return []
     const { key } = this.#keyring

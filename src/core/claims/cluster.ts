@@ -233,8 +233,8 @@ export class ClusterState implements PrefixOwnerLookup {
   }
 
   /**
-   * Returns the `touched` prefixes, plus every announced prefix or single address inside them. The inner ones are
-   * included because their routes depend on which node holds the enclosing subnet.
+   * Extends the given prefixes with every announced prefix or single address inside them. The routes to those inner
+   * prefixes depend on which node holds the enclosing subnet, so they may change with it.
    */
   #withInner(touched: readonly Prefix[]): Prefix[] {
     const all = new Map(touched.map((prefix) => [prefix.text, prefix]))

@@ -315,7 +315,10 @@ export const earliestValidTimestampMs = 1_577_836_800_000
 export const compareClaims = (a: ClaimWithOwner, b: ClaimWithOwner): number =>
   byClaim(a, b)?.order ?? 0
 
-/** Compares two claims by their own fields only, ignoring votes and other outside evidence. */
+/**
+ * Compares two subnet claims by their own fields only. Outside evidence is ignored, such as other nodes' votes on who
+ * held the subnet first.
+ */
 function byClaim(a: ClaimWithOwner, b: ClaimWithOwner): Difference | undefined {
   if (a.claim.state !== b.claim.state)
     return { step: 'confirmed', order: a.claim.state === 'confirmed' ? -1 : 1 }

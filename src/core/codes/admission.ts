@@ -108,7 +108,10 @@ export const admissionEventDefinitions = {
       ),
     check: '`starling status` there shows its id',
   }),
-  /** A record or tombstone was refused. `via`: the address of the connection that brought it. */
+  /**
+   * This node refused another node's record, or the tombstone that marks that node's departure. `via` is the address
+   * of the peer that delivered it.
+   */
   'record-refused': defineProblem<{
     node: NodeId
     name: string

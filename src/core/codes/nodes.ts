@@ -293,7 +293,7 @@ export const nodeEventDefinitions = {
     check: '`starling status` on both hosts',
     fix: 'On the host that takes no part, stop the agent, remove its whole state directory and start it again.',
   }),
-  /** `at`: the known addresses of both hosts. */
+  /** Two hosts are using the same node identity. `at` lists their addresses, as far as they are known. */
   'node-twice': defineProblem<{ node: NodeId; name: string; at: string }>({
     meaning:
       'Two hosts have one identity, because a state directory was copied, as with a cloned disk. Routes lead to one of the two. Without its state the copy becomes a new node.',

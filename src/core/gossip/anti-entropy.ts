@@ -110,8 +110,8 @@ export class AntiEntropy {
     this.#agreementMs = agreementMs
     this.#agreementTimer.dueIn(agreementMs)
     if (isFirst) admission.compare(peer)
-    // One comparison per connection is enough, so the node with the lower id starts it. A joining node always starts
-    // one, because it needs the reply to finish its initial synchronization.
+    // Start comparing record digests with the peer. Only one side needs to start, so the node with the lower id does.
+    // A joining node starts regardless of its id, because it needs the reply to finish its initial sync.
     if (isFirst || !this.#context.isInSync)
       this.#context.send(peer, buildDigestProbeMessage(records))
   }

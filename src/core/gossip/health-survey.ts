@@ -75,7 +75,10 @@ export class ClusterHealthCollector {
   readonly #endTimer: Timer
   readonly #batchTimer: Timer
   #own: OwnQuery | undefined
-  /** The ids of the commands that will be answered by the next health query. */
+  /**
+   * The ids of the operator commands that are waiting for a cluster health report. The next query to the cluster
+   * answers them all.
+   */
   #callers: number[] = []
   #startedAt: Millis = Number.NEGATIVE_INFINITY
 

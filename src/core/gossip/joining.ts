@@ -18,7 +18,10 @@ import type { Timer } from '../step/timer.ts'
  * time. If it has not, it belongs to a separate partition, and dialling it merges the two.
  */
 const seekAfterMs = 5_000
-/** Interval at which the join timeout is rechecked while another node may still answer. */
+/**
+ * After the join timeout expires, this node keeps waiting as long as another node might still answer. It checks at
+ * this interval whether to stop waiting.
+ */
 const recheckMs = 500
 
 export interface ClusterJoinerDeps {
@@ -197,8 +200,9 @@ export class ClusterJoiner {
   }
 
   /**
-   * Dials the discovered hosts that are not cluster members. A host that is known only by its IPv6 link-local address
-   * cannot be matched against the members' records, so it is dialled once to learn its identity.
+   * Dials the discovered hosts that are not cluster members. Members are recognized by the addresses that they
+   * publish. An IPv6 link-local address cannot be recognized that way, so it is dialled once to learn which node it
+   * belongs to.
    */
   #dialNonMembers(): void {
     const members = new Set(this.#deps.records.records().flatMap(({ addresses }) => addresses))

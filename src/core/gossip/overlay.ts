@@ -95,7 +95,10 @@ export class PeerOverlay {
   #selected: ReadonlySet<NodeId> = new Set()
   /** The peer that brings this node up to date after it joins, and when that peer last sent an update. */
   #sponsor: { readonly peer: NodeId; readonly at: Millis } | undefined
-  /** When this node began to postpone dialling its new overlay neighbours. */
+  /**
+   * While node records are still arriving, this node may postpone dialling new gossip peers. This is when the current
+   * wait began, or undefined if the node is not waiting.
+   */
   #waitingSince: Millis | undefined
 
   constructor(context: AgentContext, deps: PeerOverlayDeps) {

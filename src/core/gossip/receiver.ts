@@ -65,7 +65,10 @@ export interface GossipEntryReceiverDeps {
 interface Reception {
   readonly verdict: GossipVerdict
   readonly isNews: boolean
-  /** True if the entry must be forwarded immediately, even if it arrived through anti-entropy. */
+  /**
+   * True if the received record or tombstone must be forwarded to other peers immediately, even if it arrived through
+   * anti-entropy sync rather than gossip.
+   */
   readonly isUrgent?: boolean
 }
 
@@ -312,8 +315,9 @@ export function validateReceivedEntry(
   const ended = admitRecord(body.ended.body)
   if (!ended.admitted) return ended
   if (body.reason === 'left') return admitted
-  // Admit an outdated eviction. It cannot remove the node, which has published a newer record since. We need the
-  // eviction for its counters of how often each prefix has been freed, because all nodes must agree on those counters.
+  // Accept an eviction that is older than the node's current record. It is harmless, because the newer record keeps
+  // the node in the cluster. It is also needed: an eviction carries counts of how often each prefix has been freed,
+  // and all nodes must agree on those counts.
   if (known && compareVersions(body.version, known.body.version) < 0) return admitted
   // Refuse the eviction of a node that we know to be alive. Use `ignore`, because `reject` would penalize a sender
   // that may simply be unable to reach that node.

@@ -94,8 +94,8 @@ export class SponsorOfJoiningNodes {
   }
 
   changed({ node, before, after }: RecordChange): void {
-    // Return early if no peer is joining the cluster, because there is nothing to relay. The timer is always set while
-    // a peer is joining.
+    // Records are relayed only while a peer is joining the cluster. The timer is always set during a join, so an unset
+    // timer means that there is nothing to relay.
     if (!this.#timer.isSet) return
     const { config, from, now } = this.#context
     const { claims = [] } = recordUnlessTombstone(after) ?? {}
@@ -128,8 +128,8 @@ export class SponsorOfJoiningNodes {
     const { now } = this.#context
     const { records } = this.#deps
     for (const [peer, news] of this.#queuedUpdates) {
-      // Keep a joining peer's updates queued until it has published its first record. Before that, it is still doing
-      // its initial sync.
+      // Do not send the queued updates to a joining peer until it has published its first record. Until then, the peer
+      // is still doing its initial sync.
       if (this.#newcomers.has(peer) && !records.record(peer)) continue
       for (const delta of buildDeltaMessages(
         records,

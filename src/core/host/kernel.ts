@@ -215,7 +215,8 @@ export class HostKernel {
 
   /** Writes pending routes. Also requests any route dumps and lookups that are needed to write them. */
   flush(): void {
-    // Routes cannot be reconciled until the kernel's state has been read, so request that first.
+    // If the kernel's state has not been read yet, only request a dump of it. We need the dump to know which routes to
+    // write.
     if (!this.#isKnown) return this.router.askDump()
     this.router.flush()
     const { reachableRevision } = this.router
@@ -248,7 +249,8 @@ export class HostKernel {
     this.#context.report('kernel')
     if (isFirst) {
       this.#context.wake('features')
-      // Do the work that had to wait until the kernel's state had been read for the first time.
+      // Next-hop lookups and route removals had to wait for this first read of the kernel's state. Let them proceed
+      // now.
       this.#follower.refresh('next-hops')
       if (this.router.mode === 'active') this.allowRemovals()
     }

@@ -90,7 +90,7 @@ interface Slot {
    */
   wasDesired: boolean
   wasPresent: boolean
-  /** True if the next request was triggered by `starling resync`. */
+  /** True if `starling resync` has asked for this resource to be rewritten, even if it appears to be up to date. */
   isResync: boolean
 }
 
@@ -161,8 +161,8 @@ export class Reconciler {
     this.markDirty('survey')
     this.markDirty('transit')
     const rules = this.#slots.filter(({ name, resource }) => resource.table || name === 'opening')
-    // If any of our firewall rules are in use, recheck all our nftables tables. Include the disabled tables, because
-    // another program may have recreated them by restoring a saved ruleset.
+    // The other program may have damaged our firewall rules, so recheck all our nftables tables, unless we use no
+    // rules at all. Recheck even the disabled tables: restoring a saved ruleset may have brought them back.
     if (rules.some(({ desired }) => typeof desired === 'object'))
       for (const { name } of rules) this.markDirty(name)
   }
@@ -192,7 +192,10 @@ export class Reconciler {
     }
   }
 
-  /** Handles an adapter's reply. Returns true if a kernel dump is needed to verify the result. */
+  /**
+   * Handles the result of a request to change the named kernel resource. Returns true if the kernel's state must be
+   * reread to verify the change.
+   */
   answered(name: string, outcome: ResourceReconcileResult): boolean {
     const slot = this.#slot(name)
     if (!slot.pending) return false
@@ -250,7 +253,8 @@ export class Reconciler {
     else slot.observed = value ? { state: 'present', value } : { state: 'absent' }
     slot.wasPresent ||= slot.observed.state === 'present'
     resource.applied?.(value, outcome)
-    // Schedule the next check again, because the `applied` callback may have shortened `recheckMs`.
+    // The `applied` callback may have shortened the resource's check interval (`recheckMs`). If so, bring the next
+    // check forward.
     if (value)
       slot.dirtyAt = Math.min(slot.dirtyAt, this.#context.now + (resource.recheckMs ?? never))
     this.#context.report(

@@ -277,8 +277,8 @@ export class LocalNetworks {
   }
 
   /**
-   * Returns the interfaces through which other programs route parts of `outer`. Only routes in the main table and
-   * inside the pools are considered.
+   * Finds other programs' routes to smaller prefixes inside `outer`, and returns their outgoing interfaces. Considers
+   * only main-table routes inside the container address pools.
    */
   linksWithin(outer: Prefix): Link[] {
     return [...this.#fib().aliensOverlapping(outer)].flatMap(({ prefix, target, otherTable }) => {

@@ -43,14 +43,14 @@ export interface ResourceReconcileResult {
   readonly error?: string | undefined
   /** True if the resource was found to be missing and could not be created. */
   readonly isAbsent?: boolean
-  /** The program that the adapter needs is not installed. */
+  /** True if the request failed because a required program, such as `nft` or `wireguard-go`, is not installed. */
   readonly isProgramMissing?: boolean
   /**
    * The parts of the resource, such as a forwarding sysctl, that the kernel adapter had to restore because they were
    * disabled or missing.
    */
   readonly restored?: readonly string[]
-  /** Set if the adapter removed an nftables table that filtered bridge traffic. */
+  /** Set if the request removed an nftables table that filtered bridge traffic. */
   readonly wasRemoved?: true
   readonly findings?: FirewallSurveyFindings
   /** True if the WireGuard device is provided by wireguard-go rather than by the kernel. */
@@ -197,7 +197,7 @@ export interface BlockingFirewallRule {
   readonly bridge?: string
   readonly link: string
   readonly rule: string
-  /** True if `--open-forward` would unblock the traffic. */
+  /** True if the `--open-forward` option would let through the packets that `rule` drops. */
   readonly isOpenable: boolean
 }
 

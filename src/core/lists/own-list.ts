@@ -54,8 +54,8 @@ export class PublishedList {
   /** The list's recently changed lines, by line key, oldest first. */
   readonly #recent = new Map<string, Recent>()
   /**
-   * The number of items that older agents do not receive, because their format has a lower size limit. 0 if the cluster
-   * has no older agents.
+   * How many of this list's items are withheld from older agents. Those agents read the list as a single string, which
+   * has a lower size limit. 0 if the cluster has no older agents.
    */
   leftOutOfText = 0
   /**

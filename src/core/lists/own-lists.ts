@@ -145,8 +145,8 @@ export class ListPublisher {
   }
 
   /**
-   * Restores the previous run's list from its stored pages. If the stored record is newer than the pages, the list is
-   * brought up to date from that record.
+   * Restores one of this node's container lists as the agent's previous run left it. The list and the node's record
+   * are saved separately. If the record is newer, it is used to bring the list up to date.
    */
   #restored(kind: ReplicatedListDefinition): PagedList {
     const { hash } = this.#context.config

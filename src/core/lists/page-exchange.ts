@@ -106,7 +106,7 @@ export class ListPageExchange {
     this.#partners.delete(peer)
   }
 
-  /** Sends the requests that are due. */
+  /** Asks peers for the missing pages (chunks) of the container lists that are due to be fetched. */
   ask(): void {
     const { now, rng } = this.#context
     const { replicas } = this.#deps
@@ -143,7 +143,10 @@ export class ListPageExchange {
     else this.#answered(peer, message)
   }
 
-  /** Fails the requests that have timed out. Returns the number of requests that still await an answer. */
+  /**
+   * Marks the timed-out requests for container list pages as failed. Returns how many requests are still waiting for a
+   * peer's answer.
+   */
   #expireRequests(): number {
     let awaited = 0
     for (const partner of this.#partners.values()) {
@@ -263,8 +266,8 @@ const bytesIn = ({ lists }: Answer): number =>
     )
 
 /**
- * Returns the peer that most likely has the pages. Returns undefined on every second attempt, so that other peers are
- * tried too.
+ * Returns the peer that is most likely to have a container list that we need to fetch. Returns undefined on every
+ * second attempt, so that the caller tries other peers too.
  */
 function likelySource(
   { node, source, failures }: UnfetchedList,

@@ -108,7 +108,7 @@ export function replaceAllLinesOfList(
   return replacePages(list, pages, hash)
 }
 
-/** Returns the indexes of the pages that differ. */
+/** Compares two versions of a list, and returns the indexes of the pages (chunks) that differ. */
 export function changedPageIndexes(before: PagedList, after: PagedList): number[] {
   const indexes: number[] = []
   for (const [index, hash] of after.hashes.entries())

@@ -34,11 +34,14 @@ import {
  * at most this many characters, so that large lists cannot crowd out small ones.
  */
 const smallSize = 36_864
-/** Limits how fast this node fetches any one node's container lists, in characters. */
+/**
+ * Limits how many characters of container lists this node fetches. The limit applies separately to each node that
+ * publishes lists.
+ */
 const fetchedRate = { burst: 8 * 2 ** 20, perMinute: 8 * 2 ** 20 }
 /**
- * Rate limit on processing the changes to one node's lists, in characters. Lists are split into pages. Each change is
- * charged for its whole page, because features reread the page.
+ * Limits how many characters of container list changes we process for any one node. A change counts as the full size
+ * of the page (chunk of the list) that contains it, because features reread the whole page.
  */
 const appliedRate = { burst: 16 * 2 ** 20, perMinute: 60 * 2 ** 20 }
 /**
@@ -111,7 +114,10 @@ export class ReplicasOfLists {
     return this.#byNode.get(node)?.replicas ?? none
   }
 
-  /** Returns the list only if it matches the root hash in the node's record. */
+  /**
+   * Returns our copy of a node's container list, or undefined if the copy is missing or outdated. A copy is current if
+   * its root hash matches the one in the node's record.
+   */
   whole(node: NodeId, name: string): PagedList | undefined {
     const list = this.of(node).get(name)?.list
     return list && list.root === findListVersionHeader(this.#deps.records.record(node), name)?.root
@@ -226,8 +232,9 @@ export class ReplicasOfLists {
   }
 
   /**
-   * Returns the list that matches `head.root`, or undefined. Applies the record's recent changes if needed, because the
-   * pages may come from a peer that is slightly behind.
+   * Brings a copy of a container list up to the version that `head` describes. The copy may come from a peer that is
+   * slightly behind, so the recent changes in `head` are applied if needed. Returns undefined if the result does not
+   * match the hash `head.root`.
    */
   #completed(list: PagedList, head: ListVersionHeader): PagedList | undefined {
     if (head.root === emptyList.root) return emptyList
@@ -255,7 +262,10 @@ export class ReplicasOfLists {
     return !missing.isRefused
   }
 
-  /** Installs a verified list. Returns false if it exceeds the size limit. */
+  /**
+   * Stores `list` as our copy of the node's container list. The caller must have verified it. Returns false, and
+   * stores nothing, if it would exceed the size limit.
+   */
   #take(node: NodeId, name: string, list: PagedList): boolean {
     if (!this.#hasRoom(node, name, list)) return false
     const replica = this.of(node).get(name)

@@ -70,7 +70,7 @@ export class HostInventory {
     return this.#deletedAt.get(node)
   }
 
-  /** Returns the subnet of the pool that the orchestrator assigned to this host. */
+  /** Returns this host's subnet within `pool`, as assigned by the orchestrator (such as Kubernetes). */
   assigned(pool: Pool): Prefix | undefined {
     return this.#hosts
       ?.get(this.#context.config.name)

@@ -20,11 +20,14 @@ export class PossiblyStaleFailureReports {
   readonly #reevaluate: (node: NodeId) => void
   readonly #timer: Timer
   /**
-   * The nodes that this node knew when it reconnected. Reports that they are down may be outdated. A node leaves the
-   * set once a dial to it fails.
+   * The nodes that this node knew when it reconnected to the cluster after an outage. A report that one of them is
+   * down may date from the outage, so it is not trusted yet. A node leaves the set once we have dialled it and failed.
    */
   #known = new Set<NodeId>()
-  /** For each node in `#known`, the incarnation that was reported as down. */
+  /**
+   * The failure reports that may be outdated. Maps each reported node to its highest incarnation number in those
+   * reports.
+   */
   readonly #reported = new Map<NodeId, number>()
 
   constructor(context: AgentContext, reevaluate: (node: NodeId) => void) {

@@ -243,7 +243,10 @@ export function matchesRouteTarget(
   return target?.type === 'tunnel' && target.near.text === near.text && target.far.text === far.text
 }
 
-/** Returns the local next hop that 1:1 NAT maps to the given public address. */
+/**
+ * Given a host's public address under 1:1 NAT, returns the host's own address behind the NAT. That is the entry of
+ * `nextHops` that has the same IP family and is not link-local.
+ */
 const nextHopFor = (
   { family }: Address,
   { nextHops }: Pick<UnderlayInfo, 'nextHops'>,

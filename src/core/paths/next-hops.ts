@@ -137,8 +137,10 @@ export class NextHopCache {
   }
 
   /**
-   * Returns the next batch of next hops to look up in the kernel, and marks them as requested. `lost` lists link-local
-   * next hops that need no lookup: they must be off-link, because the same node's IPv4 next hop is.
+   * Returns a batch of next hops to look up in the kernel (`questions`), and marks them as requested.
+   *
+   * If a node's IPv4 next hop is off-link, its IPv6 link-local next hop must be off-link too. Those link-local
+   * addresses need no lookup, and are returned in `lost`.
    */
   ask(): { readonly questions: readonly NextHopQuery[]; readonly lost: readonly Address[] } {
     const questions = new Map<string, NextHopQuery>()

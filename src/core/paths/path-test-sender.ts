@@ -61,8 +61,11 @@ export class PathTestSender {
     const isRoutine = !test.isJoint && occasion === 'sample'
     if (isRoutine && path.isSilent) return 'declined'
     const isOfRelay = candidate.kind === 'relay' || path.current?.kind === 'relay'
-    // Send the request through a relay only if the current or tested path uses one, or if we cannot dial the remote
-    // agent. A relay is the last resort, because the remote agent may not be connected to it.
+    // The path test request may go through a relay node only in these cases:
+    // - The current path or the path under test uses a relay.
+    // - We cannot dial the remote agent.
+    //
+    // A relay is the last resort, because the remote agent may not be connected to it.
     const mayRelay = isOfRelay || test.dial === 'silent' || !sites.canDial(path.node)
     const isAsked = peers.has(path.node) || (mayRelay && !!this.#firstHop(path.node))
     if (isAsked) this.sendStep(test, purpose === 'try' ? 'try' : 'check')

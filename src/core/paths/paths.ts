@@ -61,7 +61,10 @@ export interface PathDestination {
 }
 
 export class PathTable {
-  /** This host's own addresses and tunnel settings. Undefined until the uplink is known. */
+  /**
+   * This host's own addresses and tunnel settings. Undefined until the agent has found the interface that leads to
+   * other hosts.
+   */
   here: UnderlayInfo | undefined
   /** This host's container subnets. A subnet is listed only once its gateway address is assigned to the bridge. */
   subnets: readonly Prefix[] = []

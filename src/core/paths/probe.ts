@@ -59,7 +59,10 @@ export interface PathTestMessage {
   readonly test: number
   /** The sender's MTU for the path. */
   readonly mtu: number
-  /** The receiver's address, as the sender sees it on their connection. */
+  /**
+   * The IP address at which the sender of this message sees the receiver. The receiver compares it with its own
+   * addresses to detect NAT.
+   */
   readonly seenAt?: Address | undefined
   /**
    * True if both hosts have the same gateway address. Probes normally run from gateway to gateway, so in this case

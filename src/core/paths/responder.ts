@@ -97,9 +97,11 @@ export class PathTestResponder {
   }
 
   /**
-   * Chooses the reply to a peer's path test request when this host has no path to that peer yet. The reply is normally
-   * `unready`. If the kernel's state is still unknown `startMs` after startup, the reply is `unable`. More `unready`
-   * replies would make the peer conclude that we have no route to it, although the route may work.
+   * Answers a peer's request for a path test when this host has not yet chosen a path to that peer.
+   *
+   * The answer is normally `unready`. But repeated `unready` answers make the peer conclude that we have no route to
+   * it, although the route may work. So once the agent has run for `startMs`, answer `unable` if the path is still
+   * undecided or the kernel's state is still unknown.
    */
   #unprepared(path: Path | undefined): ReadinessToProbePath {
     const { now, startedAt } = this.#context

@@ -71,7 +71,7 @@ export class PathTester {
   readonly awaited = new Set<Path>()
   /** Paths whose last test got no answer at all, either to its probes or from the other agent's TCP port. */
   readonly #unreached = new WeakSet<Path>()
-  /** The paths whose next successful test must be reported to the other agent with a `works` message. */
+  /** When one of these paths next passes a test, we must send a `works` message to the agent at its far end. */
   readonly owed = new WeakSet<Path>()
   /** For each path, how many tests in a row have failed to show whether it works. */
   readonly #inconclusive = new WeakMap<Path, number>()

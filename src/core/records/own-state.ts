@@ -69,7 +69,7 @@ export class OwnStateStore {
     this.#context.emit({ type: 'persist-own', own: this.#writing.own })
   }
 
-  /** Handles the result of a write. */
+  /** Called when an attempt to write this node's state to disk has finished. A failed write is retried. */
   persisted(error: string | undefined): void {
     const written = this.#writing
     if (!written) return

@@ -21,8 +21,8 @@ interface Peer {
   readonly ip: Address | undefined
   root: string | undefined
   /**
-   * True if this node has waited one round for the peer to start comparing record digests. The node with the lower id
-   * normally starts, and the other node steps in after one round.
+   * When two nodes' record digests differ, the node with the lower id starts the sync. The node with the higher id
+   * waits one anti-entropy round before it steps in. True once we have given this peer that round.
    */
   waited: boolean
   /** The peer missed a heartbeat. */

@@ -70,7 +70,10 @@ export class RecordCache {
     if (active && code === 'store-unwritable') this.#storeTimer.dueIn(retryMs)
   }
 
-  /** Schedules a write. `delayMs` is scaled up in a large cluster. */
+  /**
+   * Schedules a write of the cached node records to disk. In a large cluster, `delayMs` is scaled up in proportion to
+   * the number of records.
+   */
   storeSoon(delayMs: Millis): void {
     this.#storeTimer.dueIn(delayMs * Math.max(1, this.#records.size / recordsPerWrite))
   }

@@ -49,7 +49,10 @@ export interface MergeResult {
   /** True if the incoming record or tombstone is new: we had no entry for that node, or only an older one. */
   readonly isNews: boolean
   readonly isFencing: boolean
-  /** True if we have a different entry with the same version, which means that two agents are using one identity. */
+  /**
+   * True if the incoming record or tombstone has the same version as our stored copy, but different content. This
+   * means that two agents are using one node identity.
+   */
   readonly isTwin: boolean
 }
 
@@ -57,8 +60,8 @@ export interface RecordMapLimits {
   /** Maximum number of live records. */
   readonly nodes: number
   /**
-   * Maximum number of tombstones. The same limit applies separately to the number of freed prefixes that are
-   * remembered.
+   * Maximum number of tombstones, which mark nodes that have left or been evicted. The map also remembers up to this
+   * many freed prefixes.
    */
   readonly remembered: number
   isOurs(prefix: Prefix): boolean

@@ -177,7 +177,10 @@ export interface NodeRecord {
   readonly cluster: string
   readonly version: RecordVersion
   readonly name: string
-  /** The origin's wall clock in ms since 1970 when its agent started. Distinguishes hosts that share an identity. */
+  /**
+   * When the node's agent started, in ms since 1970 by the node's own clock. If two hosts use the same node identity,
+   * this value tells their records apart.
+   */
   readonly bootedAtMs: number
   /** The addresses through which other hosts route to this node, at most one per family. */
   readonly nextHops: readonly Address[]
@@ -187,7 +190,7 @@ export interface NodeRecord {
   /** The node's subnet claims, at most one per pool. */
   readonly claims: readonly SubnetClaim[]
   readonly extras: readonly Prefix[]
-  /** Parts of the pools that the host cannot route. */
+  /** The parts of the cluster's address pools that this node's host cannot route. */
   readonly exclusions: readonly Prefix[]
   /** For each prefix that several nodes claim, this node's vote on who held it before the conflict. Usually empty. */
   readonly witnessed: readonly PrefixWitnessReport[]
@@ -307,7 +310,10 @@ export function hasUnderlayChanged({
   return !was || !is || !hasSameUnderlay(was, is)
 }
 
-/** A record field that holds a list as a single string, for older agents. */
+/**
+ * Describes a field of a node's record that holds a whole container list as one string. Older agents need lists in
+ * this format.
+ */
 export interface LegacyListField {
   readonly name: string
   readonly bytesMax: number
@@ -438,7 +444,10 @@ export const versionNumberLimits = {
   fence: 2 ** 32 - 1,
 } as const
 
-/** Increments a fence, the counter of how often a prefix was freed. The counter stops at its maximum. */
+/**
+ * Increments a prefix's fencing token, which counts how often the prefix has been freed. The token saturates at its
+ * maximum value.
+ */
 export const incrementFencingToken = (fence: number): number =>
   Math.min(fence + 1, versionNumberLimits.fence)
 

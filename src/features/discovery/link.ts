@@ -7,7 +7,10 @@ import { containsAddress, type Prefix, parseInterfaceAddress } from '../../core/
 export interface MulticastLink {
   readonly link: string
   readonly family: 4 | 6
-  /** The multicast interface: an address of the link for IPv4, or `::%link` for IPv6. */
+  /**
+   * Identifies the network interface for multicast. For IPv4 it is one of the interface's addresses. For IPv6 it has
+   * the form `::%eth0`.
+   */
   readonly interface: string
   /** The IPv6 address to send from. Undefined for IPv4, and on links with only a link-local address. */
   readonly source?: string

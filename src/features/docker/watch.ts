@@ -144,9 +144,9 @@ export class DockerEventWatcher implements ClosableListener, DockerContainersVie
     const lease = this.#deps.operator.view().ipam.at(address)
     if (lease) this.#expect(lease)
     if (attachment.door === 'docker') this.#isExpected ||= !this.#isConnected
-    // Drop the connection to Docker, because reconnecting lists all containers and so reveals which one has this
-    // address. No Docker event would tell us: Docker did not request this lease, and the agent merely found the
-    // address in use on its bridge.
+    // Docker did not request this lease: the agent merely found the address in use on its bridge. No Docker event will
+    // therefore tell us which container has the address. To find out, force a reconnection to Docker, which lists all
+    // containers again.
     else if (this.#isConnected) this.#connection?.abort()
     this.#tried.againAt = 0
     void this.#check()

@@ -171,9 +171,10 @@ async function propose(
   if (former && (isConfigured || hasOwnPool)) return former
   const nodes = await listWithoutWatching(server, nodeResourceKind)
   if (await isAgentAmong(nodes, port)) {
-    // Other agents are running, so do not choose a new address pool. If this node has run before, propose its earlier
-    // settings (`former`). A new node does not know the pool in use: it proposes nothing if `isConfigured`, and fails
-    // otherwise.
+    // Other agents are running, so the cluster already has an address pool. Do not choose a new one:
+    // - A node that has run before proposes its earlier settings (`former`).
+    // - A new node does not know which pool is in use. It proposes nothing if `isConfigured` is true, and fails
+    //   otherwise.
     if (former || isConfigured) return former ?? {}
     throw new Error(
       'agents run, but the Secret starling-cluster was empty: if that lasts, delete the Pod of one',

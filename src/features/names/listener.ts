@@ -1,4 +1,4 @@
-/** Receives queries at one address, over UDP and TCP. */
+/** Listens for DNS queries on one IP address, over UDP and TCP. */
 
 import { createSocket, type RemoteInfo } from 'node:dgram'
 import { once } from 'node:events'

@@ -29,7 +29,10 @@ export class HostResolvers {
   #file: ResolvConf = { nameservers: [], search: [], options: {} }
   #fallbacks = ''
 
-  /** If `setting` is given, it overrides the resolvers in resolv.conf. */
+  /**
+   * `setting` lists the upstream DNS servers from the agent's configuration. If it is undefined, the servers in
+   * resolv.conf are used.
+   */
   constructor(
     forwarder: Pick<DnsForwarder, 'follow' | 'usable'>,
     setting: readonly Address[] | undefined,

@@ -6,7 +6,8 @@
  */
 export function decodeText(bytes: Uint8Array): string {
   const text = new TextDecoder(encodingOf(bytes)).decode(bytes).replace(/\r\n?/g, '\n')
-  // Concatenated files may each start with a byte-order mark.
+  // Strip byte-order marks from the start of every line. The text may consist of several concatenated files, each with
+  // its own mark.
   return text.replace(/^\uFEFF/gm, '')
 }
 

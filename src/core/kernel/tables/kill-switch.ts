@@ -25,7 +25,7 @@ export interface DesiredKillSwitchState extends TunnelSnatConfig {
    * nodes that this host has not heard of.
    */
   readonly pools: readonly Prefix[]
-  /** The parts of the pools to which other programs have routes. */
+  /** The destinations of other programs' routes inside the container address pools. */
   readonly aliens: readonly Prefix[]
   /** This host's own prefixes. When encryption is required, decrypted packets must be addressed to one of them. */
   readonly own: readonly Prefix[]

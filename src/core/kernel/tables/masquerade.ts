@@ -8,7 +8,7 @@ export interface DesiredMasqueradeState {
   readonly sources: readonly Prefix[]
   /** The cluster's prefixes, sorted and disjoint. */
   readonly inside: readonly Prefix[]
-  /** The container bridge. Packets between its ports are not masqueraded. */
+  /** The name of the container bridge. Traffic that stays on this bridge is not masqueraded. */
   readonly bridge: string
   /** The UDP port of path probes. Packets that the host itself sends from this port are never translated. */
   readonly probePort: number

@@ -49,7 +49,10 @@ export function memoizeInShards<Item extends object, Inputs, Result>(
   derive: (items: readonly Item[], inputs: Inputs, block: number) => Result,
 ): (items: readonly Item[], inputs: Inputs) => Result[] {
   const blockOf = memoized((item: Item) => fnv1aWithFinalizer(keyOf(item)) % blockCount)
-  /** Caches the result for each block (hash bucket of items), keyed by the block's first item. */
+  /**
+   * Caches the result of `derive` for each block. A block is a hash bucket of items, and its first item serves as the
+   * cache key.
+   */
   const known = new WeakMap<Item, { items: readonly Item[]; inputs: Inputs; result: Result }>()
   return (all, inputs) =>
     [...Map.groupBy(all, blockOf)].map(([block, items]) => {

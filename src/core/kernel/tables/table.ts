@@ -3,7 +3,7 @@
 import type { Prefix } from '../../ip/prefix.ts'
 
 export interface NftTableDefinition<State = unknown> {
-  /** The name under which the reconciler knows the table. */
+  /** The table's identifier inside the agent. Its name in the kernel comes from `suffix`. */
   readonly name: string
   /** Appended to `starling` to form the table's name in the kernel. */
   readonly suffix: string

@@ -1,4 +1,7 @@
-/** Checks encrypted paths that cannot be probed, using WireGuard's counters of received bytes. */
+/**
+ * Checks whether an encrypted path to another host works when probes cannot be used. It relies on WireGuard's count of
+ * the bytes received from each peer.
+ */
 
 import type { WireguardPeerRxBytes } from '../../kernel/resources.ts'
 import type { AgentContext } from '../../step/context.ts'

@@ -100,8 +100,9 @@ function updates(
   history: History,
 ): WireguardPeerChange[] {
   const { publicKey, allowed, endpoints, keepaliveSeconds, failures } = history.desired
-  // If the peer has a new endpoint, try that endpoint first when the peer is next recreated. The `renewals` counter
-  // doubles as the index of the endpoint to try, so point it at the new one.
+  // If the WireGuard peer has gained an endpoint, try that endpoint first the next time we remove and re-add the peer.
+  // `history.renewals` counts those attempts and also selects the endpoint to try, so set it to the new endpoint's
+  // index.
   const fresh = endpoints.findIndex((one) => !before.endpoints.some((old) => isEqual(old, one)))
   if (fresh >= 0) history.renewals = fresh
   if (failures > before.failures) {

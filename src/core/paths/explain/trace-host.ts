@@ -36,7 +36,7 @@ export interface PacketTraceContext {
   /** The ARP or NDP state of the next hop, or of `to` itself if it is on-link. */
   readonly neighbour: NeighbourState
   readonly tables?: NftTraceContext
-  /** True if probes to the host of `to` get no answer. */
+  /** True if the host that has the packet's destination address does not answer path probes. */
   readonly isPathSilent?: boolean
   readonly lease: string
   /**

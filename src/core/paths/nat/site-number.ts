@@ -122,9 +122,10 @@ export class NatSiteIdAllocator {
   }
 
   /**
-   * Remembers the ids (site numbers) that this host's site used before. A site is a group of hosts behind one NAT. A
-   * dead host's record keeps showing an old id, so we need that id to recognize the host as part of our site. Ids that
-   * a live node uses are left out.
+   * Updates the list of ids that this host's site used in the past. A site is a group of hosts behind one NAT.
+   *
+   * A host that is down cannot update its record, so the record may show an old site id. The list lets us recognize
+   * that host as part of our site. An id is dropped from the list if a live node uses it.
    */
   #keepFormer(): void {
     const { own, records, liveness } = this.#deps

@@ -187,8 +187,9 @@ function sourceCheck(layout: PolicyRuleInputs): NftTableChain[] {
       base: 'type filter hook prerouting priority -199',
       rules: [
         `iifname "${bridge}" goto from_bridge`,
-        // Drop packets that fail the reverse path check. Replies are exempt, because a container on two networks may
-        // receive a request on one and reply on the other.
+        // Drop a packet from a bridge if its source address is in a container pool, but is not routed back through
+        // that bridge (a reverse path check). Replies are exempt, because a container on two networks may receive a
+        // request on one and reply on the other.
         ...pools.map(
           ({ family, text }) =>
             `meta iifkind "bridge"${notUplink} ${nftFamilyKeyword[family]} saddr ${text} ct direction original fib saddr . iif oif missing drop`,

@@ -59,7 +59,10 @@ export function parseLabels(labels: readonly Label[]): PolicyLabels | LabelError
   return { allowed, routes }
 }
 
-/** Parses an entry and adds it to `allowed`. Returns an error message if it is invalid. */
+/**
+ * Parses one entry of a `starling.allow` label, such as `web:80`, and adds it to `allowed`. Returns an error message
+ * if the entry is invalid.
+ */
 function addAllowed(allowed: AllowedClient[], entry: string): string | undefined {
   const last = allowed.at(-1)
   // An entry that is just a port extends the previous entry: `web:80,443` allows `web` on both ports.

@@ -23,7 +23,10 @@ export interface PolicyRuleInputs {
   readonly gateways: readonly GatewayAndNodeAddress[]
   /** Ports of the bridge that lead to no container. */
   readonly trusted: readonly string[]
-  /** The subnets of other hosts. Filled in only if some container has an address outside starling's network. */
+  /**
+   * The subnets of other hosts. When a container sends to them from its address on another network, SNAT rewrites the
+   * source to its starling address. Empty if no container has an address on another network.
+   */
   readonly remote: readonly Prefix[]
   /**
    * The address ranges reserved for services. Filled in only if some container has an address outside starling's
@@ -51,7 +54,10 @@ export interface ContainerWithPolicy extends ContainerIsolation {
    * released address, because other hosts could mistake it for the address's previous owner.
    */
   readonly isHeld: boolean
-  /** The container's addresses and ports on the host's other bridges. */
+  /**
+   * The container's connections to the host's other bridges: its IP addresses on those networks, and the names of its
+   * bridge ports.
+   */
   readonly otherNetworks: {
     readonly addresses: readonly Address[]
     readonly ports: readonly string[]
@@ -122,6 +128,6 @@ export const nftMatchForNeighbourDiscovery =
 export const nftMatchForNdpAndMld =
   'icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert, mld-listener-query, mld-listener-report, mld-listener-done, mld2-listener-report }'
 
-/** Returns the texts of the addresses or prefixes of one family. */
+/** Returns the addresses or prefixes that belong to IP version `v`, as strings. */
 export const addressStringsOfFamily = (v: Family, all: readonly (Address | Prefix)[]): string[] =>
   all.filter(({ family }) => family === v).map(({ text }) => text)

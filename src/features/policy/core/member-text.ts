@@ -25,8 +25,8 @@ import { inexactNameMarker } from './member-list.ts'
  */
 const basesMax = 6
 /**
- * The length limit for one word in a published member list. It bounds the work that a malicious list can cause, and no
- * legitimate word exceeds it.
+ * The maximum length of a project or container name in a list that a node publishes. The limit bounds the work that a
+ * malicious list can cause. No legitimate name exceeds it.
  */
 const wordLengthMax = 2_048
 

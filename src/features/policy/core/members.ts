@@ -246,8 +246,8 @@ export class ProjectAddressGroups {
   }
 
   /**
-   * Filters the addresses that `node` has published, keeping only those that are routed to it. This stops a node from
-   * passing off another node's addresses as its own.
+   * Takes the container addresses that `node` has published (`texts`), and returns those that the cluster routes to
+   * `node`. This stops a node from passing off another node's addresses as its own.
    */
   #routedTo(node: NodeId, texts: readonly string[]): string[] {
     const held = this.#held.get(node) ?? this.#subnetsOf(node)

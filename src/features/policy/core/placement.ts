@@ -83,8 +83,8 @@ export class ContainerToBridgePortMatcher {
   }
 
   /**
-   * Matches all local containers with their bridge ports. `attached` has each container's leases, and `isolations` its
-   * policy, in the same order.
+   * Finds the bridge port of each local container. The arguments are parallel arrays: `attached[i]` holds a
+   * container's leases, and `isolations[i]` holds its policy.
    */
   update(attached: readonly ContainerLeases[], isolations: readonly ContainerIsolation[]): void {
     const before = this.containers
@@ -120,7 +120,8 @@ export class ContainerToBridgePortMatcher {
     const isHeld = waitsUntil !== undefined
     const port = leases.find((each) => each.port && this.#portsByName.has(each.port.name))?.port
     const siblings = this.#portsByName.get(port?.name ?? '')?.siblings ?? []
-    // Reuse the previous object if nothing changed, because a new object causes its rules to be regenerated.
+    // Return the cached `LocalContainer` if nothing has changed. A new object would cause the container's firewall
+    // rules to be regenerated.
     const known = this.#placed.get(isolation)
     const isSame = known?.leases === leases && known.port === port && known.isHeld === isHeld
     if (isSame && isEqual(known.otherNetworks.ports, siblings)) return known

@@ -67,7 +67,7 @@ export class PodPolicySource implements PolicySource {
   #late: readonly string[] = []
   readonly #groups = new PodAddressGroups()
   readonly #list: PodAddressPublisher | undefined
-  /** The Pods on this node, by key. */
+  /** The Pods that run on this node. */
   readonly #pods = new Map<string, Pod>()
   /** The NetworkPolicies, by namespace and then by key. */
   readonly #policies = new Map<string, Map<string, NetworkPolicy>>()
@@ -75,7 +75,10 @@ export class PodPolicySource implements PolicySource {
   #namespaces: ReadonlySet<string> = new Set()
   /** The policies that are too large to be included in the rules, each with the limit that it exceeds. */
   #oversized: ReadonlyMap<string, string> = new Map()
-  /** How many objects have changed since `#oversized` was computed. */
+  /**
+   * The number of changes to Kubernetes objects since `#oversized` was computed. Once it reaches `recountChanges`, the
+   * policies' sizes are measured again.
+   */
   #changes = 0
   /**
    * Caches the compiled rules during one `classify` call, so that Pods can share them. Keyed by policy rule, and then

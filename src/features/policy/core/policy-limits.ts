@@ -27,8 +27,8 @@ export const policyLimits = {
 } as const satisfies Record<string, Limit>
 
 /**
- * How much of a limit a policy uses, itemized by key. An item that several policies share, such as an address group, is
- * counted once.
+ * Maps each item that a policy needs, such as an address group, to the amount that it counts towards a size limit.
+ * Policies that share an item use the same key, so the item is counted only once.
  */
 type Needs = ReadonlyMap<string, number>
 

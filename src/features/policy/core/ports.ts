@@ -29,7 +29,10 @@ export interface ObservedBridgePort {
    * veth.
    */
   readonly addresses?: readonly string[]
-  /** The host's other interfaces that lead into the same network namespace as this port. */
+  /**
+   * The host's other interfaces that lead into the same network namespace as this bridge port. A container has them if
+   * it is attached to several networks.
+   */
   readonly siblings: readonly string[]
 }
 

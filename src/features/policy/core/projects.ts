@@ -96,8 +96,8 @@ class Projects implements PolicySource {
   }
 
   /**
-   * After a restart, the old policy rules stay in place until this is true. It becomes true when the other nodes'
-   * lists of project members have arrived, or when a local lease changes.
+   * True once the other nodes' lists of project members have arrived, or a local lease has changed. Until then, a
+   * restarted agent leaves its previous run's policy rules in place.
    */
   get isKnown(): boolean {
     return this.#base.lists.isInSync || !this.#firstLeases

@@ -50,7 +50,7 @@ export class ServiceDirectory {
   /** What each node has published about each service, indexed by node and then by service. */
   readonly #byNode = new Map<NodeId, Map<string, Lines>>()
   readonly #byService = new Map<string, Map<NodeId, ServiceListing>>()
-  /** The services that claim each address. May contain outdated entries until `settle` runs. */
+  /** Maps each service IP address to the services that claim it. May contain outdated entries until `settle` runs. */
   readonly #claimants = new Map<string, Set<string>>()
   readonly #claimed = new Map<string, Set<string>>()
   readonly #services = new Map<string, Service>()

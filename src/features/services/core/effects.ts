@@ -32,7 +32,10 @@ type ServiceEffect =
    * event `bridge-read`.
    */
   | { readonly type: 'configure-bridge-ports'; readonly macs: readonly string[] }
-  /** Sets the LAN addresses for which to elect a holder. Results arrive in the events `lan-read` and `lan-elected`. */
+  /**
+   * Sets the services' LAN addresses (virtual IPs) to run elections for. An election decides which host holds the
+   * address. Results arrive in the events `lan-read` and `lan-elected`.
+   */
   | { readonly type: 'run-elections'; readonly contests: readonly InputForLanAddressElection[] }
   /** Checks that containers can reply to LAN clients. Results arrive in the event `lan-answers-checked`. */
   | { readonly type: 'check-lan-answers'; readonly checks: readonly LanReachabilityCheck[] }

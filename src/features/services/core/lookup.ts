@@ -31,7 +31,7 @@ export class ServiceLookup implements ServicesView {
     return this.#deps.directory.size
   }
 
-  /** Makes callers discard the results that they have cached. */
+  /** Increments the revision, which tells callers to discard their cached service lookups. */
   invalidate(): void {
     this.#revision += 1
   }

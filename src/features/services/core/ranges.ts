@@ -155,7 +155,10 @@ export const isInRanges = (
 const blockLengthOf = ({ prefix: { family, length }, subnetLength }: Pool): number =>
   Math.min(subnetLength, Math.max(length + 6, addressBits(family) - Math.log2(blockSizeMax)))
 
-/** Yields addresses derived from the service's name, skipping those that look like network or broadcast addresses. */
+/**
+ * Yields candidate addresses for a service within the prefix, by hashing the service's name. Skips addresses whose
+ * last byte is 0 or 255, because they look like network or broadcast addresses.
+ */
 function* candidatesIn({ family, first, last }: Prefix, service: string): Generator<Address> {
   const size = Math.min(blockSizeMax, Number(last - first) + 1)
   for (let tries = 0; tries < triesPerBlock; tries += 1) {

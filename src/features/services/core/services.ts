@@ -123,7 +123,8 @@ class Services implements FeaturePart {
     const ranges = new ServiceAddressRanges(context, base)
     const directory = new ServiceDirectory(ranges.isUsable)
     const list = base.lists.own(servicesListDefinition)
-    // Publish the list even when empty, to show that this node supports services.
+    // Publish this node's list of services even when it is empty. The list's presence tells other nodes that this node
+    // supports services.
     list.isShownEmpty = true
     directory.update(self, { added: allLinesOfList(list.current), removed: [] })
     this.#observations = new ContainerObservations(context, facts, directory.listingsOf(self))

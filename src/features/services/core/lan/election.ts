@@ -30,7 +30,7 @@ export interface CandidateForLanAddress {
    */
   readonly host: Address
   readonly mac: string
-  /** How many other hosts are ahead of this host in line to take the address. */
+  /** This host's place in the queue of hosts that could take over the service's LAN address. 0 is first. */
   readonly rank: number
   readonly rivals: readonly RivalForLanAddress[]
   /**
@@ -135,7 +135,10 @@ export class LanAddressElection {
   #tenure: LanAddressOwnership | undefined
   #takenAt: number
   #probedAt: Millis = never
-  /** When the first of the unanswered probes was sent. */
+  /**
+   * Since when this host's probes for the LAN address have gone unanswered. After a long enough silence, the host
+   * takes the address.
+   */
   #silentSince: Millis | undefined
   #burstProbes = 0
   #conflictSince: Millis | undefined

@@ -7,7 +7,10 @@ import type { PortRange } from '../../../../core/addresses/label-text.ts'
 import { compareStrings } from '../../../../core/text/order.ts'
 import type { LanAddressRequest } from '../listing.ts'
 
-/** One service's request for a LAN address, from one node or merged across all nodes. */
+/**
+ * A service's request to use a LAN address. The type describes either one node's request for the service, or all
+ * nodes' requests for it combined.
+ */
 export interface LanAddressRequester extends Pick<LanAddressRequest, 'since' | 'ports' | 'behind'> {
   readonly service: string
   /** True if the service has a container, ready or not, on a node whose agent is running. */
@@ -25,11 +28,11 @@ export interface LanPortAllocation {
 }
 
 /**
- * Divides a LAN address's ports among services, oldest request first.
+ * Decides which services may share a LAN address. If two services want the same port, the older request wins.
  *
- * A service that has just lost its containers may be restarting, so services that were already waiting for its ports
- * do not get them. A service that appears later may take the ports, because it is probably the stopped service under a
- * new name.
+ * A service that has just lost its containers is a special case:
+ * - Its ports do not go to services that were already waiting for them, because it may only be restarting.
+ * - Its ports may go to a service that appears later, because that is probably the same service under a new name.
  */
 export function allocateLanPorts(requests: readonly LanAddressRequester[]): LanPortAllocation {
   const all = byAge(requests)
