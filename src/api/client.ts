@@ -1,4 +1,4 @@
-/** Calls the API of the agent behind a unix socket. Every failure is an ApiError. */
+/** A client for the agent's gRPC API on a unix socket. Every failure is an `ApiError`. */
 
 import grpc, { type ServiceError } from '@grpc/grpc-js'
 import type { FailureCode } from '../core/note.ts'

@@ -48,8 +48,8 @@ export async function explainAddress(
   const held = await findLeaseState(view, {
     address,
     winner,
-    // A `kept` route means that the subnet passed to a new node while a container on the old node still uses this
-    // address. The old node then has the lease.
+    // A container may keep its address after its subnet has passed to another node. The address then has a `kept`
+    // route, and its lease is on the container's node (`route.origin`).
     keeper: route?.kind === 'kept' ? route.origin : undefined,
     askLease: asks?.askLease,
   })

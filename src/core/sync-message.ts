@@ -12,7 +12,10 @@ import type { NodeId, SignedEntry } from './records/record.ts'
  */
 export interface VersionStamp {
   readonly id: string
-  /** `[incarnation, seqno]` for a node's record or tombstone. `[n, 0]` for a prefix that has been freed n times. */
+  /**
+   * The item's version. For a node's record or tombstone, this is `[incarnation, seqno]`. For a prefix that has been
+   * freed n times, it is `[n, 0]`.
+   */
   readonly version: readonly [number, number]
   /**
    * The first 16 hex digits of the hash of the node's record or tombstone. Empty if this item describes a freed prefix

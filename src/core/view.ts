@@ -56,7 +56,7 @@ export interface AgentView {
 }
 
 export interface DnatExplanation {
-  /** Describes the address. The text completes the sentence "<address> is ...". */
+  /** Describes the packets' original destination address. The text completes the sentence "<address> is ...". */
   readonly text: string
   /** The addresses to which DNAT redirects the packets. Empty if the packets are rejected instead. */
   readonly targets: readonly Address[]
@@ -84,7 +84,7 @@ export interface IpamView {
   readonly subnets: readonly SubnetView[]
   leases(): readonly Lease[]
   resting(): readonly ReleasedAddress[]
-  /** Returns the attachment's leases, IPv4 first. */
+  /** Returns the leases of one container interface, IPv4 first. */
   of(attachment: ContainerAttachment): readonly Lease[]
   at(address: Address): Lease | undefined
   /** Returns the lease that a released address had before its release. */

@@ -304,8 +304,8 @@ function tombstoneFrom(
 }
 
 /**
- * Extracts the certificate's bytes without verifying them. They are verified elsewhere, against the operator's public
- * key.
+ * Extracts the optional `certificate` field as raw bytes. Its signature is checked elsewhere, against the operator's
+ * public key.
  */
 const certificateFrom = ({ certificate }: Record<string, unknown>): { certificate?: Uint8Array } =>
   certificate === undefined

@@ -34,7 +34,7 @@ import {
 export interface JoinTokenGrant {
   readonly cluster: string
   readonly serial: number
-  /** A pattern for the node's name. `*` matches any characters. */
+  /** The node names that may join with this token, as a pattern in which `*` matches any characters. */
   readonly names: string
   readonly notAfterMs: number | undefined
 }

@@ -237,8 +237,8 @@ export class AddressesInLostSubnets {
     this.#reportLeft(left)
     const isUrgent = contested.some(({ address, owner }) => before.get(address.text) !== owner)
     this.#awarded = contents
-    // Publish a change of owner immediately, because a container may lose its address. Changes that only affect
-    // neighbour discovery can wait.
+    // If a contested address now belongs to a different node, publish immediately, because a container may lose the
+    // address. Changes that only affect neighbour discovery can wait.
     if (isUrgent) this.#context.wake('record')
     else this.#deps.publisher.publishCalmlyIn(deferredPublishMs)
   }

@@ -19,8 +19,8 @@ export interface ContainerAttachment {
 }
 
 /**
- * Identifies the container's network namespace at the time of the grant. Used later to check whether the container is
- * alive.
+ * Identifies the network namespace that a container had when it got its lease. Used later to check whether the
+ * container is alive.
  */
 export interface NamespaceIdentity {
   /**
@@ -129,7 +129,7 @@ export interface StoredLeases {
 }
 
 export type LeaseRefusalReason =
-  /** This node has no confirmed subnet of a requested family yet. */
+  /** This node does not yet have a confirmed subnet for a requested IP version. */
   | 'no-subnet'
   | 'exhausted'
   /** Another container interface has the requested address. */

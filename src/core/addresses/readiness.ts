@@ -1,4 +1,4 @@
-/** Determines the readiness that this node reports to container runtimes. */
+/** Determines whether this node is ready for new containers. The answer is reported to container runtimes. */
 
 import type { ProblemCode } from '../note.ts'
 import type { AgentView } from '../view.ts'

@@ -88,8 +88,9 @@ export class UnleasedAddressScanner {
     const { now, startedAt } = this.#context
     if (now < startedAt + requestTimeoutMs) this.#timer.dueBy(startedAt + requestTimeoutMs)
     else for (const request of this.#waiting.splice(0)) request(stillSearching)
-    // Delay the scan until pending lease writes finish. They may be releasing leases from before a reboot, and the
-    // scan cannot create a lease for an address until its old lease is gone.
+    // Wait for pending lease writes before scanning the bridge for containers that have no lease. The writes may be
+    // releasing leases from before a reboot. An address found by the scan cannot get a new lease until its old one is
+    // gone.
     if (this.#stage === 'unread' || this.#ipam.isWriting) return
     if (now < this.#scanAt) return this.#timer.dueBy(this.#scanAt)
     this.#scanAt = Number.POSITIVE_INFINITY

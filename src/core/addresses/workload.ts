@@ -10,7 +10,10 @@ export interface Workload {
   readonly name?: string
   /** Additional names. If the container belongs to a project, they are valid only within that project. */
   readonly aliases?: readonly string[]
-  /** The container's hostname. Set only if the runtime added the hostname as the container's only alias. */
+  /**
+   * The container's hostname. Set only if the container's aliases are exactly its short id and its hostname, which
+   * Podman and older Docker versions add automatically.
+   */
   readonly hostname?: string
   /** The Compose project or Nomad job. */
   readonly project?: string

@@ -172,7 +172,10 @@ export class AdmissionControl {
     this.#context.report(`refused/${host}`, problem)
   }
 
-  /** Called when a peer is admitted. Clears the refusals reported for the peer or for its address. */
+  /**
+   * Called when a peer is admitted to the cluster. Clears any `peer-refused` problem that was reported for the peer or
+   * for its address.
+   */
   peerAdmitted(peer: NodeId, address: string, certificate: Uint8Array | undefined): void {
     if (certificate) this.#peerCertificates.set(peer, certificate)
     // Check the peer's certificate again, because it may have been revoked during the handshake.

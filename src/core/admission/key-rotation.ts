@@ -56,7 +56,7 @@ export class KeyRotation {
   readonly #context: AgentContext
   readonly #deps: KeyRotationDeps
   readonly #lingerTimer: Timer
-  /** Undefined in a cluster without a key. */
+  /** The cluster key and the rotations that led to it. Undefined if the cluster has no key. */
   #keyring: Keyring | undefined
   #sharedKeyId = ''
   /** The key rotations whose old keys are still accepted, oldest first. */

@@ -29,7 +29,7 @@ export interface KeyRotationSpec {
 
 export interface Keyring {
   readonly key: ClusterKey
-  /** Oldest first. The last rotation introduced `key`. */
+  /** The rotations of the cluster key, oldest first. The last one introduced `key`. */
   readonly rotations: readonly KeyRotationSpec[]
 }
 

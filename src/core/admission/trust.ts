@@ -43,7 +43,7 @@ export class TrustStore {
   readonly #digest = new Digest()
   /** The certificates in which the operator has assigned (pinned) a subnet to the node. */
   readonly #pinning = new Map<NodeId, Credential<Certificate>>()
-  /** The certificates in `#pinning`, indexed by subnet. */
+  /** For each subnet, the certificates in which the operator has assigned that subnet to a node. */
   readonly #pins = new Map<string, Map<NodeId, Credential<Certificate>>>()
   #certificate: Uint8Array | undefined
 

@@ -164,8 +164,8 @@ export class SubnetClaimant {
   }
 
   /**
-   * Renews this node's claims to subnets that an eviction has marked as free. Skips subnets that another node has
-   * claimed since.
+   * Renews this node's subnet claims if the cluster has freed the subnets, as it does when it wrongly evicts this
+   * node. Skips subnets that another node has claimed in the meantime.
    */
   refence(): void {
     for (const own of this.#claims.values()) {

@@ -119,8 +119,8 @@ export class ClusterState implements PrefixOwnerLookup {
       const witnessed = this.#witnesses.update(node, published)
       this.reevaluate(witnessed.filter((each) => this.ownership.isClaimed(each)))
     }
-    // Re-evaluate the node's subnet claims and announced prefixes only when needed: either they have changed, or the
-    // node has a new name, new addresses or new tunnel settings.
+    // Re-evaluate the node's subnet claims and announced prefixes only if they have changed. If the node has a new
+    // name, new addresses or new tunnel settings (`isMoved`), re-evaluate both regardless.
     const isMoved = !was || !is || was.name !== is.name || !hasSameUnderlay(was, is)
     if (isMoved || !areSameClaims(was.claims, is.claims)) {
       const claims = { before: was?.claims ?? [], after: is?.claims ?? [] }

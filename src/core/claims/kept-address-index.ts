@@ -42,7 +42,10 @@ export class AddressOwnersInLostSubnets {
   #counted: ReadonlySet<NodeId> = new Set()
   /** For each address, the nodes that still use it although they have lost its subnet. */
   readonly #kept = new Map<string, Set<NodeId>>()
-  /** Which node may use each address, as a map: address → node that decided → node that gets the address. */
+  /**
+   * A subnet's owner decides which node may use each contested address in the subnet. This map holds those decisions:
+   * address → deciding node → node that gets the address.
+   */
   readonly #awarded = new Map<string, Map<NodeId, NodeId>>()
   /**
    * Former subnet owners that have left or been evicted. An owner decides which node may use each contested address in

@@ -17,8 +17,8 @@ import { earliestValidTimestampMs } from './ownership.ts'
 import { excludedFractionOfPool } from './subnets.ts'
 
 /**
- * A duplicate node id is reported for this long after it was last seen. The report can safely expire, because two
- * agents with the same id detect each other, and the younger one stops within seconds.
+ * How long a duplicate node id stays reported after the duplicate was last seen. The report can safely expire: two
+ * agents with the same id detect each other, and the one that started later stops within seconds.
  */
 const duplicateReportMs = 60_000
 

@@ -100,9 +100,9 @@ export class PrefixHolderTracker {
       this.#holdings.set(each.prefix.text, { holder: each.holder, since, isRestored: true })
     }
     for (const [text, { holder }] of this.#holdings) {
-      // After a restart, treat the prefix's holder as long-standing, but only if no other node claims the prefix. For
-      // a contested prefix, rely on this node's stored vote (restored above), which is the only evidence of who held
-      // it before the restart.
+      // After a restart, assume that the prefix's holder has held it long enough to be protected against rivals. Do
+      // not assume so if another node claims the prefix too. In that case, the only evidence of the earlier holder is
+      // the report that this node published before the restart, which the loop above restores.
       if (this.#ownReports.has(text) || !this.#isAlone(text, holder)) continue
       this.#holdings.set(text, { holder, since, isRestored: true })
     }

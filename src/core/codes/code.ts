@@ -17,7 +17,7 @@ export interface DiagnosticMessage {
 }
 
 export interface LogEventDefinition<Facts = object> {
-  /** What happened, why, and what it affects. */
+  /** Explains the log event to the operator: what happened, why, and what it affects. */
   readonly meaning: string
   /** Sample values that together cover every field and every variant of the message. */
   readonly examples: readonly Facts[]

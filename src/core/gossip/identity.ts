@@ -112,8 +112,8 @@ export class DuplicateIdentityGuard {
   }
 
   /**
-   * Handles a record or tombstone that someone else wrote under this node's id. The entry is newer than this node's
-   * current record.
+   * Handles a record or tombstone that has this node's id but was not written by this process. `foreign` is newer than
+   * this node's current record.
    */
   handle(foreign: RecordOrTombstone): void {
     const { own, publisher } = this.#deps

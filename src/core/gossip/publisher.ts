@@ -117,7 +117,10 @@ export class RecordPublisher {
     this.#publishedAt = this.#context.now
   }
 
-  /** Publishes a non-urgent change. In a large cluster it travels only by anti-entropy, not by gossip. */
+  /**
+   * Publishes a non-urgent change to this node's record. In a large cluster the record is not gossiped, and peers get
+   * it through anti-entropy sync instead.
+   */
   #publishNonUrgent(): void {
     if (this.#deps.records.size <= fullMeshNodeLimit) this.#publish()
     else this.#write('comparing')
@@ -184,7 +187,8 @@ export class RecordPublisher {
 
   #write(by: 'gossip' | 'comparing'): boolean {
     const { store, tenure, lists } = this.#deps
-    // Publish nothing until this node is ready. Pending changes go into a later publication.
+    // Wait until the agent meets all preconditions for publishing its record. Pending changes are not lost, because a
+    // later record includes them.
     if (!this.#context.isReady) return false
     // Store the incarnation number before publishing. Otherwise a crash could make the node reuse a version for a
     // different record.

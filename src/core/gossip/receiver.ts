@@ -61,7 +61,7 @@ export interface GossipEntryReceiverDeps {
   spreadSoon(): void
 }
 
-/** The result of receiving an entry. `isNews` is true if the entry changed this node's state. */
+/** The result of receiving a node's record or tombstone. `isNews` is true if it changed our state. */
 interface Reception {
   readonly verdict: GossipVerdict
   readonly isNews: boolean

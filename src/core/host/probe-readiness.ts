@@ -51,8 +51,8 @@ function passesProbes(
     const carries = (prefix: Prefix) =>
       path.trial ? prefix.text === path.testRoute?.text : covers(prefix)
     const peers = reconciler.observed('wireguard')?.peers
-    // Just after a restart, the WireGuard device's peers have not been read yet. Assume that the previous run
-    // configured this peer, unless the probe is trying a new endpoint.
+    // `peers` is undefined just after the agent restarts, until the WireGuard device has been read. Assume that the
+    // device still has this peer from before the restart, unless the probe is trying a new endpoint.
     const hasPeer =
       peers?.some(({ publicKey, allowed }) => publicKey === key && allowed.some(carries)) ??
       !path.trial

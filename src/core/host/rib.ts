@@ -281,7 +281,7 @@ function evaluateRoute(
   const isWrapped = (policy.wraps && record.tunnel) || (policy.encrypts && record.wireguard)
   const hop =
     hops.find(({ address }) => address.family === prefix.family) ??
-    // If the traffic is tunnelled, fall back to a next hop of either address family.
+    // A tunnel can carry IPv4 over IPv6 and vice versa, so tunnelled traffic may use a next hop of either family.
     hops.find(({ address }) => isWrapped && !isLinkLocal(address))
   if (!hop) return { refusal: 'no-next-hop' }
   const isGone = policy.isGone(record.origin)
@@ -327,8 +327,10 @@ function faultOf(
 }
 
 /**
- * `held`: routes are added but not removed, because this node is not in sync with the cluster yet. `active`: routes are
- * added and removed. `purged`: all our routes must be removed.
+ * Which changes the agent may make to the kernel's routes.
+ * - `held`: it adds routes but removes none, because this node is not in sync with the cluster yet.
+ * - `active`: it adds and removes routes.
+ * - `purged`: it must remove all of its routes.
  */
 export type RouteWritingMode = 'held' | 'active' | 'purged'
 

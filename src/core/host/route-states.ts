@@ -88,8 +88,8 @@ export class RouteStateTracker {
       if (state === 'refused') return true
       if (!this.#isChecked(selected)) return false
       const bypass = this.#bypass(selected.prefix)
-      // Our route counts as in use even if a more specific route diverts part of its prefix. The overlap is reported,
-      // but may be intentional.
+      // A more specific route may divert part of our route's prefix. Count our route as in use anyway: the diversion
+      // is reported to the operator, but may be intentional.
       return state === 'installed' || (bypass?.type === 'shadowed' && bypass.part === 'some')
     })
     return areUsed && this.leftovers.length === 0

@@ -11,7 +11,7 @@ import {
 import type { KernelRoute, RouteChange, RouteKey } from '../kernel/route.ts'
 import type { WantedFib } from './rib.ts'
 
-/** A change of our routes by another program. */
+/** One of our routes that another program has removed or changed. */
 export interface RouteDrift {
   readonly prefix: Prefix
   readonly by: 'removed' | 'changed'

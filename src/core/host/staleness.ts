@@ -50,7 +50,7 @@ export type CacheInvalidationCause =
    * notification when an obstacle disappears.
    */
   | 'obstacle-may-be-gone'
-  /** This agent's own writes succeeded. */
+  /** This agent has added or removed routes in the kernel. */
   | 'written'
   | 'dumped'
   /** The agent found a route that it did not write, such as one left by an earlier run, and must check it. */

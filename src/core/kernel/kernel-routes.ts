@@ -96,7 +96,7 @@ export class KernelRoutes {
     this.#dump = this.#dump === 'outdated' ? 'wanted' : 'idle'
   }
 
-  /** Resets the retry counters, so that a resync retries every route. */
+  /** Forgets how often each route write was blocked by an existing route, so that a resync retries every route. */
   forgetTries(): void {
     this.#blockedTries.clear()
   }

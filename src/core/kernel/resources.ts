@@ -18,7 +18,10 @@ export interface DesiredResources {
 
 export type ResourceName = keyof DesiredResources
 
-/** Asks an adapter to read a resource and to write what differs. */
+/**
+ * A request to bring one kernel resource, such as the bridge or an nftables table, into its desired state. The handler
+ * reads the current state and writes only the differences.
+ */
 export type ResourceReconcileRequest<Names extends ResourceName = ResourceName> =
   | {
       [Name in Names]: Request<Name, DesiredResources[Name]> & { readonly table?: undefined }

@@ -28,7 +28,7 @@ export class PersistedListCache {
   readonly #read: (node: NodeId) => StoredContainerLists['lists']
   readonly #timer: Timer
   readonly #dueAt = new Map<NodeId, Millis>()
-  /** The nodes whose lists have a file on disk. */
+  /** The nodes whose container lists are cached in a file on disk. */
   readonly #stored: Set<NodeId>
   #writing: StoredContainerLists | undefined
   #restsUntil: Millis = 0

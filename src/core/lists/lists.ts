@@ -139,8 +139,8 @@ export class ListReplicator {
   }
 
   /**
-   * The maximum delay that rate limiting can add before this node tells the others that a container has stopped. The
-   * limit holds however busy the cluster is.
+   * The longest time for which rate limiting can delay telling other nodes that a local container has stopped. This
+   * bound holds however busy the cluster is.
    */
   get stopDelayMsMax(): Millis {
     return longestPublishIntervalMs(this.#deps.records.size)

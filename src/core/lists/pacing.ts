@@ -56,9 +56,9 @@ export class RateLimiterForPublishingLists {
   /** The token bucket's state at the last publication. One token is added every `spacingMs`. */
   #last = { at: Number.NEGATIVE_INFINITY, tokens: bursts.stop, spacingMs: spacingMsMin }
   /**
-   * The longest delay before this node tells other hosts that a container has stopped. If a new container reuses the
-   * address, network policy blocks the address for a fixed time. Other hosts must learn that the old container is gone
-   * before the block ends.
+   * The longest delay before this node tells other hosts that a container has stopped. The delay must be bounded,
+   * because a new container may reuse the address. Network policy blocks a reused address only for a fixed time, and
+   * other hosts must know by then that the old container is gone.
    */
   #stopWaitMsMax: Millis = spacingMsMin
 

@@ -64,7 +64,10 @@ export interface ListPageExchangeDeps {
   readonly records: RecordMap
   readonly peers: ConnectedPeers
   readonly replicas: ReplicasOfLists
-  /** Returns the list of any node, including this node, if our copy matches the root hash in that node's record. */
+  /**
+   * Returns our copy of the list `name` that `node` publishes; `node` may be this node. Returns undefined unless the
+   * copy is up to date, meaning that its root hash matches the one in the node's record.
+   */
   whole(node: NodeId, name: string): PagedList | undefined
 }
 

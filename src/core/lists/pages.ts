@@ -30,7 +30,7 @@ export interface PagedList {
   readonly root: string
   /** The lines of each page, sorted and joined by line feeds. */
   readonly pages: readonly string[]
-  /** The hash of each page, or an empty string for an empty page. */
+  /** The hash of each entry in `pages`, or an empty string if that page has no lines. */
   readonly hashes: readonly string[]
   /** The number of characters in all pages. */
   readonly size: number
@@ -58,7 +58,10 @@ export const splitPageIntoLines = (text: string): string[] => (text === '' ? [] 
 
 export const allLinesOfList = ({ pages }: PagedList): string[] => pages.flatMap(splitPageIntoLines)
 
-/** Replaces pages of a list. Returns the same object if no page differs. */
+/**
+ * Returns a copy of `list` with new text for the pages (chunks of lines) in `replaced`. Returns `list` itself if
+ * nothing changes.
+ */
 export function replacePages(
   list: PagedList,
   replaced: Iterable<ListPage>,

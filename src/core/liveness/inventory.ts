@@ -78,7 +78,8 @@ export class HostInventory {
   }
 
   /**
-   * Returns the hosts to join through. In a new cluster all nodes choose the same hosts, so that they find each other.
+   * Returns the hosts to dial in order to join the cluster. In a new cluster all nodes choose the same hosts, so that
+   * they find each other.
    */
   seeds(): DiscoveredHost[] {
     const serving = this.serving()

@@ -412,8 +412,8 @@ export class LivenessTracker {
     const { config, now } = this.#context
     const words = this.#observations.about(config.self).length
     if (words === 0) return
-    // Refute quickly if there are two or more reports, because other nodes then stop routing to us. A single report
-    // affects no route.
+    // If two or more nodes report us as down, the cluster stops routing to us, so answer with the minimum delay. A
+    // single report affects no route, so the answer can back off.
     const spacingMs = backoffMs(refuteBackoff, words > 1 ? 1 : this.#recentRefutations)
     this.#refuteTimer.dueIn(Math.max(0, this.#refutedAt + spacingMs - now))
   }

@@ -191,7 +191,10 @@ export class NextHopCache {
     else this.#counts.set(linkOf(reach), count)
   }
 
-  /** Returns the index of the interface on which to look up the next hop, or 0 if any interface will do. */
+  /**
+   * Returns the index of the interface on which to look up the next hop, or 0 if any interface will do. Returns
+   * `off-link` if no interface fits, and `unknown` if the interface is not known yet.
+   */
   #scopeOf(hop: Known): number | 'off-link' | 'unknown' {
     if (!isScoped(hop)) return 0
     if (!hop.beside) return this.#uplink === 0 ? 'off-link' : this.#uplink

@@ -125,8 +125,8 @@ export class PathTest {
     else if (!isReady) {
       const isLate = this.#waitedMs >= progressTimeoutMs
       this.#waitedMs += this.#pauseMs
-      // If the path is losing traffic, retry sooner. We are waiting for the remote host to install its firewall rules
-      // for the tunnel, which should not take long.
+      // If the path is losing traffic, shorten the pause before we ask again whether the remote host is ready. The
+      // host only has to install its firewall rules for the tunnel, which should not take long.
       if (path.isSilent && this.#waitedMs < guardMs)
         this.#pauseMs = Math.min(this.#pauseMs, askAgainMs)
       if (!isLate) return

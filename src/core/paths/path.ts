@@ -107,7 +107,7 @@ export class Path {
     return current?.kind === 'relay' && current.id !== candidates[0]?.id ? current.relay : undefined
   }
 
-  /** The candidates that rank above the current one. */
+  /** The ways of reaching the remote host that rank above the one in use. */
   get better(): readonly PathCandidate[] {
     const rank = this.candidates.findIndex(({ id }) => id === this.current?.id)
     return rank < 0 ? this.candidates : this.candidates.slice(0, rank)

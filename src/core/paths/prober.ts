@@ -158,8 +158,8 @@ export class PathProber {
       if (path.hasNewCandidate) this.#schedule.add(path, 'retry')
       path.hasNewCandidate = false
       const delayMs = () => spreadMs * records.size * this.#context.rng()
-      // The hosts appear to be behind different NATs (their site numbers differ), yet use WireGuard without a relay.
-      // Schedule a check that the path still works.
+      // This path uses WireGuard without a relay, but the two hosts appear to be behind different NATs. They may be
+      // unable to reach each other directly, so schedule a test of the path.
       if (path.crossesSites && current.kind === 'wireguard')
         this.tester.limit(path, 'split', delayMs())
       if (path.state !== 'untested') continue

@@ -77,8 +77,9 @@ export class PathTestResponder {
     const last = this.#unready.get(path)
     const since = last?.test === message.test ? last.since : now
     this.#unready.set(path, { test: message.test, since })
-    // Decline the test if this host has been unready for `startMs` because it is busy with setup or has no address to
-    // probe from. More `unready` replies would make the peer conclude that we have no route back to it.
+    // This host may be unready only because it is busy with setup, or has no address to probe from. If that lasts
+    // longer than `startMs`, decline the test. If we kept replying `unready`, the peer would conclude that we have no
+    // route back to it.
     const isExcused = this.#deps.isBusy() || path.sharesGateway
     return isExcused && now > since + startMs ? this.#putOff(path) : reply
   }

@@ -83,7 +83,7 @@ export class PathTestSchedule {
     return this.#degraded.size > 0 ? Math.min(this.#sampleAt, this.#retryAt) : this.#sampleAt
   }
 
-  /** Called when a testable path is new or has changed. */
+  /** Adds a path to the test schedule, or updates its entry after the path has changed. */
   put(path: Path): void {
     if (!this.#testedAt.has(path)) this.#testedAt.set(path, Number.NEGATIVE_INFINITY)
     const isDegraded = path.isSilent || path.better.length > 0 || path.measuredMtu !== undefined

@@ -69,7 +69,10 @@ export class PathTester {
   readonly expiries = new Map<Path, Map<TemporaryCondition, Millis>>()
   /** New or suspect paths whose next test result is still awaited. */
   readonly awaited = new Set<Path>()
-  /** Paths whose last test got no answer at all, either to its probes or from the other agent's TCP port. */
+  /**
+   * Paths whose last test got no answer at all: the remote host answered neither the probes nor a TCP connection to
+   * its agent.
+   */
   readonly #unreached = new WeakSet<Path>()
   /** When one of these paths next passes a test, we must send a `works` message to the agent at its far end. */
   readonly owed = new WeakSet<Path>()

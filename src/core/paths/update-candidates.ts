@@ -72,8 +72,8 @@ function reviewEncrypted(path: Path, facts: PathCandidateContext): void {
   path.candidates = candidates
   path.lack = found === 'no-address' ? found : undefined
   path.refusal = typeof found === 'string' && found !== 'no-address' ? found : undefined
-  // Both ends must use the same path, and older agents always use the top-ranked candidate. So use that candidate too,
-  // unless both agents have tested a relay (`detour`) and switched to it.
+  // Choose the top-ranked path, because both hosts must use the same path and older agents always choose that one. The
+  // exception is a relay (`detour`) that both agents have tested and switched to.
   const relays =
     detour && mayStay(path, config) ? candidates.filter((one) => one.kind === 'relay') : []
   path.choose(relays.find(({ relay }) => relay === detour) ?? relays[0] ?? candidates[0])
@@ -112,8 +112,8 @@ function reviewPlain(path: Path, facts: PathCandidateContext): void {
   path.lacksHandshake = false
   path.wrapReason = wrapReasonOf(path, facts)
   const prefersDirect = path.wrapReason === 'direct-silent'
-  // Postpone the choice of path while this host's uplink (`here`) is unknown, because tunnels and link-local next hops
-  // depend on it. The exception is an ordinary direct route (`isPlain`).
+  // Tunnels and link-local next hops depend on this host's uplink, so choose no path until the uplink (`here`) is
+  // known. An ordinary direct route (`isPlain`) does not have to wait.
   const isPlain = prefersDirect && installed?.type !== 'tunnel' && !there.nat
   path.isUndecided = reach === 'unknown' || link === undefined || !(here || isPlain)
   if (path.isUndecided) return
@@ -144,8 +144,8 @@ function isAtOtherSite(
   if (state === 'works' && !isEncrypted(current)) return false
   const isTranslated = ({ nat, paths }: UnderlayInfo) => !!nat || !!paths?.publicAddresses.length
   if (isTranslated(here) && isTranslated(record)) return true
-  // Only one of the two hosts is known to be behind NAT. They may still share a LAN, if the second host has not
-  // detected the NAT yet. So wait until the peer is connected before concluding that NAT separates them.
+  // Only one of the two hosts is known to be behind NAT. The other may be on the same LAN, and simply not have
+  // detected the NAT yet. So do not conclude that NAT separates them until the peer has connected.
   return peers.has(record.origin) || lack === 'behind-nat'
 }
 

@@ -86,7 +86,7 @@ export interface AdvertisedTunnelSettings {
   readonly hasGateway: boolean
 }
 
-/** Lets other nodes find and test a path to the host. */
+/** What a host publishes so that other nodes can find and test a network path to it. */
 export interface AdvertisedProbeSettings {
   /**
    * The UDP port on which the host answers path probes. The host listens on its container bridge's addresses. 0 if the
@@ -103,7 +103,7 @@ export interface AdvertisedProbeSettings {
 
 /** The location of a host that is behind NAT, and so cannot be dialled from other sites. */
 export interface LocationBehindNat {
-  /** The host's external address. For IPv6, the first address of its /64. */
+  /** The host's address as seen from outside the NAT. For IPv6, this is the first address of the enclosing /64. */
   readonly outside: Address
   /**
    * A random number that identifies the host's site: the group of hosts behind NAT that reach each other directly. They

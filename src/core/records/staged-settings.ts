@@ -36,8 +36,8 @@ export interface StagedSettingsDeps {
 }
 
 /**
- * How often readiness is polled while a setting is waiting. Polling is simpler than subscribing to all the leases,
- * devices and paths that readiness depends on.
+ * Some settings take effect only once all nodes are ready for them. This is how often readiness is checked in the
+ * meantime. Polling is simpler than subscribing to every lease, device and path that affects readiness.
  */
 const reviewMs = 500
 
@@ -123,7 +123,10 @@ export class StagedSettings {
     }
   }
 
-  /** Updates the readiness flags in this node's record. Returns true if they changed. */
+  /**
+   * For each setting that has yet to take effect, notes in this node's record whether this node is ready for it.
+   * Returns true if anything changed.
+   */
   #showReadiness(): boolean {
     const { own } = this.#deps
     const before = own.staged

@@ -37,7 +37,7 @@ export function adviceIfModulesMissing(error: string, loss?: string): string | u
 
 export function moduleInstallAdvice(release: string): string {
   if (/\.(el|fc)\d/.test(release)) return `run dnf install kernel-modules-extra-${release}`
-  // Debian and Raspberry Pi OS have all modules in the kernel's own package.
+  // Debian and Raspberry Pi OS ship all modules in the kernel package, so suggest reinstalling that package.
   if (/-(amd64|arm64)$|-rpi-/.test(release))
     return `run apt-get install --reinstall linux-image-${release}`
   if (/^\d+\.\d+\.0-\d+-[a-z]/.test(release))

@@ -78,7 +78,7 @@ export function decodePacket(
   }
 }
 
-/** The DNS-SD service. Clusters are subtypes of it (RFC 6763, 7.1). */
+/** The DNS-SD service type of all starling agents. Each cluster advertises its own subtype (RFC 6763, 7.1). */
 const service = '_starling._tcp.local'
 
 /**

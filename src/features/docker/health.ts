@@ -29,7 +29,7 @@ export class DockerHealthMonitor {
   readonly #down = new Map<string, string>()
   /** The last known name of starling's Docker network. Empty if the network never existed. */
   #name = ''
-  /** Undefined while Docker's networks are unknown. */
+  /** The Docker networks that use starling's IPAM driver. Undefined while they are unknown. */
   #networks: readonly DockerNetwork[] | undefined
 
   constructor(deps: DockerHealthDeps) {

@@ -15,7 +15,7 @@ interface Sharer {
 }
 
 export class SharedNamespaceWarnings {
-  /** The running containers that share a network namespace, by id. */
+  /** The running containers that use another container's network namespace, by container id. */
   readonly #sharers = new Map<string, Sharer>()
   readonly #labelsOf: (id: string) => readonly Label[] | undefined
   readonly #report: (reason: string | undefined) => void

@@ -53,7 +53,7 @@ export interface ReflectorOptions<Facts> {
 
 type Step =
   | 'watch'
-  /** Check that the server has reached our resource version. */
+  /** Check that the API server's data is at least as new as the last resource version that we saw. */
   | 'verify'
   /** List all objects from the API server's cache. The list must be at least as new as our resource version. */
   | 'list'
@@ -173,8 +173,8 @@ export class Reflector<T extends ApiObject, Facts> {
     const from = this.#version
     const query = `watch=1&allowWatchBookmarks=1&timeoutSeconds=${seconds}&resourceVersion=${from}`
     const auditAt = this.#auditAt
-    // If this watch is interrupted, etcd may have been restored from a backup. Schedule the two checks that detect a
-    // restore (verify and audit) before the watch starts. They are cancelled below if it ends normally.
+    // An interrupted watch may mean that etcd was restored from a backup. The `verify` and `audit` steps detect a
+    // restore, so schedule both in advance. They are cancelled below if the watch ends normally.
     this.#next = 'verify'
     this.#auditAt ??= clock.now() + auditMsMin * (1 + rng())
     const { events, fail } = await this.#server.watch<T>(`${this.#kind.path}?${query}`)

@@ -155,8 +155,8 @@ async function agree(
 }
 
 /**
- * Proposes the settings that all nodes will share. A cluster key is generated only for a new installation. To detect an
- * existing installation, this asks the other nodes, because local state may be stale.
+ * Proposes the settings that all nodes will share. Generates a cluster key only for a new installation. Local state
+ * may be stale, so an existing installation is detected by looking for running agents on the other nodes.
  */
 async function propose(
   server: KubernetesClient,

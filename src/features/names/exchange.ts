@@ -27,7 +27,7 @@ interface Server {
 
 export function sendQuery(original: Buffer, server: Server, transport: DnsTransport): DnsExchange {
   const { promise, resolve } = Promise.withResolvers<Buffer | undefined>()
-  // Replace the id, because the client's may be easy to guess (RFC 5452, 9.2).
+  // Give the DNS query a random id, because the id that the client chose may be easy to guess (RFC 5452, 9.2).
   const query = Buffer.from(original)
   query.writeUInt16BE(randomInt(0x10000))
   const close = () => resolve(undefined)

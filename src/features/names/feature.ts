@@ -11,7 +11,7 @@ import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'
 import { dnsRedirectTable } from './core/table.ts'
 
-/** Accepts the address of a server. */
+/** Parses the IP address of an upstream DNS server. Rejects unroutable addresses, except loopback. */
 const serverAddress: SettingParser<Address> = (written) => {
   const value = parseAddress(written)
   return value && (isLoopback(value) || !isUnroutable(value))

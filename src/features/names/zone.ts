@@ -136,8 +136,8 @@ function addressesOf(
   const { project, services } = asker
   const ofProject =
     project === '' ? undefined : services?.answerFor(`${name}.${project}`, asker.turn)
-  // If the client's project has a running service with this name, answer with the service. It takes precedence over
-  // containers on the project's Docker network, because that network covers only this host.
+  // If the client's project has a running service with this name, answer with the service's addresses. Prefer the
+  // service to containers of the same name on the project's Docker network, which has only this host's containers.
   if (ofProject?.isFirm) return ofProject.addresses
   const own = asker.onOwnNetworks(name)
   // Next, answer with containers of this name on the client's non-starling networks. The exception is containers that

@@ -7,7 +7,7 @@ import { contains, type Prefix, prefix as prefixOf } from '../../core/ip/prefix.
 export interface PoolMapLayout {
   readonly prefix: string
   readonly family: 4 | 6
-  /** The first address on the map, as an integer written in decimal. */
+  /** The first address that the pool's map shows, as an integer written in decimal. */
   readonly first: string
   readonly subnetLength: number
   /**

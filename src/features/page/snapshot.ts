@@ -212,10 +212,7 @@ function exclusionsOf(
   return found
 }
 
-/**
- * How long to cache the host's interface names and the list of things that the agent cannot do on this host
- * (`HostSide`).
- */
+/** How long to cache the host's interface names and the list of privileges that the agent lacks. */
 const hostMs = 15_000
 const problemsMax = 100
 const namesMax = 3

@@ -15,7 +15,7 @@ import type { StellarSettings } from './feature.ts'
 
 export type GrpcOverTcpSettings = Partial<SettingValuesOf<StellarSettings>>
 
-/** Throws a SocketError if a certificate cannot be read. */
+/** Creates the TCP listener for the gRPC API. Throws a `SocketError` if a TLS certificate cannot be read. */
 export function listenOnTcp(at: ListenEndpoint, settings: GrpcOverTcpSettings): GrpcTcpListener {
   const { grpcCertFile: certificate, grpcKeyFile: key, grpcClientCaFile: clientCa } = settings
   const place = { host: at.host.text, port: at.port }

@@ -37,8 +37,9 @@ function contentsOf(masquerade: DesiredMasqueradeState): NftTableContents {
 }
 
 /**
- * Exempts this host's path probes from masquerading; `iif 0` matches locally generated packets. The rule matches on the
- * UDP port, because the table's address sets lag behind cluster changes.
+ * Exempts this host's path probes from masquerading; `iif 0` matches locally generated packets. The rule recognizes
+ * probes by their UDP port. Matching by address could miss some, because the table's address sets lag behind changes
+ * in the cluster.
  */
 const probeExemptionRule = (port: number): string => `iif 0 udp sport ${port} return`
 

@@ -27,7 +27,10 @@ export function flattenTableParts(objects: NftTableObjects): NftTableObjects {
   return { sets, chains: fastFlatMap([...parts, objects], ({ chains }) => chains) }
 }
 
-/** Flattens two versions of a table for comparison, omitting the parts that they share. */
+/**
+ * Prepares two versions of an nftables table for comparison. Drops the entries of `parts` that both versions share,
+ * and merges the remaining entries into each version's sets and chains.
+ */
 export function flattenTablesForDiff(
   before: NftTableObjects,
   after: NftTableObjects,

@@ -14,8 +14,8 @@ export interface Packet {
 
 export interface RouteLookup {
   /**
-   * The kind of route found. `own` means that the destination is an address of this host. `none` means that there is
-   * no route, or that the route rejects packets.
+   * The kind of route that the kernel chose for the destination. `own` means that the destination is an address of
+   * this host. `none` means that there is no route, or that the route rejects packets.
    */
   readonly type: 'link' | 'gateway' | 'tunnel' | 'own' | 'none'
   /** The matching route as `ip route` prints it, or empty. */

@@ -33,7 +33,7 @@ export const longestMatchingRoute = (
     .filter(({ prefix }) => containsAddress(prefix, address))
     .sort((a, b) => b.prefix.length - a.prefix.length)[0]
 
-/** Returns all records, starting with the latest state of this node's own record. */
+/** Returns every node's record. This node's record comes first, in its most recent state. */
 export const allNodeRecords = ({ own, nodes, self }: AgentView): readonly NodeRecord[] => [
   own,
   ...nodes.map(({ record }) => record).filter(({ origin }) => origin !== self),

@@ -101,8 +101,8 @@ function enteringSteps(
   { from, ahead }: Passage,
   { isReply, ...tables }: NftTraceContext,
 ): TraceStep[] {
-  // Pick the firewall table that protects this route's tunnel. A route without a next hop goes through WireGuard,
-  // whose table is the kill switch.
+  // Pick the firewall table that protects this route's tunnel: `guard` for VXLAN, `killSwitch` for WireGuard. Only
+  // VXLAN routes have a next hop.
   const guard = ahead.nextHop ? tables.guard : tables.killSwitch
   if (!guard || isIn(guard.inside, from)) return []
   const gateway = guard.gateways.find(({ family }) => family === from.family)

@@ -20,7 +20,7 @@ export interface PacketTraceContext {
   readonly ends: { readonly from: boolean; readonly to: boolean }
   /** If the destination `to` is in one of this host's subnets, that subnet. Otherwise empty. */
   readonly subnet: string
-  /** True if `to` belongs to another node and the agent has a route to it. */
+  /** True if the destination address (`to`) belongs to another node, and the agent has a route to it. */
   readonly isRouted: boolean
   /** The route back to the sender, which shows the interface on which the packet arrives. */
   readonly back: RouteLookup

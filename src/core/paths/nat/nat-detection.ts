@@ -85,8 +85,10 @@ export class NatDetector {
   handle(peer: NodeId, { dialled, outside }: Extract<SyncMessage, { type: 'nat' }>): void {
     const { peers, own, isOnNetwork } = this.#deps
     const at = peers.ipOf(peer)
-    // The peer is reporting whether it could dial us; `outside` is set if it concluded that we are behind NAT. Ignore
-    // the report if the peer dialled an outdated address. Also ignore a NAT report from a peer on our own LAN.
+    // The peer has tried to dial us, and sets `outside` if it concluded that we are behind NAT. Ignore its report in
+    // these cases:
+    // - It dialled an outdated address of ours.
+    // - It says that we are behind NAT, but it is on our own LAN.
     if (!at || dialled !== own.addresses[0] || (outside && isOnNetwork(at))) return
     if (outside && this.#isOwn(outside)) return
     const isNews = !this.#sightings.has(peer) || !isEqual(this.#sightings.get(peer), outside)

@@ -91,7 +91,7 @@ export class NatSiteIdAllocator {
   met(there: NodeRecord): void {
     const { own } = this.#deps
     if (!own.nat || own.nat.site !== there.nat?.site) return
-    // Use `own.underlay` rather than this node's published record, which may be out of date.
+    // Take this host's addresses from `own.underlay`, because its published record may be out of date.
     const isApart =
       own.nat.outside.text !== there.nat.outside.text && areSeparatedByNat(own.underlay, there)
     if (isApart && this.#splits.use(1, this.#context.now)) this.split(there.origin)

@@ -18,7 +18,10 @@ export interface ContainerWithDnsNames {
   readonly names: readonly string[]
 }
 
-/** Limits on the words per line and the suffixes per name, so that a malicious node's list cannot cause much work. */
+/**
+ * Limits on the addresses and names read from one line, and on the domain suffixes indexed per name. They keep a
+ * malicious node from publishing a list that is expensive to process.
+ */
 const wordsMax = 16
 const suffixesMax = 4
 
@@ -89,7 +92,7 @@ export const parseNameListLine = (line: string): ContainerWithDnsNames => ({
     .filter(isDnsName),
 })
 
-// The next two functions run on every lookup, so they avoid `split`, which would dominate its cost.
+// The next two functions run on every DNS lookup. They avoid `split`, which would take most of the lookup's time.
 
 export function addressesInLine(line: string): Address[] {
   const end = endOf(line, ' ', 0)

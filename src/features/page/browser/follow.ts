@@ -41,7 +41,10 @@ export const events = signal<readonly NumberedLogEvent[]>([])
 /** How many of the agent's log events the page has missed because too many occurred at once. */
 export const missedEventCount = signal(0)
 
-/** The agent's wall clock, updated every few seconds. Durations are relative to it. */
+/**
+ * The current time on the agent's clock, updated every few seconds. The page uses it instead of the browser's clock to
+ * compute durations such as uptime.
+ */
 export const agentWallClock = signal(Date.now())
 
 let aheadMs = 0

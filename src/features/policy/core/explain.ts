@@ -10,7 +10,7 @@ import type { PolicyView } from './policy.ts'
 interface Question extends ConnectionToEvaluate {
   readonly direction: PolicyDirection
   readonly own: Address
-  /** The peer is an address of this host. */
+  /** True if the other end of the connection (`peer`) is this host itself. */
   readonly isHost: boolean
 }
 

@@ -48,9 +48,9 @@ export function buildBridgeRules(layout: PolicyRuleInputs): NftTableObjects {
       ...sets.map((each) => (each.name === 'known' ? { ...each, elements: others } : each)),
       set('trusted', 'ifname', others),
       ...families.flatMap((v) => sideSets(layout, v)),
-      // Packets to the prefixes in the set `remote` are checked for a spoofed source address. The check matters for
-      // containers that are also on a non-starling network: policy grants that second address the same access as the
-      // container's starling address.
+      // A container may have a second address on a non-starling network. Policy gives that address the same access as
+      // the container's starling address, so other containers must not spoof it. The anti-spoofing rule applies to
+      // packets whose destination is in the set `remote`.
       ...buildNftPrefixSets({
         remote:
           reserved.length > 0 ? outermostPrefixes([...remote, ...reserved, ...subnets]) : remote,

@@ -43,8 +43,8 @@ export class AddressGroups {
   }
 
   /**
-   * Drops every group that `use` has not requested since the last `settle`. Returns the newly created groups, which are
-   * still empty.
+   * Drops every address group that was not requested with `use()` since the last call to this method. Returns the
+   * groups created since that call, which have no addresses yet.
    */
   settle(): AddressGroup[] {
     const added = [...this.#used.values()].filter(({ text }) => !this.#byText.has(text))

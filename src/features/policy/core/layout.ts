@@ -33,7 +33,7 @@ export interface PolicyRuleInputs {
    * network.
    */
   readonly reserved: readonly Prefix[]
-  /** This host's own addresses in the pools. */
+  /** The addresses of the host itself that lie within the cluster's container address pools. */
   readonly hostAddresses: readonly Address[]
 }
 

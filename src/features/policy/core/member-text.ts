@@ -65,8 +65,9 @@ export const projectMemberListDefinition = (
 export const hasExactProjectNames = (text: string): boolean => !text.startsWith('projects')
 
 /**
- * Parses a member list in the legacy text format. After the header, each line holds a key followed by addresses.
- * Returns the lines whose key passes `isWanted`, and skips malformed addresses.
+ * Parses a node's list of project members in the legacy text format. After the header, each line holds a project or
+ * container name, followed by its addresses. Returns the lines whose name passes `isWanted`. Skips malformed
+ * addresses.
  */
 export function parseMembersFromLegacyText(
   text: string,

@@ -33,8 +33,8 @@ export function encodeContainerNames(workload: Workload): string[] {
   const isJob = project !== '' && (name === project || name.startsWith(`${project}/`))
   const inside = [...(service ? [service] : []), ...aliases.slice(0, maxDnsNamesPerContainer)]
   const within = (place: string) => inside.map((each) => (place ? `${each}.${place}` : each))
-  // Replace the slashes in a job's name with hyphens, to match its DNS name. Otherwise the name would have to be
-  // published in both spellings.
+  // Spell a job's `JOB_ID/SUFFIX` as `JOB_ID-SUFFIX`, as its DNS name does. Otherwise the name would have to be
+  // published twice, once with slashes and once with hyphens.
   const own = isJob ? project + name.slice(project.length).replaceAll('/', '-') : name
   const texts = [...(isJob ? within(own) : []), own, ...within(project)]
   const full = texts.map((text) => [text, namespace].filter(Boolean).join('.'))
@@ -61,7 +61,7 @@ const isPlain = (word: string): boolean => !/^@|%/.test(word) || /^@[\w-]{1,200}
 export const isExactNameMatch = (word: string, name: string): boolean =>
   word.replace(/^@/, '').replace('/', '.') === name
 
-/** Formats a project word for display. */
+/** Formats an encoded project name for display. For example, `@shop/prod` becomes "shop in the namespace prod". */
 export const formatProject = (word: string): string =>
   toPrintable(partsOf(word).join(' in the namespace '))
 

@@ -19,7 +19,7 @@ type Holding = readonly [word: string, project: string]
 export class NameCollisionDetector {
   readonly #index: ListPageSearchIndex
   readonly #stale = new Set<ListPageId>()
-  /** For each DNS name, maps the local projects that use the name to their number of containers. */
+  /** Counts this host's containers: DNS name → project that uses the name → number of containers. */
   readonly #own = new Map<string, Map<string, number>>()
   /**
    * The projects on other hosts that use the same DNS name as a local project. Each key is the page (one chunk of a

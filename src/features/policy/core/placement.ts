@@ -37,7 +37,7 @@ export class ContainerToBridgePortMatcher {
   readonly #placed = new WeakMap<ContainerIsolation, LocalContainer>()
   readonly #byAddress = new Map<string, LocalContainer>()
   readonly #portsByName = new Map<string, ObservedBridgePort>()
-  /** The number of leases on each port, by port name. */
+  /** The number of address leases on each bridge port, by the port's interface name. */
   readonly #leasesOnPort = new Map<string, number>()
   /** The containers whose policy rules match on CIDR ranges (IP blocks). */
   readonly #withBlocks = new Set<LocalContainer>()

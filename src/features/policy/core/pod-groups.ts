@@ -138,8 +138,8 @@ export class PodAddressGroups {
   }
 
   /**
-   * True if a group's namespace selector matches `namespace`. If the namespace's labels are not known, every label
-   * selector fails, even one that only requires a label to be absent.
+   * True if the Pod group described by `meaning` can include Pods from `namespace`. If the namespace's labels are
+   * unknown, no label selector matches, not even one that only requires a label to be absent.
    */
   #covers(meaning: Meaning | undefined, namespace: string): boolean {
     if (meaning?.kind !== 'pods') return true

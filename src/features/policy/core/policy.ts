@@ -112,7 +112,7 @@ export interface PolicyView {
    * a failed write.
    */
   readonly written: readonly LocalContainer[] | undefined
-  /** True while enforcement is postponed until all hosts are ready. */
+  /** True while this host waits for all hosts to be ready before it enforces network policy. */
   readonly isStaged: boolean
   readonly source: Pick<PolicySource, 'isKnown' | 'find' | 'admittedAt'>
   /** Why this host cannot enforce network policy, or undefined if it can. */

@@ -6,7 +6,10 @@ import type { NftTableChain, NftTableObjects } from '../../../core/kernel/tables
 import { fnv1a } from '../../../core/text/fnv1a.ts'
 import { allocateUniqueName } from './object-names.ts'
 
-/** A set's contents with their hash. Callers should cache large instances, because hashing is slow. */
+/**
+ * The contents of an nftables set, with their hash. Hashing is slow, so callers should cache this object for a large
+ * set.
+ */
 export interface NftSetWithHash {
   readonly type: string
   readonly elements: readonly string[]

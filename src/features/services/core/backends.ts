@@ -51,7 +51,7 @@ export class ServiceBackends {
     this.#directory = directory
   }
 
-  /** The subnets that have service addresses. */
+  /** The subnets that contain at least one service's address. */
   get subnets(): Prefix[] {
     return [...this.#subnets.values()].map(({ subnet }) => subnet)
   }

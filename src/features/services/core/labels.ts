@@ -16,7 +16,10 @@ import { labelKeysByFeature } from '../../offers.ts'
 import { graceSecondsForEmptyService } from './listing.ts'
 
 export interface ParsedServiceLabels {
-  /** Explicitly requested service addresses, at most one per family. Other families get an automatic address. */
+  /**
+   * The service addresses that the labels request: at most one for IPv4 and one for IPv6. If none is requested for an
+   * IP version, that address is chosen automatically.
+   */
   readonly pinned: readonly Address[]
   /** The TCP port to check for readiness, or 0 for no check. */
   readonly check: number

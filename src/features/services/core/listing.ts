@@ -19,8 +19,8 @@ export interface ServiceListing {
   readonly lan: readonly OfferToHoldLanAddress[]
   readonly requests: readonly LanAddressRequest[]
   /**
-   * The time at which this listing expires. 0 means no expiry, and is used while the service has containers on the
-   * node.
+   * The time at which the node's entry for this service expires. While the service has containers on the node, this is
+   * 0 and the entry does not expire.
    */
   readonly until: number
   /**
@@ -64,7 +64,7 @@ export interface OfferToHoldLanAddress {
  */
 export interface LanAddressRequest {
   readonly address: Address
-  /** When the service first requested the address, on any node. */
+  /** When the service first requested this LAN address, on any node. */
   readonly since: number
   /**
    * Several services may compete for one LAN address. This is the time at which the earliest of them requested it.
@@ -72,7 +72,7 @@ export interface LanAddressRequest {
    */
   readonly behind: number
   readonly ports: readonly PortRange[]
-  /** The node's MAC address on that LAN, or an empty string. */
+  /** The node's MAC address on the LAN that contains `address`, or an empty string. */
   readonly mac: string
   /** When the node last took the service's LAN address, in seconds since 1970, or 0 if it never has. */
   readonly takenAt: number
@@ -86,7 +86,7 @@ export interface LanAddressRequest {
 export interface LanAddressOwnership {
   /** The time at which a LAN client first reached this node at the service's address, or 0 if none has yet. */
   readonly since: number
-  /** The holder's own address on that LAN. */
+  /** The node's own IP address on the LAN where it holds the service's address. */
   readonly host: Address
   /**
    * True if the node that holds the LAN address lost contact with most other nodes. In that case, LAN clients probably
@@ -126,7 +126,7 @@ export const emptyServiceListing = (service: string): ServiceListing => ({
   forgets: 0,
 })
 
-/** Formats a listing as text: one line for the service, followed by one line per container. */
+/** Formats what a node publishes about one service: a line for the service, followed by one line per container. */
 export const formatListingLines = memoized((listing: ServiceListing): string[] => [
   serviceLine(listing),
   ...listing.containers.map((container) => containerLine(listing.service, container)),

@@ -55,8 +55,8 @@ export class LocalServicePublisher {
   /** The services whose published state the next update must recompute. */
   readonly #stale = new Set<string>()
   /**
-   * The services with LAN addresses. Every update recomputes what is published for them, because that depends on the
-   * state of the LAN.
+   * The services that have LAN addresses. Their published state depends on what happens on the LAN, so every update
+   * recomputes it, even if the service is not in `#stale`.
    */
   readonly #onLan = new Set<string>()
   readonly #problems = new Map<string, readonly Problem[]>()

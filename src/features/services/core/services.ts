@@ -285,8 +285,9 @@ class Services implements FeaturePart {
       ({ family, first }) => !isInRanges(ranges, { family, value: first }),
     )
     const backends = backendAddressesOf(this.#containers)
-    // Reserving an empty list would remove the route to the service ranges, so do that only once all nodes' service
-    // lists have arrived. After a restart, a service that we have not heard of yet may still need the route.
+    // `reserve([])` removes the routes to the service address ranges, so pass an empty list only once all nodes'
+    // service lists have arrived. After a restart, a service that we have not heard of yet may still need those
+    // routes.
     if (lists.isInSync || ranges.length > 0) kernel.reserve(ranges)
     if (backends.length > 0) kernel.surveyBridgeTraffic()
     this.#ruleset.update({

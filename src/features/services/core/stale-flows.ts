@@ -60,9 +60,9 @@ function mustMove(
   const isCaller = isAt(family, original.from)
   const [, own] =
     (isAnswered ? undefined : otherAddresses.find(([otherAddress]) => isCaller(otherAddress))) ?? []
-  // The flow comes from a container's address on a non-starling network. It should have been source-NATed to `own`,
-  // but began before the SNAT rule existed. Have its conntrack entry deleted, so that the rule applies to the next
-  // packet.
+  // A container sent this flow from its address on a non-starling network. SNAT should have changed the source to its
+  // starling address (`own`), but the flow began before the SNAT rule existed. Report the flow as stale, so that its
+  // conntrack entry is deleted and the rule applies to the next packet.
   if (own && own.value !== reply.to && own.value !== reply.from) return true
   return !targets.some(isAt(family, reply.from))
 }

@@ -65,7 +65,10 @@ export interface RivalForLanAddress {
 export interface ObservedUseOfLanAddress {
   /** The MAC addresses of the machines that claim the LAN address, by ARP or NDP replies or announcements. */
   readonly claims: readonly string[]
-  /** True if a client on the LAN has used the address. Tracked only until the first use. */
+  /**
+   * True if a client on the LAN has used the service's LAN address. This host stops watching for clients after the
+   * first one.
+   */
   readonly isCalled: boolean
 }
 
@@ -153,8 +156,8 @@ export class LanAddressElection {
   #handovers = { count: 0, againAt: never }
 
   /**
-   * `earlier` is the election's outcome from before the agent restarted. `earlier.tenure`, this host's ownership of
-   * the LAN address, is set only if the host still has that address.
+   * Resumes the election from `earlier`, its outcome before the agent restarted. `earlier.tenure` says that this host
+   * owns the LAN address. It is set only if the host still has the address.
    */
   constructor(
     earlier: LanAddressElectionOutcome & Record<'ifindex' | 'wallMs', number>,
