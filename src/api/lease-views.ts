@@ -53,7 +53,8 @@ export function summarizeAddressesInLostSubnets({
 }
 
 /**
- * Converts a subnet's usage. Counts are capped, because the size of an IPv6 subnet may exceed the largest safe integer.
+ * Converts a subnet's address counts to their API form. The counts are capped, because the size of an IPv6 subnet may
+ * exceed the largest safe integer.
  */
 export const toSubnetUseInfo = (view: SubnetView): SubnetUseInfo => ({
   prefix: view.prefix.text,

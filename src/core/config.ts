@@ -166,7 +166,7 @@ export interface CoreTiming {
    * that this host cannot route.
    */
   readonly exclusionMs: number
-  /** Delay before changed records are stored. */
+  /** Delay before changed node records are written to the cache on disk. */
   readonly rememberMs: number
   /** How long a container must be missing before its address is freed. Also the interval between checks. */
   readonly leakMs: number

@@ -60,7 +60,7 @@ export interface DnatExplanation {
   readonly text: string
   /** The addresses to which DNAT redirects the packets. Empty if the packets are rejected instead. */
   readonly targets: readonly Address[]
-  /** Advice for the operator if `targets` is empty. */
+  /** Tells the operator what to do if the packets are rejected (`targets` is empty). */
   readonly fix: string
 }
 
@@ -176,7 +176,7 @@ export type RouteState =
   | 'installed'
   /** The route is in the kernel, but another route overrides it for some or all packets. */
   | 'shadowed'
-  /** In the kernel, but its link is down. */
+  /** The route is in the kernel, but its interface's link is down. */
   | 'dead'
   /** Not yet in the kernel. */
   | 'missing'

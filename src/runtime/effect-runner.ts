@@ -84,7 +84,7 @@ export class EffectRunner {
         return this.#deliverResult(
           containers.inspect(effect.questions),
           (answers) => ({ type: 'containers-inspected', answers }),
-          // On failure, report no results, so that no lease is freed.
+          // If the inspection fails, report no results. No container then counts as gone, so no lease is freed.
           () => ({ type: 'containers-inspected', answers: [] }),
         )
       case 'probe-addresses':

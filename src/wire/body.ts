@@ -59,7 +59,10 @@ export function encodeEnvelope(envelope: Envelope): Uint8Array {
   return pack([envelope.payload, envelope.publicKey, envelope.signature])
 }
 
-/** Throws on malformed input. */
+/**
+ * Decodes a signed payload with its public key and signature. Throws on malformed input, but does not verify the
+ * signature.
+ */
 export function decodeEnvelope(packed: Uint8Array): Envelope {
   const fields = unpack(packed)
   if (!Array.isArray(fields)) return throwMalformed('the envelope is not a list')

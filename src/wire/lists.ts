@@ -71,7 +71,7 @@ export const packPagedList = ([name, { root, hashes, pages }]: readonly [string,
   pages,
 ]
 
-/** Throws on malformed input. */
+/** Decodes a container list's name, pages and hashes. Throws on malformed input. */
 export function decodePagedList(value: unknown): [name: string, list: PagedList] {
   const [name, root, packedHashes, packedPages] = expectTuple(value, 16, 'a list')
   const hashes = hashesFrom(packedHashes)

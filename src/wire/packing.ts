@@ -13,5 +13,7 @@ export const pack = (value: unknown): Uint8Array => new Uint8Array(packr.pack(va
 export const packWithHeader = (header: Uint8Array, value: unknown): Buffer =>
   Buffer.concat([header, packr.pack(value)])
 
-/** Throws whatever msgpackr throws. Binary fields are views of `packed`. */
+/**
+ * Decodes MessagePack, and lets msgpackr's errors propagate. Binary fields in the result share memory with `packed`.
+ */
 export const unpack = (packed: Uint8Array): unknown => packr.unpack(packed)

@@ -16,7 +16,10 @@ export interface WireguardKey {
 const pkcs8Header = Buffer.from('302e020100300506032b656e04220420', 'hex')
 const prime = 2n ** 255n - 19n
 
-/** Derives the key from the secret and the node id, so that two nodes with a cloned secret still get different keys. */
+/**
+ * Derives a node's WireGuard key from `secret` and the node's id. Including the id gives two nodes different keys even
+ * if the secret was cloned.
+ */
 export function deriveWireguardKey(secret: Uint8Array, node: NodeId): WireguardKey {
   const signer = keyPairFromSeed(
     new Uint8Array(hkdfSync('sha256', secret, '', statementOf(node), 32)),

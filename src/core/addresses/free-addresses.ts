@@ -146,7 +146,10 @@ export class FreeAddresses {
     return this.rest(rest)
   }
 
-  /** Queues an unused address for reuse. For an address that still counts as in use, call `release` instead. */
+  /**
+   * Queues an unused address for reuse. May return an address that the caller should delete from the store, as
+   * `release` does. For an address that still counts as in use, call `release` instead.
+   */
   rest(rest: ReleasedAddress): Address | undefined {
     const { address: rested } = rest.lease
     if (this.isReserved(rested) || this.isWithheld(rested)) return rested

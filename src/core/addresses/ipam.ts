@@ -261,7 +261,8 @@ export class Ipam {
     const lease = this.#leaseIndex.at(address)
     if (!lease || lease.seenBy === by) return
     this.#leaseIndex.replace(lease, { ...lease, seenBy: by })
-    // Ignore a failed write: a later liveness check will see the container again.
+    // Ignore a failed disk write. The stored value matters only after a restart, when a container that is still
+    // running will be seen again.
     this.#writes.add([{ type: 'seen', address, by }])
   }
 

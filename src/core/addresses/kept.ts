@@ -36,9 +36,9 @@ import type { Ipam } from './ipam.ts'
 import type { Lease } from './lease.ts'
 
 /**
- * When several hosts have containers in this node's subnet, this node publishes which host owns each address
- * (`awarded` in its record). Changes that matter only for neighbour discovery are not urgent, and are published after
- * this delay.
+ * Delay before publishing a change of address ownership that matters only for neighbour discovery, and so is not
+ * urgent. This node publishes who owns each address (`awarded` in its record) when several hosts have containers in
+ * its subnet.
  */
 const deferredPublishMs = 5_000
 
@@ -84,8 +84,8 @@ export class AddressesInLostSubnets {
   readonly #keptBeforeRestart: readonly PackedAddressList[]
   #kept: Kept = { leases: [], lists: [] }
   /**
-   * This node may take over a subnet in which other nodes' containers still use addresses. It then decides which node
-   * owns each of those addresses. This field holds the decisions, which are published in this node's record.
+   * This node's decisions on which node owns each address, as published in its record. They are needed when this node
+   * takes over a subnet in which other nodes' containers still use addresses.
    */
   #awarded: readonly AddressOwnershipDecision[]
   #leftTo: ReadonlySet<NodeId> = new Set()
@@ -297,8 +297,8 @@ export class AddressesInLostSubnets {
     others.delete(self)
     let room = Math.floor(recordLimits.awardedBytes / this.#claimed.length)
     const awards: AddressOwnershipDecision[] = []
-    // This node's record lists the addresses assigned to each node, but has limited space. Nodes that were assigned
-    // addresses before take the space they need first. New nodes share what is left.
+    // This node's record lists which node owns which addresses in the subnet, but has only `room` bytes for that.
+    // Nodes that already owned addresses go first and take the space they need. The other nodes share what is left.
     const known = new Set(before.values())
     const inOrder = [...others].sort(
       (a, b) => Number(known.has(b)) - Number(known.has(a)) || (a < b ? -1 : 1),

@@ -43,7 +43,7 @@ export class LeaseLeakDetector {
   /** The possibly leaked leases whose addresses did not answer the last ARP or NDP probe. */
   #silent: readonly Lease[] = []
   #checkAt: Millis
-  /** Since when each container has been missing, by address. */
+  /** When each leased address's container was first found to be missing, keyed by address. */
   #missingSince = new Map<string, Millis>()
   /**
    * Leases that look leaked but were not freed. Too many appeared at once, which suggests a fault other than a leak.
@@ -241,7 +241,10 @@ export class LeaseLivenessProber {
     this.#dueAt = now + pollMs
   }
 
-  /** Returns the leases to probe by ARP or NDP in this check. */
+  /**
+   * Returns the leases whose addresses should now be probed by ARP or NDP. Empty if the next round of probes is not
+   * due yet.
+   */
   take(held: readonly Lease[], now: Millis): readonly Lease[] {
     if (now < this.#dueAt) return []
     this.#dueAt = now + this.#everyMs

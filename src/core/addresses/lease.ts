@@ -124,7 +124,7 @@ export type LeaseChange =
 /** The leases read from disk at startup. */
 export interface StoredLeases {
   readonly leases: readonly Lease[]
-  /** Released addresses, oldest first. */
+  /** Addresses whose leases were released and that are waiting to be reused, oldest first. */
   readonly resting: readonly ReleasedAddress[]
 }
 
@@ -169,7 +169,7 @@ export const attachmentForUnknownContainer = ({ text }: Address): ContainerAttac
 
 const foundPrefix = 'found-'
 
-/** Returns a readable form: `cni pods/4f2a.../eth0`. */
+/** Formats the identifier of a container's interface for display, as in `cni pods/4f2a.../eth0`. */
 export const formatAttachment = ({ door, network, id, ifname }: ContainerAttachment): string =>
   `${door} ${[network, id, ifname].filter((part) => part !== '').join('/')}`
 

@@ -8,7 +8,10 @@ export interface Workload {
    * The container's name. For Nomad this is the job id, which differs for each launch of a periodic or dispatched job.
    */
   readonly name?: string
-  /** Additional names. If the container belongs to a project, they are valid only within that project. */
+  /**
+   * The container's other names, besides `name`. If the container belongs to a project, they are valid only within
+   * that project.
+   */
   readonly aliases?: readonly string[]
   /**
    * The container's hostname. Set only if the container's aliases are exactly its short id and its hostname, which

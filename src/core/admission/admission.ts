@@ -53,7 +53,7 @@ export class AdmissionControl {
   readonly #context: AgentContext
   readonly #deps: AdmissionDeps
   readonly #sweepTimer: Timer
-  /** For each address, the last peer that was refused and when. */
+  /** For each remote host address, the last peer that was refused admission from there, and when. */
   readonly #refusedAt = new Map<string, { readonly peer: NodeId; readonly at: Millis }>()
   /** For each join token that was used twice, the two nodes that used it. */
   readonly #reusedTokens = new Map<NodeId, readonly NodeId[]>()

@@ -95,7 +95,7 @@ export class KeyRotation {
     return this.#acceptedKeys.map(({ id }) => id)
   }
 
-  /** The part of this node's state that must survive a restart. */
+  /** The progress of the key rotation, which is saved to disk so that it survives a restart. */
   get stored(): Pick<OwnStateStore['stored'], 'rotation'> {
     if (!this.#keyring?.rotations.length) return {}
     const keyId = this.#keyring.key.id
@@ -254,8 +254,9 @@ export class KeyRotation {
     this.#unfinished = rotations.slice(lastFinished + 1)
     this.#enforced = this.#unfinished
     this.#awaited = byTag([...(this.#unfinished.at(-1)?.roster ?? [])].map(unseen))
-    // Stop waiting for this node itself, and for nodes that any unfinished key rotation has locked out. The latest
-    // rotation's member list (roster) may still include nodes that an earlier rotation locked out.
+    // `#awaited` holds the nodes that still have to switch to the new key. Remove this node, and every node that an
+    // unfinished key rotation has locked out. The latest rotation's member list (roster) may still include nodes that
+    // an earlier rotation locked out.
     const lockedOut = this.#unfinished.flatMap((rotation) => rotation.lockedOut)
     for (const node of [this.#context.config.self, ...lockedOut])
       this.#awaited.delete(keyedHashOfNodeId(key, node))

@@ -209,7 +209,10 @@ export class TrustStore {
       : fault
   }
 
-  /** Stores a revocation, or a certificate that proves the use of a join token. */
+  /**
+   * Stores a revocation, or a certificate that was issued with a join token. The certificate shows which node used the
+   * token. Other credentials are ignored.
+   */
   learn(bytes: Uint8Array): CredentialUpdateResult {
     const credential = this.#read(bytes)
     if (typeof credential === 'string' || credential.cluster !== this.#config.cluster)

@@ -63,9 +63,11 @@ export class AddressOwnersInLostSubnets {
   }
 
   /**
-   * Indexes the addresses that node `origin` still uses in subnets that it has lost (`kept`), and those whose owner it
-   * has chosen (`awarded`). If `body` is undefined, removes the node's entries. Returns the addresses whose owner may
-   * have changed.
+   * Indexes two lists of addresses that the node `origin` publishes:
+   * - `kept`: addresses that it still uses in subnets that it has lost.
+   * - `awarded`: addresses for which it has chosen the owning node.
+   *
+   * If `body` is undefined, removes the node's entries. Returns the addresses whose owner may have changed.
    */
   update(origin: NodeId, body: RecordOrTombstone | undefined): Address[] {
     const before = this.#assignments.get(origin) ?? nothing

@@ -332,8 +332,8 @@ function byClaim(a: ClaimWithOwner, b: ClaimWithOwner): Difference | undefined {
 }
 
 /**
- * Returns the confirmation time used for ranking. A timestamp from an unset clock ranks last, so that it cannot make a
- * claim look old.
+ * Returns the time at which a subnet claim was confirmed, for ranking it against rival claims. A timestamp from a
+ * clock that was never set ranks last, because it would otherwise make the claim look oldest.
  */
 const sinceOf = ({ state, confirmedAtMs }: SubnetClaim): number =>
   state === 'confirmed' && confirmedAtMs < earliestValidTimestampMs

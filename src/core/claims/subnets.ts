@@ -30,7 +30,7 @@ export function findFreeSubnet(
       skip -= 1
       index += 1n
     } else {
-      // The occupying prefix may span many subnets, so skip to its end.
+      // This subnet is taken by the prefix `holder`, which may span many subnets. Skip past all of them.
       index = subnetIndex(pool, holder.last) + 1n
     }
   }

@@ -19,7 +19,7 @@ export interface DiagnosticMessage {
 export interface LogEventDefinition<Facts = object> {
   /** Explains the log event to the operator: what happened, why, and what it affects. */
   readonly meaning: string
-  /** Sample values that together cover every field and every variant of the message. */
+  /** Example inputs for `describe`. Together they cover every field and every variant of the log message. */
   readonly examples: readonly Facts[]
   describe(facts: Facts): DiagnosticMessage
 }

@@ -41,7 +41,7 @@ type EncryptedSilence = Readonly<
     port: number
     ownPort: number
     relay: string
-    /** The addresses that were tried. */
+    /** The addresses at which WireGuard tried to reach the other host. */
     endpoints: readonly string[]
     /** This host's address as seen by the other agent, if it differs from `publicAddress`. */
     seenAt?: string

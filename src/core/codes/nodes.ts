@@ -442,7 +442,7 @@ export const nodeEventDefinitions = {
     /** The node with the wrong clock, or undefined if this node's own clock is wrong. */
     node: NodeId | undefined
     name: string
-    /** Negative if the clock is behind. */
+    /** How far the wrong clock is ahead. Negative if it is behind. */
     aheadMs: number
   }>({
     meaning:

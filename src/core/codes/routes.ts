@@ -35,7 +35,7 @@ type Shadowing = Readonly<{
   by: string
   part: 'all' | 'some'
   isInPool: boolean
-  /** The pool that holds the prefix, if any. */
+  /** The address pool that contains `prefix`, if any. */
   pool?: string
   /** The routing table that contains our route. Absent for the main table. */
   table?: number

@@ -75,7 +75,7 @@ export class PeerClockOffsets {
     return Math.abs(behind) > skewMsMax ? behind : 0
   }
 
-  /** Milliseconds by which the peer's clock is ahead of most others, or 0 if the difference is small or unknown. */
+  /** How far the peer's clock is ahead of the median of the nodes' clocks. 0 if the difference is small or unknown. */
   aheadMs(peer: NodeId): number {
     const word = this.#readings.get(peer)
     const ahead = word?.counts ? word.aheadMs - this.#most : 0

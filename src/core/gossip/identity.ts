@@ -64,7 +64,7 @@ export class DuplicateIdentityGuard {
   #former: NodeRecord | undefined
   /** The node record of another host that may be using this node's identity. */
   #rival: NodeRecord | undefined
-  /** The host's last known addresses in this run. */
+  /** This host's most recently known IP addresses. They are not kept across restarts of the agent. */
   #lastAddresses: readonly Address[] = []
   #probes = 0
   /** True while this host stays offline because another host has the same identity. */

@@ -51,7 +51,10 @@ export class ClusterJoiner {
   #discoversAt: Millis | undefined
   /** True if this node knew other nodes in its previous run. */
   #remembersOthers = false
-  /** True if this node is new and relies on the orchestrator's inventory to learn whether a cluster exists. */
+  /**
+   * True if this node is new, and learns whether a cluster exists from the orchestrator's list of hosts (such as the
+   * Kubernetes Nodes).
+   */
   #asksInventory = false
   #areSeedsSelf = false
   /**

@@ -250,8 +250,8 @@ export class GossipEntryReceiver {
       via,
     })
     if (this.#evictionsSent.get(node) === hash) return
-    // The evicted node is connected and alive. Send it the eviction, so that it publishes a refutation. Nodes that are
-    // not connected to it would otherwise believe the eviction.
+    // Another node has evicted `node`, but `node` is alive and connected to us. Send it the eviction, so that it
+    // announces that it is alive. Otherwise nodes without a connection to it would believe that it is gone.
     this.#evictionsSent.set(node, hash)
     const carried = [{ entry, remainMs: 0 }]
     this.#context.send(node, { type: 'delta', carried, want: [], last: false })
@@ -280,7 +280,7 @@ export class GossipEntryReceiver {
 export interface EntryValidationContext {
   readonly cluster: string
   readonly known: SignedEntry | undefined
-  /** Checks whether the record map has room for an entry of a new node. */
+  /** True if this node has room to store a record or tombstone (`kind`) of a node that it does not know yet. */
   hasRoom(kind: SignedEntry['body']['kind']): boolean
   /** True if this node has a responsive connection to `node`. */
   readonly isAlive: (node: NodeId) => boolean

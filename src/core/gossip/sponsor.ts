@@ -49,7 +49,7 @@ export class SponsorOfJoiningNodes {
    * subnet yet.
    */
   readonly #offers = new Map<NodeId, readonly Prefix[]>()
-  /** For each peer, the nodes whose entries still have to be sent to that peer. */
+  /** For each peer, the nodes whose records or tombstones we still have to send to that peer. */
   readonly #queuedUpdates = new Map<NodeId, Set<NodeId>>()
   /** The peers that were asked for the digest of their records and have not answered yet. */
   readonly #awaitedPeers = new Set<NodeId>()
@@ -100,8 +100,8 @@ export class SponsorOfJoiningNodes {
     const { config, from, now } = this.#context
     const { claims = [] } = recordUnlessTombstone(after) ?? {}
     if (claims.length > 0) this.#offers.delete(node)
-    // If a previously unknown node already has a confirmed subnet claim, it is not really joining: it comes from
-    // another partition. It has its own connections, so stop relaying records for it.
+    // We relay records to help nodes that are joining. A previously unknown node that already has a confirmed subnet
+    // is not joining, but comes from another partition. It has its own connections, so stop relaying for it.
     if (!before && claims.some(({ state }) => state === 'confirmed')) this.#end(node)
     this.#timer.dueBy(Math.max(now, this.#passedAt + relayIntervalMs))
     // Choose the peers to relay the record to:

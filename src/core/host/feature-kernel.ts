@@ -98,7 +98,10 @@ export class KernelAccessForFeatures {
     this.#kernel.router.wanted.awaitsReserved = true
   }
 
-  /** Reserves parts of the pools for the feature. They are routed to the bridge, and other nodes avoid claiming them. */
+  /**
+   * Reserves parts of the address pools for the calling feature. This host routes `prefixes` to its container bridge,
+   * and other nodes avoid claiming subnets in them.
+   */
   reserve(prefixes: readonly Prefix[]): void {
     const { router, exclusions } = this.#kernel
     const { wanted } = router

@@ -103,7 +103,7 @@ export class RouteStateTracker {
     this.#changed.add(text)
   }
 
-  /** Logs each route once when it enters a bad state. */
+  /** Logs new route problems. A route is logged once, when its problem begins. */
   noteNews(): void {
     const { rib } = this.#router
     const full = rib.problem

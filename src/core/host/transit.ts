@@ -1,6 +1,6 @@
 /**
- * Maintains the firewall's policy for forwarded packets on Docker hosts. Because starling enables IP forwarding, the
- * host would otherwise also forward traffic that has nothing to do with containers.
+ * Maintains the firewall's policy for forwarded packets on Docker hosts. Starling enables IP forwarding, so without
+ * this policy the host would also forward traffic that has nothing to do with containers.
  */
 
 import { outermostPrefixes, type Prefix, singleAddressPrefix } from '../ip/prefix.ts'

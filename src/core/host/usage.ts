@@ -27,7 +27,7 @@ export type WhyRouteIsUnused =
 
 interface InnerRoute {
   readonly prefix: Prefix
-  /** The route as `ip route` prints it. */
+  /** The route to `prefix`, as `ip route` prints it. */
   readonly text: string
 }
 
@@ -53,7 +53,10 @@ const innerRoutesMax = 4
 
 export class EffectiveRouteCache {
   readonly #surroundings: RouteUsageDeps
-  /** The latest lookup results by route key and destination. Undefined while the first lookup is pending. */
+  /**
+   * The latest results of kernel route lookups, by route key and then by the address that was looked up. A result is
+   * undefined while its first lookup is pending.
+   */
   readonly #answers = new Map<string, Map<string, EffectiveRouteResult['use'] | undefined>>()
   readonly #due = new Map<string, RouteKey>()
 

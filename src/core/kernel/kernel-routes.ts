@@ -14,7 +14,7 @@ export interface RouteWriteFailure {
   readonly key: RouteKey
   readonly outcome: 'alien' | 'not-on-link' | 'failed'
   readonly error: string | undefined
-  /** The target that could not be written. Undefined for a removal. */
+  /** Where the route was meant to lead. Undefined if the failed write was a removal. */
   readonly target: RouteTarget | undefined
 }
 
@@ -66,7 +66,7 @@ export class KernelRoutes {
     else if (this.#dump === 'under-way') this.#dump = 'outdated'
   }
 
-  /** Returns true if a dump must be requested now, and marks it as requested. */
+  /** Returns true if the caller must now request a dump of the kernel's routes. Marks that dump as under way. */
   askDump(): boolean {
     if (this.#dump !== 'wanted') return false
     this.#dump = 'under-way'

@@ -103,7 +103,7 @@ export interface DesiredForwardingState {
  */
 export interface DesiredForwardPolicy {
   readonly pools: readonly Prefix[]
-  /** The families in which this run of the agent has switched forwarding on. */
+  /** The IP versions for which the agent has enabled IP forwarding since it last started. */
   readonly switchedOn: readonly (4 | 6)[]
   /** The cluster traffic that this host forwards, or undefined if there is none. */
   readonly traffic: ForwardedClusterTraffic | undefined

@@ -37,7 +37,7 @@ const gatherMs = 10
 export interface ListPublisherDeps {
   readonly records: RecordMap
   readonly pacing: RateLimiterForPublishingLists
-  /** Called when a record with changed lists has been signed. */
+  /** Called when this node has signed a new record that includes changes to its container lists. */
   published(): void
 }
 
@@ -136,7 +136,8 @@ export class ListPublisher {
 
   #changed(urgency: UrgencyOfListChange): void {
     const { now, isReady } = this.#context
-    // Before the node is ready there is nothing to schedule, because its first record will include the change.
+    // Schedule publication of the changed list. A node that is not ready yet can skip this, because the first record
+    // that it publishes will include the change.
     if (isReady) this.#timer.dueBy(Math.max(now + gatherMs, this.#deps.pacing.dueAt(urgency)))
   }
 

@@ -53,7 +53,10 @@ export class RateLimiterForPublishingLists {
   readonly #rng: Rng
   readonly #origins = new Map<NodeId, { readonly bucket: TokenBucket; isExcessive: boolean }>()
   #load = { perSecond: 0, at: 0 }
-  /** The token bucket's state at the last publication. One token is added every `spacingMs`. */
+  /**
+   * The state of the rate limiter's token bucket when this node last published its container lists. The bucket gains
+   * one token every `spacingMs`.
+   */
   #last = { at: Number.NEGATIVE_INFINITY, tokens: bursts.stop, spacingMs: spacingMsMin }
   /**
    * The longest delay before this node tells other hosts that a container has stopped. The delay must be bounded,

@@ -92,7 +92,7 @@ export interface ReplicasOfListsDeps {
 }
 
 export class ReplicasOfLists {
-  /** The lists whose pages must be fetched, oldest first. */
+  /** Other nodes' container lists that we still have to fetch, oldest first. */
   readonly missing = new Set<UnfetchedList>()
   readonly #context: AgentContext
   readonly #deps: ReplicasOfListsDeps
@@ -254,8 +254,8 @@ export class ReplicasOfLists {
     const { node, name } = missing
     const lists = this.#listsOf(node)
     const fetched = sizeOfChangedPages(lists.replicas.get(name)?.list ?? emptyList, list)
-    // Charge the fetched pages to the rate limit of the node that owns the list. This must come after verification, or
-    // any peer could use up that limit by sending forged pages.
+    // Count the fetched bytes against the rate limit for fetching `node`'s lists. Do so only now that the pages are
+    // verified. Otherwise any peer could use up that limit by sending forged pages.
     lists.restsUntil = this.#context.now + lists.fetched.owe(fetched, this.#context.now)
     this.#drafts.delete(missing)
     missing.isRefused = !this.#take(node, name, list)

@@ -65,7 +65,10 @@ export class ListPageSearchIndex {
     })
   }
 
-  /** Returns every page that contains the word, plus rare false positives from hash collisions. */
+  /**
+   * Returns the ids of all pages (chunks of the nodes' container lists) that contain `word`. Hash collisions cause
+   * rare false positives.
+   */
   placesOf(word: string): readonly ListPageId[] {
     const hash = hashOf(word)
     const found = this.#shardOf(hash).get(hash) ?? []

@@ -43,7 +43,8 @@ const postponeMs = 5_000
  */
 const replacedMs = 5_000
 /**
- * A node can cancel its eviction by showing that it is alive. It gets at least this fraction of `tenureMs` to do so.
+ * A node can cancel its eviction by showing that it is alive. This is the minimum time that it gets to do so, as a
+ * fraction of `config.timing.tenureMs`.
  */
 const refutationShareMin = 1 / 6
 /** How often to retry evictions that are due but blocked, for example because this node is in a minority partition. */
@@ -96,8 +97,8 @@ export class EvictionTracker {
     if (!isInSync || !records.record(node)) return 0
     const { tenureMs } = config.timing
     const answerMs = tenureMs * refutationShareMin
-    // Use the minimum delay if the host was reinstalled with a new node identity. The old node cannot return to
-    // contest its eviction.
+    // If the host was reinstalled with a new node identity, delay the old node's eviction only by the minimum. The old
+    // node cannot return to contest it.
     if (this.#isReplaced(node)) return answerMs
     const missedAt = isNodeDown(liveness.of(node)) ? liveness.missed.get(node)?.since : undefined
     // Find out when contact with the node was lost. In a full mesh, use the time its connection closed. In a larger

@@ -256,12 +256,18 @@ export class LivenessTracker {
     this.#context.wake('liveness')
   }
 
-  /** Checks whether a timer due at `dueAt` has fired late, which means that the process was suspended. */
+  /**
+   * Detects that this process was suspended, by checking whether the timer due at `dueAt` fired late. If so, discards
+   * the evidence that peers have failed, because we were not running to hear from them.
+   */
   noticePause(dueAt: Millis): void {
     if (this.#context.now - dueAt >= pauseMs) this.#watch.paused(this.#context.now)
   }
 
-  /** Called when this process is starved of CPU. A handshake may then time out even though the peer is healthy. */
+  /**
+   * Called when this process is starved of CPU. Discards the evidence that peers have failed, because even a handshake
+   * with a healthy peer may have timed out.
+   */
   starved(): void {
     this.#watch.starved(this.#context.now)
   }

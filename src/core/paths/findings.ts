@@ -40,7 +40,7 @@ export type NoTunnelReason =
   | 'other-port'
   /** The two hosts have no routable address of the same family. */
   | 'no-address'
-  /** After subtracting the tunnel's overhead, the MTU would be below the address family's minimum. */
+  /** The tunnel's headers would leave an MTU below the minimum that IPv4 or IPv6 requires. */
   | 'mtu'
   /** Probes sent through the tunnel get no answer. */
   | 'silent'

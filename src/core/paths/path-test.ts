@@ -87,7 +87,7 @@ export class PathTest {
    * probe.
    */
   #pauseMs = roundMs / 2
-  /** The total time spent waiting for either host to become ready. */
+  /** The total time that this test has waited for either host to become ready to probe. */
   #waitedMs = 0
 
   constructor(id: number, plan: PathTestPlan, tools: PathTestDeps, now: Millis) {

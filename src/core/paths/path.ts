@@ -79,7 +79,7 @@ export class Path {
   silence: ProbeFailureReason = 'dropped'
   rttMs: Millis | undefined
   answeredAt: Millis | undefined
-  /** Why this host could not send the probes of its last test. */
+  /** The error that prevented this host from sending probes when it last tested this path. */
   blockedBy: string | undefined
   nat: DetectedNat | undefined
   readonly #configuredMtu: number | undefined

@@ -105,7 +105,10 @@ export class PathProber {
     }
   }
 
-  /** Called every few seconds for each path on which this host sends packets. */
+  /**
+   * Schedules a test of the path if one is due. Called every few seconds for each path on which this host sends
+   * packets.
+   */
   carries(path: Path, flow: TrafficDirectionality): void {
     if (!this.tester.tests.has(path)) this.#schedule.carries(path, flow)
     this.#context.wake('paths')

@@ -150,8 +150,8 @@ function isAtOtherSite(
 }
 
 /**
- * True if traffic to the remote host may stay on a fallback path. The host must support probes, because only a
- * successful probe moves the traffic back to the preferred path.
+ * True if traffic to the remote host may stay on a fallback path. That is allowed only if the host supports probes.
+ * Without a successful probe, the traffic would never move back to the preferred path.
  */
 const mayStay = ({ record, family }: Path, { bridge }: CoreConfig): boolean =>
   record.claims.some(({ prefix }) => prefix.family === family) &&

@@ -48,7 +48,7 @@ export class Digest {
   }
 }
 
-/** Returns the bucket of an item. It must be the same on every node. */
+/** Returns the index of the digest bucket to which `id` belongs. Every node must compute the same index. */
 export const digestBucketOf = (id: string): number => fnv1aWithFinalizer(id) % syncLimits.buckets
 
 /** Hashes a string to 16 hex digits, for items without a hash of their own. Not cryptographic. */

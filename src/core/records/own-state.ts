@@ -56,7 +56,7 @@ export class OwnStateStore {
     this.#context.wake('own-state')
   }
 
-  /** Emits the reply once all changes made so far are on the disk. */
+  /** Sends `reply` once all changes made so far to this node's state have been written to disk. */
   emitOnceStored(reply: Reply): void {
     if (this.isStored) return this.#context.emit(reply)
     this.#held.push({ revision: this.#revision, since: this.#context.now, reply })
@@ -88,7 +88,7 @@ export class OwnStateStore {
     this.#context.wake('own-state')
   }
 
-  /** Called when a write has timed out, or when a failed write is due for a retry. */
+  /** Called when writing this node's state to disk has timed out, or when a failed write is due for a retry. */
   #expire(): void {
     if (!this.#writing) return this.#context.wake('own-state')
     const error = 'the disk does not answer'

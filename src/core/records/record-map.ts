@@ -57,7 +57,7 @@ export interface MergeResult {
 }
 
 export interface RecordMapLimits {
-  /** Maximum number of live records. */
+  /** Maximum number of node records, not counting tombstones. */
   readonly nodes: number
   /**
    * Maximum number of tombstones, which mark nodes that have left or been evicted. The map also remembers up to this
@@ -330,8 +330,8 @@ export class RecordMap {
   }
 
   /**
-   * Makes room in the table of freed prefixes for `prefix`. If the table is full, drops a prefix that is outside our
-   * pools. Returns the dropped prefixes, or undefined if no room can be made.
+   * Makes room for `prefix` in `#fences`, the map of freed prefixes. If the map is full, drops a prefix that is
+   * outside our address pools. Returns the dropped prefixes, or undefined if no room can be made.
    */
   #makeRoom(prefix: Prefix): readonly Prefix[] | undefined {
     const { remembered, isOurs } = this.#limits

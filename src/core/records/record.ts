@@ -137,7 +137,7 @@ export interface AdvertisedWireguardSettings extends PublicKeyWithProof {
   readonly isRelay: boolean
   /** True if the host uses wireguard-go, whose device may disappear when the agent exits. */
   readonly isUserspace: boolean
-  /** The relays that this host accepts, best first. */
+  /** The nodes that this host accepts as relays for its WireGuard traffic, best first. */
   readonly relays: readonly NodeId[]
 }
 
@@ -155,7 +155,7 @@ export interface ProofsOfKeyPossession {
 /** A setting that takes full effect only once the other nodes are ready for it. */
 export interface StagedSetting {
   readonly setting: string
-  /** True if the node itself is ready for the setting to take effect. */
+  /** True if the node that publishes this entry is itself ready for `setting` to take effect. */
   readonly isReady: boolean
 }
 

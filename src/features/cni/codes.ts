@@ -9,7 +9,7 @@ declare module '../../core/note.ts' {
 }
 
 export const codes = {
-  /** `subject`: the directory in which CNI runtimes look for networks. */
+  /** This problem's `subject` field is the directory in which CNI runtimes look for network configuration files. */
   'network-unwritten': defineProblem<ReportedProblemFields>({
     meaning:
       "The agent cannot write its CNI plugin or network: a directory is read-only or not mounted, the plugin `bridge` is missing, or somebody else's file has that name. A Kubernetes node stays `NotReady`.",

@@ -181,7 +181,7 @@ interface Unread {
 export interface CniInstallationState {
   /** All CNI network configuration files, in the order in which container runtimes read them. */
   readonly files: readonly string[]
-  /** The files of starling's networks. */
+  /** The entries of `files` that define starling networks. */
   readonly ours: readonly string[]
   readonly unread: readonly Unread[]
   /** The CNI spec versions that all plugins support, in ascending order. If there are none, `lack` explains why. */
@@ -192,7 +192,7 @@ export interface CniInstallationState {
    * comparison was possible.
    */
   readonly plugin: 'same' | 'other' | 'absent' | 'unknown'
-  /** The plugin's directory, if there is one. */
+  /** The directory that holds the CNI plugin binaries, if it was found. */
   readonly directory?: string
 }
 

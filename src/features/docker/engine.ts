@@ -122,7 +122,7 @@ export function createDockerClient(host: string, withinMs = answerMs) {
     > => listOf(await call('GET', '/containers/json')).map(containerOf),
     container: async (id: string) => containerOf(await call('GET', `/containers/${id}/json`)),
     imageLabels: async (id: string) => labelsOf(await call('GET', `/images/${id}/json`)),
-    /** Streams Docker's events, starting a few seconds in the past. */
+    /** Streams Docker's container and network events, beginning with those of the last few seconds. */
     changes: (signal: AbortSignal) => changes(path, signal),
   }
 }

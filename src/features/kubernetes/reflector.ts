@@ -193,8 +193,8 @@ export class Reflector<T extends ApiObject, Facts> {
     }
     const lastedMs = clock.now() - openedAt
     if (lastedMs < openMs) throw new Error('the server ends each watch at once')
-    // If the watch ended well before its timeout, even without an error, the server may have shut down and etcd may
-    // have been restored from a backup. Return now, because the lines below cancel the checks that detect a restore.
+    // Return early if the watch ended well before its timeout, even without an error. The server may have shut down
+    // while etcd was restored from a backup. The lines below would cancel the checks that detect such a restore.
     if (lastedMs < seconds * 1_000 - requestTimeoutMs) return
     this.#auditAt = auditAt
     if (auditAt !== undefined && clock.now() >= auditAt) this.#next = 'audit'

@@ -62,7 +62,7 @@ export const allValuesOfUnion = <T extends string>(
   values: Readonly<Record<T, true>>,
 ): readonly T[] => Object.keys(values) as T[]
 
-/** One sample for each value of `label`. */
+/** Turns each [label value, number] pair in `values` into a sample. `label` is the name of the Prometheus label. */
 export const samplesByLabel = (
   label: string,
   values: Iterable<readonly [string, number]>,

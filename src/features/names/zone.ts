@@ -140,9 +140,9 @@ function addressesOf(
   // service to containers of the same name on the project's Docker network, which has only this host's containers.
   if (ofProject?.isFirm) return ofProject.addresses
   const own = asker.onOwnNetworks(name)
-  // Next, answer with containers of this name on the client's non-starling networks. The exception is containers that
-  // are probably about to join the project's service of the same name. We assume so if that service exists and all the
-  // containers have starling addresses.
+  // `own` holds the addresses of containers with this name on the client's non-starling networks. Answer with them,
+  // unless the project has a service of that name and all those containers also have starling addresses. In that case
+  // the containers are probably about to join the service.
   if (own.length > 0 && !(ofProject && own.every(asker.isLeased))) return own
   const found = isDnsName(name) ? names.resolve({ name, project, services }, asker.turn) : []
   if (found.length > 0) return found

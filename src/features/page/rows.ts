@@ -12,8 +12,8 @@ export class RowCache<T extends object, R extends object> {
   #context: object = {}
 
   /**
-   * Converts a list to at most `tableRowsMax` rows. `context` is any other data that rows depend on: if it changes, all rows
-   * are rebuilt.
+   * Converts the items of `list` to at most `tableRowsMax` table rows. Pass any other data that the rows depend on as
+   * `context`. When `context` changes, all cached rows are rebuilt.
    */
   of(
     list: readonly T[],

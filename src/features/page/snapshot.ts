@@ -141,7 +141,8 @@ export function createSnapshotBuilder(
           { phase, links: [...links] },
           {
             key: ({ prefix, origin = '', kind, wanted, kernel }) =>
-              // Unwanted kernel routes can share a prefix, so include their metric to keep the row keys unique.
+              // If the agent does not want the route, put its kernel metric in the row key. The kernel may hold
+              // several such routes to one prefix, and each row needs a unique key.
               `${prefix.text} ${origin} ${wanted ? kind : kernel?.metric}`,
             row: (route) => toRouteInfo(route, phase, links),
           },

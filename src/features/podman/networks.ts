@@ -36,7 +36,7 @@ export async function listNetworks(): Promise<readonly PodmanNetwork[]> {
   }
 }
 
-/** Returns the names of starling's networks, or none without podman. */
+/** Returns the names of the podman networks that use starling's driver. Empty if podman is not installed. */
 export async function listStarlingNetworks(): Promise<readonly string[]> {
   try {
     return (await listNetworks())

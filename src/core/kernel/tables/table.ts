@@ -1,4 +1,7 @@
-/** Types for declaring an nftables table. All tables are managed by the same resource type and the same adapter. */
+/**
+ * Types for declaring an nftables table. A table only declares its contents: shared code writes every table to the
+ * kernel.
+ */
 
 import type { Prefix } from '../../ip/prefix.ts'
 
@@ -29,8 +32,8 @@ export interface NftTableDefinition<State = unknown> {
 
 export interface NftTableContents extends NftTableObjects {
   /**
-   * A pattern that finds the table's essential rule in `nft list` output. After a failed write, the table is treated
-   * as missing if the pattern does not match.
+   * Matches a rule that the table cannot work without, as `nft list` prints it. If a write fails and that rule is not
+   * in the kernel, the table is treated as missing.
    */
   readonly marker: RegExp
   /** The name of the bridge that the rules refer to. */

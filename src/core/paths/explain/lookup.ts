@@ -44,7 +44,7 @@ export type NeighbourState = 'answers' | 'stale' | 'silent' | 'none' | 'unknown'
 
 export interface FirewallVerdict {
   readonly verdict: 'pass' | 'drop' | 'unknown'
-  /** The rule or policy that decided the verdict. For an unknown verdict, the reason why it is unknown. */
+  /** The firewall rule or policy that passes or drops the packet. If `verdict` is `unknown`, this says why. */
   readonly by: string
   /** True if the firewall would let the packet pass if the agent ran with `--open-forward`. */
   readonly isOpenable?: boolean

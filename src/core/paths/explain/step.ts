@@ -39,7 +39,7 @@ export const makeTraceStep = (
 export interface TraceHop {
   readonly direction: 'there' | 'back'
   readonly name: string
-  /** Why this host did not answer the request to trace the packet. Empty if it did. */
+  /** Why the host `name` did not answer the request to trace the packet. Empty if it answered. */
   readonly unanswered: string
   readonly steps: readonly Omit<TraceStep, 'code'>[]
 }

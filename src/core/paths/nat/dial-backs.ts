@@ -68,8 +68,8 @@ export class DialBackProber {
   }
 
   /**
-   * Starts test dials to the peer if NAT or a firewall may block connections to it. Called when the peer connects, and
-   * when its record changes.
+   * Starts dialling the peer to test whether it accepts incoming connections. Does so only if NAT or a firewall may be
+   * in the way. Called when the peer connects, and when its record changes.
    */
   met(peer: NodeId): void {
     const record = this.#deps.records.record(peer)
@@ -100,7 +100,7 @@ export class DialBackProber {
     this.#context.send(peer, { type: 'nat', dialled: addresses[0] ?? '', outside })
   }
 
-  /** Repeats the dials that are due, the longest waiting first. */
+  /** Redials the peers whose next reachability test is due, starting with the most overdue. */
   #repeat(): void {
     const { now } = this.#context
     const queue = [...this.#dials].map(([peer, dials]) => ({

@@ -45,7 +45,7 @@ export function hilbertIndexAt(point: Point, bits: number): number {
   return square * side * side + index
 }
 
-/** Rotates a quarter of the curve into its place. */
+/** Mirrors a point within its quadrant, to match the orientation of the Hilbert curve in that quadrant. */
 function turned(
   { x, y }: Point,
   { size, right, lower }: { size: number; right: number; lower: number },

@@ -3,7 +3,7 @@
 import type { WebPageLogEvent, WebPageStatus, WebPageTables } from '../messages.ts'
 
 export interface ClientSnapshot {
-  /** Undefined until the first message. */
+  /** The agent's status. Undefined until the first message from the agent arrives. */
   readonly head: WebPageStatus | undefined
   readonly lists: WebPageTables
   /** The name of each subnet's former owner, by prefix. Covers only subnets given up while the page was open. */

@@ -1,6 +1,7 @@
 /**
- * Generates the nftables rules that admit a container's peers. The rule count grows with peers plus ports, not their
- * product, and rules common to several containers go in shared chains.
+ * Generates the nftables rules that allow traffic between a container and its permitted peers. For N peers and M
+ * ports, the number of rules grows with N + M rather than N * M. Rules that several containers have in common go in
+ * shared chains.
  */
 
 import { formatPortRange } from '../../../core/addresses/label-text.ts'
@@ -25,7 +26,7 @@ const serverPort = 'ct reply proto-src'
 
 export interface RuleCompilerContext {
   readonly v: Family
-  /** The nftables expression that yields the peer's address. */
+  /** The nftables expression for the address of the peer: the other end of the container's connection. */
   readonly peer: string
   /**
    * Other hosts' addresses on their container bridges. Policy treats a packet from such an address as coming from that

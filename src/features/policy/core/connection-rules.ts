@@ -58,8 +58,8 @@ export const nameOfIsolatedAddressSet = (direction: PolicyDirection, v: Family):
   `${direction}_isolated${v}`
 
 export function buildPolicyTable(given: PolicyRuleInputs): NftTableContents {
-  // Only a few containers need rules in the shared chains: those that are on other networks too, route extra prefixes,
-  // or are temporarily blocked.
+  // Only a few containers need rules in the shared chains: those that are also attached to other networks, act as a
+  // router for some prefixes, or are temporarily blocked.
   const unusual = given.containers.filter(
     ({ otherNetworks, routes, isHeld }) =>
       otherNetworks.addresses.length > 0 || routes?.length || isHeld,

@@ -80,7 +80,8 @@ export class PodAddressPublisher {
   }
 
   /**
-   * Updates the list. `leased` maps each local address to its Pod's key, or to an empty string for other containers.
+   * Updates the list of Pod addresses that this node publishes. `leased` maps each local address to its Pod's key, or
+   * to an empty string if the container is not a Pod.
    */
   set(leased: ReadonlyMap<string, string>): void {
     const before = this.#own

@@ -25,8 +25,8 @@ export interface ObservedBridgePort {
    */
   readonly mac?: string
   /**
-   * The addresses of the machines behind this port, limited to this host's subnets. Set only if the port is not a
-   * veth.
+   * The IP addresses that are reached through this bridge port and lie in this host's subnets. Set only if the port is
+   * not a veth.
    */
   readonly addresses?: readonly string[]
   /**

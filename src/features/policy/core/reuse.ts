@@ -49,7 +49,10 @@ export class AddressReuseGuard {
   /** The last wall-clock time at which the agent is known to have been running before its restart. */
   #lastRunMs: number | undefined
 
-  /** `identityOf` derives a container's identity from its lease alone. */
+  /**
+   * `identityOf` derives a container's policy identity from its lease alone. Containers have the same identity if
+   * every policy treats them alike as the remote end of a connection.
+   */
   constructor(
     context: AgentContext,
     base: Base,

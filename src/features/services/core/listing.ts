@@ -54,7 +54,7 @@ export interface Backend {
  */
 export interface OfferToHoldLanAddress {
   readonly address: Address
-  /** Present while the node holds the address. */
+  /** Set only while the node that makes this offer actually holds `address`. */
   readonly tenure?: LanAddressOwnership | undefined
 }
 

@@ -228,9 +228,10 @@ export class LocalServicePublisher {
     const isServed = directory.get(service)?.listings.some(([, each]) => each.containers.length > 0)
     const isOver = until <= now || until <= directory.forgetsOf(service)
     const isInGrace = this.#isInGrace(until)
-    // The service has no containers left on this host. Stop publishing it once it expires (`isOver`). If other nodes
-    // still run the service (`isServed`), they keep its address reserved, so we wait only for the grace period that
-    // covers container restarts.
+    // The service has no containers left on this host. Stop publishing it in either of two cases:
+    // - Its listing has expired (`isOver`).
+    // - Other nodes still run it (`isServed`), and the grace period for container restarts has ended. Those nodes keep
+    //   the service's address reserved.
     if (isOver || (isServed && !isInGrace)) return undefined
     return { ...old, containers: [], lan: [], requests: isInGrace ? old.requests : [], until }
   }

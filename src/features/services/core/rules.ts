@@ -273,7 +273,7 @@ function framesOf({ families, backends, subnets, mac }: ServiceRuleInputs): NftT
           `ether daddr set ${mac} meta pkttype set host`,
         ],
       },
-      // The priority makes this chain run after network policy has checked the packet's source address.
+      // Priority -190 makes this chain run after the network policy rules have checked the packet's source address.
       { name: 'prerouting', base: 'type filter hook prerouting priority -190', rules },
     ],
   }

@@ -41,7 +41,7 @@ export class ServiceRuleset {
   #layout: LocalServiceRuleInputs | undefined
   #state: TableContentsWithRevision | undefined
   #revision = 0
-  /** Counts the changes to the local rule inputs, such as this host's containers. */
+  /** Counts the changes on this host that affect the service rules, such as a new container. */
   #ownRevision = 0
   #coverage = 0
   #isStale = true

@@ -330,8 +330,8 @@ class Services implements FeaturePart {
     const { reviewed, refusals } = this.#own.update(containers, this.#lan.listingFieldsOf)
     this.#calls.update(this.#own.byService, reviewed)
     this.#context.report('services/containers', ...problems, ...refusals)
-    // If a backend was removed, publish the list at the highest priority (`stop`). Otherwise the removal would wait
-    // behind rate-limited updates about new containers.
+    // If a backend was removed, publish this node's service list at the highest priority (`stop`). Otherwise the
+    // removal would wait behind rate-limited updates about new containers.
     const isUrgent = this.#backends.removals > removals || this.#lan.isRequested
     this.#list.publish(isUrgent ? 'stop' : 'start')
   }

@@ -34,8 +34,8 @@ export interface CandidateForLanAddress {
   readonly rank: number
   readonly rivals: readonly RivalForLanAddress[]
   /**
-   * True if this host should hand the address over, because another node could serve more of the services that share
-   * the address.
+   * True if this host should hand the LAN address over to another node, because that node could serve more of the
+   * services that share the address.
    */
   readonly hasSuccessor: boolean
   /**
@@ -146,7 +146,7 @@ export class LanAddressElection {
   #burstProbes = 0
   #conflictSince: Millis | undefined
   #isCalled = false
-  /** When some host was last known to hold the address. */
+  /** The last time at which any host was known to hold the LAN address. */
   #heldAt: Millis = never
   #cutOffAt: Millis
   #renewedAt: Millis

@@ -210,7 +210,10 @@ export class LanAddressPlanner {
       .map(({ address }) => ({ address, tenure: this.#outcomes.get(address.text)?.tenure })),
   })
 
-  /** Recomputes the plan for each LAN address. Returns true if this node's published services need updating. */
+  /**
+   * Recomputes how this host handles each LAN address that its containers ask for. Returns true if the service list
+   * that this node publishes needs updating.
+   */
   review(containers = this.#containers): boolean {
     const listed = () => this.#plans.map(({ requests, forwards }) => [[...requests], forwards])
     const before = listed()

@@ -1,5 +1,6 @@
 /**
- * Plans this host's handling of one LAN address: what it publishes, forwards and reports, and its rank in the election.
+ * Plans how this host handles one LAN address of a service: which requests for the address it publishes, which ports
+ * it forwards, and which problems it reports. Also ranks this host in the election for the address's holder.
  */
 
 import { formatPortWithProtocol, type PortRange } from '../../../../core/addresses/label-text.ts'
@@ -31,7 +32,7 @@ export interface PlanForLanAddress {
   readonly address: Address
   /** The requests of this node's services to use `address`, keyed by service. */
   readonly requests: ReadonlyMap<string, LanAddressRequest>
-  /** The services that this host serves while it holds the address. */
+  /** The ports that this host forwards to each service's containers while it holds `address`. */
   readonly forwards: readonly LanPortForward[]
   readonly candidacy: Omit<CandidateForLanAddress, 'isCutOff'> | undefined
   readonly problems: readonly Problem[]

@@ -149,8 +149,8 @@ const setsOf = (
   }))
 
 /**
- * All chains run before NAT and the host's firewall. Packets are rewritten before conntrack, which must see what is
- * really sent.
+ * These priorities make all three chains run before NAT and the host's firewall. Outgoing probes are also rewritten
+ * before conntrack runs, because conntrack must see the packets that are really sent.
  */
 const priorities = { prerouting: -190, input: -310, output: -310 }
 
