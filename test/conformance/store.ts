@@ -27,7 +27,7 @@ export function testKeyPair(index: number): KeyPair {
   return keyPairFromSeed(new Uint8Array(32).fill(index & 255).fill(index >> 8, 0, 1))
 }
 
-/** Registers the conformance tests. `open` must return an empty store for the node with `ownKeyPair`. */
+/** Registers the conformance tests. `open` must return an empty store for the node with `keyPairOfStoreOwner`. */
 export function testStoreConformance(name: string, open: () => Promise<StoreFixture>): void {
   const within = (check: (bench: StoreFixture) => Promise<void>) => async () => {
     const bench = await open()

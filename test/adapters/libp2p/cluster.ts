@@ -103,7 +103,7 @@ export class TestNode {
     return this.event('peer-disconnected', (event) => event.peer === peer.id, n)
   }
 
-  /** Waits until `holds` returns true, checking after every event. Rejects after `deadlineMs`. */
+  /** Waits until `holds` returns true, checking after every event. Rejects after `eventTimeoutMs`. */
   until(holds: () => boolean, what: string): Promise<void> {
     if (holds()) return Promise.resolve()
     return new Promise((resolve, reject) => {
