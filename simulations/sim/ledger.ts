@@ -8,7 +8,7 @@ import {
   type ResolvedClaim,
   resolveClaims,
 } from '../../src/core/claims/ownership.ts'
-import { WitnessReportIndex } from '../../src/core/claims/tenure.ts'
+import { VotesOnPrefixHolders } from '../../src/core/claims/tenure.ts'
 import { overlaps, type Prefix } from '../../src/core/ip/prefix.ts'
 import type {
   NodeId,
@@ -21,7 +21,7 @@ import { supersedes } from '../../src/core/records/record-map.ts'
 export class LogOfPublishedEntries {
   readonly #entries = new Map<NodeId, SignedEntry>()
   readonly #fences = new Map<string, { prefix: Prefix; fence: number }>()
-  readonly #witnesses = new WitnessReportIndex()
+  readonly #witnesses = new VotesOnPrefixHolders()
   readonly #past = new Map<string, ClaimWithOwner>()
   #standings: readonly ResolvedClaim[] | undefined
   readonly #isOut: (body: RecordOrTombstone) => boolean

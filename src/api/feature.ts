@@ -16,5 +16,5 @@ export interface FeatureApi {
   }): Partial<CallHandlers<Calls>>
   /** The calls that change state. The read-only socket refuses them. */
   readonly mutatingCalls?: readonly (keyof Calls)[]
-  statusFields(view: AgentView): Partial<StatusResponse>
+  buildStatusFields(view: AgentView): Partial<StatusResponse>
 }

@@ -81,7 +81,7 @@ export function operatorServiceHandlers(
       ...toStatusResponse(view, process.uptime() * 1_000, links, describe),
       inabilities: lacks,
     }
-    return Object.assign(base, ...features.map((feature) => feature.statusFields(view)))
+    return Object.assign(base, ...features.map((feature) => feature.buildStatusFields(view)))
   }
   const command = async (wanted: AgentCommand): Promise<api.CommandResponse> => {
     const { message, isUnconfirmed = false } = unwrapCommandResult(await operator.command(wanted))

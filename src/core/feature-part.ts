@@ -8,7 +8,7 @@ import type { ClusterState } from './claims/cluster.ts'
 import type { FeatureEvent } from './event.ts'
 import type { KernelAccessForFeatures } from './host/feature-kernel.ts'
 import type { Family } from './ip/address.ts'
-import type { ListReplicator } from './lists/lists.ts'
+import type { ContainerListReplicator } from './lists/lists.ts'
 import type { LivenessTracker } from './liveness/liveness.ts'
 import type { Problem } from './note.ts'
 import type { Path } from './paths/path.ts'
@@ -45,7 +45,10 @@ export interface Base {
     'containers' | 'view' | 'isUnreadable' | 'isReserved' | 'describe' | 'trackFormerHolders'
   >
   readonly kernel: KernelAccessForFeatures
-  readonly lists: Narrow<ListReplicator, 'own' | 'follow' | 'has' | 'isInSync' | 'stopDelayMsMax'>
+  readonly lists: Narrow<
+    ContainerListReplicator,
+    'own' | 'follow' | 'has' | 'isInSync' | 'stopDelayMsMax'
+  >
   readonly own: Narrow<OwnRecord, 'uplink' | 'underlay' | 'extras' | 'state'>
   readonly paths: { get(node: NodeId, family: Family): Readonly<Path> | undefined }
   readonly staged: Narrow<StagedSettings, 'add' | 'isWaiting'>

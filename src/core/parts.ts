@@ -28,7 +28,7 @@ import { HostKernel } from './host/kernel.ts'
 import { isSubnetOfPool } from './ip/pool.ts'
 import type { Prefix } from './ip/prefix.ts'
 import { HostInterfaces } from './kernel/networks.ts'
-import { ListReplicator } from './lists/lists.ts'
+import { ContainerListReplicator } from './lists/lists.ts'
 import { EvictionTracker } from './liveness/evictions.ts'
 import { HostInventory } from './liveness/inventory.ts'
 import { LivenessTracker } from './liveness/liveness.ts'
@@ -90,7 +90,7 @@ export function createAgentComponents(
   })
   const records = new RecordMap(config.timing.tombstoneMs, limitsOf(config), order.changed)
   const cache = new RecordCache(context, records)
-  const lists = new ListReplicator(context, restored, {
+  const lists = new ContainerListReplicator(context, restored, {
     records,
     peers,
     isRouting: (): boolean => !(kernel.router.settled && kernel.router.states.areInUse),

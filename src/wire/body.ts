@@ -16,7 +16,6 @@ import {
   type NodeFailureState,
   type NodeId,
   type NodeRecord,
-  type PrefixWitnessReport,
   type ProofsOfKeyPossession,
   type RecordOrTombstone,
   type RecordVersion,
@@ -25,6 +24,7 @@ import {
   type StagedSetting,
   type SubnetClaim,
   type Tombstone,
+  type VoteOnPrefixHolder,
   versionNumberLimits,
 } from '../core/records/record.ts'
 import { decodeReachabilityFields, packReachabilityFields } from './offers.ts'
@@ -154,7 +154,7 @@ const packedHead = ({ name, root, added, removed }: ListVersionHeader) => [
   removed,
 ]
 
-const packedWitnessed = ({ prefix, holder }: PrefixWitnessReport) => [prefix.text, holder]
+const packedWitnessed = ({ prefix, holder }: VoteOnPrefixHolder) => [prefix.text, holder]
 
 const packedObserved = ({ node, incarnation, observer, state }: FailureReport) => [
   node,
@@ -349,7 +349,7 @@ function claimFrom(value: unknown, parsed: AddressParseCache): SubnetClaim {
  * Decodes the record's `witnessed` field. When several nodes claim the same prefix, this field says which of them the
  * record's author saw holding it first. The field is omitted if no prefix is contested.
  */
-function allWitnessedFrom(value: unknown, parsed: AddressParseCache): PrefixWitnessReport[] {
+function allWitnessedFrom(value: unknown, parsed: AddressParseCache): VoteOnPrefixHolder[] {
   const all = expectList(value ?? [], recordLimits.witnessed, 'witnessed', (each) =>
     witnessedFrom(each, parsed),
   )
@@ -357,7 +357,7 @@ function allWitnessedFrom(value: unknown, parsed: AddressParseCache): PrefixWitn
   return prefixes.size === all.length ? all : throwMalformed('two holders of one prefix')
 }
 
-function witnessedFrom(value: unknown, parsed: AddressParseCache): PrefixWitnessReport {
+function witnessedFrom(value: unknown, parsed: AddressParseCache): VoteOnPrefixHolder {
   const [packedPrefix, holder] = expectTuple(value, 2, 'a witnessed prefix')
   return {
     prefix: parsed.prefix(packedPrefix, 'a witnessed prefix'),

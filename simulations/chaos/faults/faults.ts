@@ -38,7 +38,7 @@ export const faultInjectors: Readonly<Record<FaultName, FaultInjector>> = {
   'cut-halves': lines.partitionCluster,
   'cut-pair': lines.partitionPair,
   'one-way': lines.blockOneDirection,
-  'cut-ring': lines.partitionIntoRing,
+  'cut-ring': lines.partitionNetworkIntoRing,
   swizzle: lines.disconnectHostsInSequence,
   flap: lines.flapLink,
   loss: lines.addPacketLoss,

@@ -25,7 +25,7 @@ export const partitionPair: FaultInjector = async ({ site, fault, hosts }) => {
   return dropFrames(site, fault.id, [...apart([one], [other])])
 }
 
-export const partitionIntoRing: FaultInjector = async ({ site, fault, hosts }) => {
+export const partitionNetworkIntoRing: FaultInjector = async ({ site, fault, hosts }) => {
   const all = macs(hosts)
   const rules = hosts.flatMap((one, at) => {
     const far = hosts.flatMap((other, index) =>

@@ -28,7 +28,7 @@ import type { Timer } from '../step/timer.ts'
 import { type AnnouncedPrefix, AnnouncersByPrefix, type PrefixOwnerLookup } from './extras.ts'
 import { AddressOwnersInLostSubnets } from './kept-address-index.ts'
 import { type ClaimWithOwner, PrefixOwnership, type ResolvedClaim } from './ownership.ts'
-import { type ContestedClaim, PrefixHolderTracker, WitnessReportIndex } from './tenure.ts'
+import { type ContestedClaim, PrefixHolderTracker, VotesOnPrefixHolders } from './tenure.ts'
 
 /** Minimum interval between periodic checks of who wins each prefix that several nodes claim. */
 const pollMs = 1_000
@@ -55,7 +55,7 @@ export class ClusterState implements PrefixOwnerLookup {
   readonly tenure: PrefixHolderTracker
   readonly keepers: AddressOwnersInLostSubnets
   readonly #announcers = new AnnouncersByPrefix()
-  readonly #witnesses = new WitnessReportIndex()
+  readonly #witnesses = new VotesOnPrefixHolders()
   readonly #context: AgentContext
   readonly #trust: TrustStore
   readonly #peers: ConnectedPeers

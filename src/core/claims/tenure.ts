@@ -8,7 +8,7 @@
  */
 
 import type { Prefix } from '../ip/prefix.ts'
-import { type NodeId, type PrefixWitnessReport, recordLimits } from '../records/record.ts'
+import { type NodeId, recordLimits, type VoteOnPrefixHolder } from '../records/record.ts'
 import type { Millis } from '../step/rng.ts'
 import {
   type ClaimRankingRules,
@@ -28,7 +28,7 @@ interface Holding {
   readonly isRestored: boolean
 }
 
-interface OwnReport extends PrefixWitnessReport {
+interface OwnReport extends VoteOnPrefixHolder {
   /** When this node published its vote on who holds the prefix. Undefined until the vote is published. */
   readonly publishedAt: Millis | undefined
 }
@@ -37,7 +37,7 @@ interface OwnReport extends PrefixWitnessReport {
  * A prefix that one node holds and another node (`rival`) also claims. The rival says that it claimed the prefix
  * first, but timestamps can be wrong or forged.
  */
-export interface ContestedClaim extends PrefixWitnessReport {
+export interface ContestedClaim extends VoteOnPrefixHolder {
   readonly rival: NodeId
 }
 
@@ -51,7 +51,7 @@ export interface ChangesInContestedPrefixes {
 
 export interface PrefixHolderTrackerDeps {
   readonly ownership: PrefixOwnership
-  readonly witnesses: WitnessReportIndex
+  readonly witnesses: VotesOnPrefixHolders
   readonly rules: Pick<ClaimRankingRules, 'fenceOf' | 'isOurs' | 'isPinned'>
   /** True if the claimant has left or been evicted since it made the claim. */
   isEnded(owned: ClaimWithOwner): boolean
@@ -73,7 +73,7 @@ export class PrefixHolderTracker {
     this.#deps = deps
   }
 
-  get witnessed(): PrefixWitnessReport[] {
+  get witnessed(): VoteOnPrefixHolder[] {
     return [...this.#ownReports.values()]
       .map(({ prefix, holder }) => ({ prefix, holder }))
       .sort((a, b) => (a.prefix.text < b.prefix.text ? -1 : 1))
@@ -92,7 +92,7 @@ export class PrefixHolderTracker {
    * All nodes known before the restart are treated as long-time members. Unchallenged holders are treated as having
    * always held their prefixes.
    */
-  restored(published: readonly PrefixWitnessReport[], now: Millis): void {
+  restored(published: readonly VoteOnPrefixHolder[], now: Millis): void {
     const since = Number.NEGATIVE_INFINITY
     for (const node of this.#metAt.keys()) this.#metAt.set(node, since)
     for (const each of published) {
@@ -217,7 +217,7 @@ export class PrefixHolderTracker {
     return this.#deps.ownership.claimants(text).every((origin) => origin === holder)
   }
 
-  #isContested({ prefix, holder }: PrefixWitnessReport): boolean {
+  #isContested({ prefix, holder }: VoteOnPrefixHolder): boolean {
     const claimants = this.#deps.ownership.standings(prefix)
     return claimants.length > 1 && claimants.some(({ origin }) => origin === holder)
   }
@@ -249,7 +249,7 @@ export class PrefixHolderTracker {
   }
 }
 
-export class WitnessReportIndex {
+export class VotesOnPrefixHolders {
   /**
    * The nodes that vote on who held a contested prefix first, indexed by prefix and then by the holder that they vote
    * for.
@@ -262,7 +262,7 @@ export class WitnessReportIndex {
    */
   update(
     witness: NodeId,
-    change: { before: readonly PrefixWitnessReport[]; after: readonly PrefixWitnessReport[] },
+    change: { before: readonly VoteOnPrefixHolder[]; after: readonly VoteOnPrefixHolder[] },
   ): Prefix[] {
     for (const { prefix, holder } of change.before) {
       const holders = this.#witnessed.get(prefix.text)

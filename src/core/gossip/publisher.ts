@@ -3,7 +3,7 @@
 import type { TrustStore } from '../admission/trust.ts'
 import type { PrefixHolderTracker } from '../claims/tenure.ts'
 import type { Uplink } from '../kernel/uplink.ts'
-import type { ListReplicator } from '../lists/lists.ts'
+import type { ContainerListReplicator } from '../lists/lists.ts'
 import type { OwnRecord, OwnRecordFields } from '../records/own-record.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
 import { fullMeshNodeLimit } from '../records/peers.ts'
@@ -33,7 +33,7 @@ export interface RecordPublisherDeps {
   readonly trust: TrustStore
   readonly store: OwnStateStore
   readonly tenure: PrefixHolderTracker
-  readonly lists: Pick<ListReplicator, 'seal'>
+  readonly lists: Pick<ContainerListReplicator, 'seal'>
   /**
    * Collects the fields of this node's record from the agent's other components. Each component applies its pending
    * changes first.

@@ -10,7 +10,7 @@ import type { MembershipReporter } from '../claims/membership-reporter.ts'
 import type { GossipVerdict } from '../effect.ts'
 import type { AgentEvent } from '../event.ts'
 import { isSubnetOfPool } from '../ip/pool.ts'
-import type { ListReplicator } from '../lists/lists.ts'
+import type { ContainerListReplicator } from '../lists/lists.ts'
 import { rateLimitCostOf } from '../lists/pacing.ts'
 import type { EvictionTracker } from '../liveness/evictions.ts'
 import { isNodeDown } from '../liveness/failure-reports.ts'
@@ -49,7 +49,7 @@ const distrustedMs = 600_000
 export interface GossipEntryReceiverDeps {
   readonly records: RecordMap
   readonly peers: ConnectedPeers
-  readonly lists: Pick<ListReplicator, 'isFlooding'>
+  readonly lists: Pick<ContainerListReplicator, 'isFlooding'>
   readonly admission: AdmissionControl
   readonly rotation: KeyRotation
   readonly endings: EvictionTracker

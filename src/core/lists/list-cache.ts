@@ -23,7 +23,7 @@ const pace = { charactersPerMs: 256, charactersMin: 8_192 }
  */
 const retryMs = 5_000
 
-export class PersistedListCache {
+export class ContainerListDiskCache {
   readonly #context: AgentContext
   readonly #read: (node: NodeId) => StoredContainerLists['lists']
   readonly #timer: Timer

@@ -22,10 +22,10 @@ import type { AgentContext } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { ListSyncMessage } from '../sync-message.ts'
-import { PersistedListCache } from './list-cache.ts'
+import { ContainerListDiskCache } from './list-cache.ts'
 import { hasPublishedList, type ReplicatedListDefinition } from './list-kind.ts'
-import type { PublishedList } from './own-list.ts'
-import { ListPublisher } from './own-lists.ts'
+import type { PublishedContainerList } from './own-list.ts'
+import { ContainerListPublisher } from './own-lists.ts'
 import {
   longestPublishIntervalMs,
   RateLimiterForPublishingLists,
@@ -41,7 +41,7 @@ export interface ReplicatedListChange {
   readonly after: PagedList
 }
 
-export interface ListReplicatorDeps {
+export interface ContainerListReplicatorDeps {
   readonly records: RecordMap
   readonly peers: ConnectedPeers
   /** True while some routes still have to be installed in the kernel. */
@@ -79,15 +79,15 @@ const awaitedMs = 5_000
 const textAfterMs = 1_000
 const reportedAfterMs = 30_000
 
-export class ListReplicator {
+export class ContainerListReplicator {
   readonly #context: AgentContext
-  readonly #deps: ListReplicatorDeps
+  readonly #deps: ContainerListReplicatorDeps
   readonly #kinds = new Map<string, ReplicatedListDefinition>()
   readonly #pacing: RateLimiterForPublishingLists
-  readonly #own: ListPublisher
+  readonly #own: ContainerListPublisher
   readonly #replicas: ReplicasOfLists
   readonly #exchange: ListPageExchange
-  readonly #cache: PersistedListCache
+  readonly #cache: ContainerListDiskCache
   readonly #followers: Follower[] = []
   readonly #timer: Timer
   /** When this node began to fetch other nodes' container lists. */
@@ -99,7 +99,7 @@ export class ListReplicator {
   #joining: { readonly at: Millis; progressAt: Millis; awaited: UnfetchedList[] } | undefined
   #isInSync = false
 
-  constructor(context: AgentContext, restored: StoredState, deps: ListReplicatorDeps) {
+  constructor(context: AgentContext, restored: StoredState, deps: ContainerListReplicatorDeps) {
     const { self } = context.config
     const { records, peers } = deps
     const { lists: stored = [] } = restored
@@ -108,7 +108,11 @@ export class ListReplicator {
     this.#timer = context.timer('lists', () => context.wake('lists'))
     this.#pacing = new RateLimiterForPublishingLists(context.rng)
     const published = () => this.#cache.changed(self)
-    this.#own = new ListPublisher(context, restored, { records, pacing: this.#pacing, published })
+    this.#own = new ContainerListPublisher(context, restored, {
+      records,
+      pacing: this.#pacing,
+      published,
+    })
     let isRestored = false
     const changed = (node: NodeId, name: string) => {
       if (isRestored) this.#replicaChanged(node, name)
@@ -125,7 +129,7 @@ export class ListReplicator {
     const whole = (node: NodeId, name: string) =>
       node === self ? new Map(this.#own.published).get(name) : replicas.whole(node, name)
     this.#exchange = new ListPageExchange(context, { records, peers, replicas, whole })
-    this.#cache = new PersistedListCache(context, stored, (node) => this.#toStore(node))
+    this.#cache = new ContainerListDiskCache(context, stored, (node) => this.#toStore(node))
   }
 
   // The members below are the interface through which features, such as DNS and network policy, use container lists.
@@ -150,7 +154,7 @@ export class ListReplicator {
    * Returns this node's list of the given kind. Each feature must first call this method during the agent's
    * construction.
    */
-  own(kind: ReplicatedListDefinition): PublishedList {
+  own(kind: ReplicatedListDefinition): PublishedContainerList {
     this.#kinds.set(kind.name, kind)
     return this.#own.open(kind)
   }
@@ -194,7 +198,7 @@ export class ListReplicator {
     return this.#pacing.isExcessive(node)
   }
 
-  readonly seal: ListPublisher['seal'] = (record) => this.#own.seal(record)
+  readonly seal: ContainerListPublisher['seal'] = (record) => this.#own.seal(record)
 
   /**
    * Cleans up the container lists on disk. A list is dropped if it is outdated, or if its node's record was not

@@ -41,7 +41,7 @@ interface Recent {
   readonly at: Millis
 }
 
-export class PublishedList {
+export class PublishedContainerList {
   readonly kind: ReplicatedListDefinition
   readonly #hash: StringHasher
   readonly #changed: (urgency: UrgencyOfListChange) => void

@@ -13,7 +13,7 @@ import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { AgentContext } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
 import { type ReplicatedListDefinition, withoutInlineDiff } from './list-kind.ts'
-import { PublishedList } from './own-list.ts'
+import { PublishedContainerList } from './own-list.ts'
 import {
   type RateLimiterForPublishingLists,
   rateLimitCostOf,
@@ -34,19 +34,19 @@ import { findListVersionHeader } from './replicas.ts'
  */
 const gatherMs = 10
 
-export interface ListPublisherDeps {
+export interface ContainerListPublisherDeps {
   readonly records: RecordMap
   readonly pacing: RateLimiterForPublishingLists
   /** Called when this node has signed a new record that includes changes to its container lists. */
   published(): void
 }
 
-export class ListPublisher {
+export class ContainerListPublisher {
   readonly #context: AgentContext
-  readonly #deps: ListPublisherDeps
+  readonly #deps: ContainerListPublisherDeps
   readonly #timer: Timer
   /** The container lists that this node publishes, most important first. */
-  readonly #lists: PublishedList[] = []
+  readonly #lists: PublishedContainerList[] = []
   /**
    * The nodes that run an older agent. Older agents cannot fetch container lists, so they need a copy embedded in this
    * node's record.
@@ -55,7 +55,11 @@ export class ListPublisher {
   readonly #former: { record: NodeRecord | undefined; lists: ReadonlyMap<string, PagedList> }
   #hasTexts = false
 
-  constructor(context: AgentContext, { own, lists = [] }: StoredState, deps: ListPublisherDeps) {
+  constructor(
+    context: AgentContext,
+    { own, lists = [] }: StoredState,
+    deps: ContainerListPublisherDeps,
+  ) {
     this.#context = context
     this.#deps = deps
     this.#timer = context.timer('own-lists', () => this.#requestRecord())
@@ -67,10 +71,10 @@ export class ListPublisher {
     return this.#lists.map(({ kind, published }) => [kind.name, published])
   }
 
-  open(kind: ReplicatedListDefinition): PublishedList {
+  open(kind: ReplicatedListDefinition): PublishedContainerList {
     const known = this.#lists.find((each) => each.kind.name === kind.name)
     if (known) return known
-    const list = new PublishedList(kind, this.#restored(kind), {
+    const list = new PublishedContainerList(kind, this.#restored(kind), {
       hash: this.#context.config.hash,
       changed: (urgency) => this.#changed(urgency),
     })
@@ -125,7 +129,7 @@ export class ListPublisher {
     return entry
   }
 
-  #reportTexts(withText: readonly PublishedList[]): void {
+  #reportTexts(withText: readonly PublishedContainerList[]): void {
     for (const list of this.#lists) {
       const before = list.leftOutOfText
       if (withText.includes(list)) list.leftOutOfText = list.text.leftOut

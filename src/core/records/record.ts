@@ -29,7 +29,7 @@ export interface SubnetClaim {
 }
 
 /** One node's vote on who holds a prefix that several nodes claim. */
-export interface PrefixWitnessReport {
+export interface VoteOnPrefixHolder {
   readonly prefix: Prefix
   /** The node that held the prefix before other nodes also claimed it, according to the report's author. */
   readonly holder: NodeId
@@ -193,7 +193,7 @@ export interface NodeRecord {
   /** The parts of the cluster's address pools that this node's host cannot route. */
   readonly exclusions: readonly Prefix[]
   /** For each prefix that several nodes claim, this node's vote on who held it before the conflict. Usually empty. */
-  readonly witnessed: readonly PrefixWitnessReport[]
+  readonly witnessed: readonly VoteOnPrefixHolder[]
   /** Failure reports about the nodes that this node monitors, at most one per node. Usually empty. */
   readonly observed: readonly FailureReport[]
   /**

@@ -19,7 +19,7 @@ export const rpcHandlers: FeatureApi['rpcHandlers'] = ({ operator }) => ({
   Names: async () => ({ names: await toNameInfoList(operator.view()) }),
 })
 
-export const statusFields: FeatureApi['statusFields'] = ({ names, ipam }) => {
+export const buildStatusFields: FeatureApi['buildStatusFields'] = ({ names, ipam }) => {
   const gateways = ipam.subnets.map(({ gateway }) => gateway)
   const addresses = gateways.map(({ text }) => text)
   const nameservers = gateways.map(({ family }) => clusterNameserver[family].text)

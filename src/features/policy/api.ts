@@ -35,4 +35,6 @@ export const rpcHandlers: FeatureApi['rpcHandlers'] = ({ offers }) => ({
   FindContainers: async ({ name }) => ({ found: offers.policy?.find(name) ?? [] }),
 })
 
-export const statusFields: FeatureApi['statusFields'] = ({ isolate = '' }) => ({ isolate })
+export const buildStatusFields: FeatureApi['buildStatusFields'] = ({ isolate = '' }) => ({
+  isolate,
+})

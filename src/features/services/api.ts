@@ -44,7 +44,7 @@ export const rpcHandlers: FeatureApi['rpcHandlers'] = ({ operator, offers }) => 
 
 export const mutatingCalls = ['ForgetService'] as const
 
-export const statusFields: FeatureApi['statusFields'] = ({ services }) => ({
+export const buildStatusFields: FeatureApi['buildStatusFields'] = ({ services }) => ({
   services: services?.size ?? 0,
 })
 

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import { defineLineBasedList } from '../../../src/core/lists/list-kind.ts'
-import { PublishedList } from '../../../src/core/lists/own-list.ts'
+import { PublishedContainerList } from '../../../src/core/lists/own-list.ts'
 import {
   allLinesOfList,
   applyLineDiff,
@@ -26,7 +26,7 @@ const line = fc
 const lines = fc.uniqueArray(line, { selector: keyOfListLine, maxLength: 150, size: 'max' })
 const listOf = (all: readonly string[]) => replaceAllLinesOfList(emptyList, all, hashText)
 const ownList = () =>
-  new PublishedList(defineLineBasedList({ name: 'test', bytesMax: 100 }), emptyList, {
+  new PublishedContainerList(defineLineBasedList({ name: 'test', bytesMax: 100 }), emptyList, {
     hash: hashText,
     changed: () => undefined,
   })

@@ -6,7 +6,7 @@ import type { Base, FeaturePart } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { type Pool, subnetAt, subnetIndex } from '../../../core/ip/pool.ts'
 import { containsAddress } from '../../../core/ip/prefix.ts'
-import type { PublishedList } from '../../../core/lists/own-list.ts'
+import type { PublishedContainerList } from '../../../core/lists/own-list.ts'
 import { allLinesOfList } from '../../../core/lists/pages.ts'
 import { ListPageSearchIndex } from '../../../core/lists/word-index.ts'
 import { isHostGone } from '../../../core/liveness/failure-reports.ts'
@@ -44,7 +44,7 @@ class Names implements FeaturePart, ContainerNamesView {
   readonly #context: AgentContext
   readonly #base: Base
   readonly #redirect: DnsRedirector
-  readonly #list: PublishedList
+  readonly #list: PublishedContainerList
   readonly #index = new ListPageSearchIndex(extractNamesAndSuffixes)
   /** Caches the node that holds each subnet, by the subnet's index in the pool. */
   readonly #holders = { 4: new Map<bigint, NodeId>(), 6: new Map<bigint, NodeId>() }

@@ -62,7 +62,7 @@ export const isExactNameMatch = (word: string, name: string): boolean =>
   word.replace(/^@/, '').replace('/', '.') === name
 
 /** Formats an encoded project name for display. For example, `@shop/prod` becomes "shop in the namespace prod". */
-export const formatProject = (word: string): string =>
+export const decodeProjectNameForDisplay = (word: string): string =>
   toPrintable(partsOf(word).join(' in the namespace '))
 
 export const isValidNameInAllowLabel = (name: string): boolean =>

@@ -25,7 +25,11 @@ import {
   isEncodedProjectName,
   parseProjectMemberLine,
 } from './member-list.ts'
-import { decodeNameForAllowLabel, formatProject, isExactNameMatch } from './member-tokens.ts'
+import {
+  decodeNameForAllowLabel,
+  decodeProjectNameForDisplay,
+  isExactNameMatch,
+} from './member-tokens.ts'
 
 /** Tracks whether a name in a `starling.allow` label matches any container's name exactly, including case. */
 interface Spelling {
@@ -83,7 +87,7 @@ export class ProjectAddressGroups {
    */
   useProject(word: string, dnsWord: string | undefined): AddressGroupReference {
     const group = this.groups.hold(`project ${word.slice(1)}`)
-    group.title = `project ${formatProject(word)}`
+    group.title = `project ${decodeProjectNameForDisplay(word)}`
     return this.#use(
       group,
       dnsWord ? [word, indexKeyForProject(dnsWord, { isExact: false })] : [word],

@@ -6,7 +6,7 @@
 import { type LineDiff, splitPageIntoLines } from '../../../core/lists/pages.ts'
 import type { ListPageId, ListPageSearchIndex } from '../../../core/lists/word-index.ts'
 import { isEncodedProjectName, parseProjectMemberLine } from './member-list.ts'
-import { formatProject } from './member-tokens.ts'
+import { decodeProjectNameForDisplay } from './member-tokens.ts'
 
 export interface NameCollision {
   readonly name: string
@@ -51,7 +51,10 @@ export class NameCollisionDetector {
     return [...byWord].map(([word, rivals]) => {
       const own = this.#own.get(word)?.keys() ?? []
       const words = new Set([...own, ...rivals.map(([, project]) => project)])
-      return { name: word.replace(/^@/, ''), projects: [...words].sort().map(formatProject) }
+      return {
+        name: word.replace(/^@/, ''),
+        projects: [...words].sort().map(decodeProjectNameForDisplay),
+      }
     })
   }
 

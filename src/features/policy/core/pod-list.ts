@@ -11,7 +11,7 @@
 import type { Base } from '../../../core/feature-part.ts'
 import { parseAddress } from '../../../core/ip/address.ts'
 import { defineLineBasedList } from '../../../core/lists/list-kind.ts'
-import type { PublishedList } from '../../../core/lists/own-list.ts'
+import type { PublishedContainerList } from '../../../core/lists/own-list.ts'
 import type { UrgencyOfListChange } from '../../../core/lists/pacing.ts'
 import { allLinesOfList, type PagedList } from '../../../core/lists/pages.ts'
 import type { NodeId, NodeRecord } from '../../../core/records/record.ts'
@@ -46,7 +46,7 @@ export class PodAddressPublisher {
   readonly #context: AgentContext
   readonly #base: Base
   readonly #index: PodIndex
-  readonly #list: PublishedList
+  readonly #list: PublishedContainerList
   readonly #expiry: Timer
   /** The lines of the Pod list that this node publishes, by address. */
   #own = new Map<string, Line>()

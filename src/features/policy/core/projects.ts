@@ -7,7 +7,7 @@ import {
 } from '../../../core/addresses/lease.ts'
 import type { Base, FeaturePartFactory } from '../../../core/feature-part.ts'
 import { hasPublishedList } from '../../../core/lists/list-kind.ts'
-import type { PublishedList } from '../../../core/lists/own-list.ts'
+import type { PublishedContainerList } from '../../../core/lists/own-list.ts'
 import { allLinesOfList, type PagedList } from '../../../core/lists/pages.ts'
 import type { Problem } from '../../../core/note.ts'
 import { type NodeId, recordUnlessTombstone } from '../../../core/records/record.ts'
@@ -31,7 +31,7 @@ import {
   formatProjectMemberLines,
 } from './member-list.ts'
 import { projectMemberListDefinition } from './member-text.ts'
-import { encodeProjectName, formatProject } from './member-tokens.ts'
+import { decodeProjectNameForDisplay, encodeProjectName } from './member-tokens.ts'
 import { type AddressGroupReference, ProjectAddressGroups } from './members.ts'
 import { NameCollisionDetector } from './name-collisions.ts'
 import { PolicyEnforcer, type PolicySource } from './policy.ts'
@@ -60,7 +60,7 @@ class Projects implements PolicySource {
   readonly #members: ProjectAddressGroups
   readonly #collisions: NameCollisionDetector
   readonly #earlier = new HostsRunningLegacyAgent()
-  readonly #list: PublishedList
+  readonly #list: PublishedContainerList
   /**
    * Each container's isolation policy, as last computed. It is recomputed only if the container's leases have changed.
    */
@@ -242,7 +242,7 @@ function isolationOf(
   for (const { caller, ports } of allowed ?? [])
     rules.push({ peers: [peerOf(caller, groups)], ports, by: 'its label starling.allow' })
   const reason = project
-    ? `it belongs to the project ${formatProject(project)}`
+    ? `it belongs to the project ${decodeProjectNameForDisplay(project)}`
     : 'it has the label starling.allow'
   return { ...facts, routes, ingress: { rules, reason } }
 }

@@ -7,7 +7,7 @@ import type { Base } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import type { Pool } from '../../../core/ip/pool.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
-import type { PublishedList } from '../../../core/lists/own-list.ts'
+import type { PublishedContainerList } from '../../../core/lists/own-list.ts'
 import type { Problem } from '../../../core/note.ts'
 import type { AgentContext } from '../../../core/step/context.ts'
 import { diffByIdentity } from '../../../core/step/difference.ts'
@@ -36,7 +36,7 @@ const rememberedMax = 100
 export interface LocalServicePublisherDeps {
   readonly base: Base
   readonly directory: ServiceDirectory
-  readonly list: PublishedList
+  readonly list: PublishedContainerList
   readonly ranges: ServiceAddressRanges
   /** Brings the service directory up to date, by re-evaluating the services that have changed. */
   settle(): void

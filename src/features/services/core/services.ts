@@ -9,7 +9,7 @@ import type { Base, FeaturePart, FeaturePartFactory } from '../../../core/featur
 import type { Address } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { ReplicatedListChange } from '../../../core/lists/lists.ts'
-import type { PublishedList } from '../../../core/lists/own-list.ts'
+import type { PublishedContainerList } from '../../../core/lists/own-list.ts'
 import { allLinesOfList, diffListLines } from '../../../core/lists/pages.ts'
 import { recordUnlessTombstone } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
@@ -92,7 +92,7 @@ class Services implements FeaturePart {
   readonly #ruleset: ServiceRuleset
   readonly #views: ServiceViewBuilder
   readonly #names: ServiceNameResolver
-  readonly #list: PublishedList
+  readonly #list: PublishedContainerList
   readonly #timer: Timer
   readonly #lookup: ServiceLookup
   readonly #effects: ServiceEffectEmitter
