@@ -104,8 +104,8 @@ class Arena implements PostAttackObservations {
   }
 
   /**
-   * Runs one attack and checks the cluster afterwards. With `isLast`, also checks that a new host can join and, if the
-   * case targets the agent's core, that an agent can restart.
+   * Runs one attack and checks the cluster afterwards. The last attack (`isLast`) is followed by more checks: a new
+   * host must be able to join. If the attack targeted the agent's core, an agent must also be able to restart.
    */
   async #play({ subnets }: Pick<Before, 'subnets'>, isLast: boolean): Promise<AttackResult> {
     const before = { subnets, residentMb: this.#resident() }

@@ -48,8 +48,7 @@ export class SimulatedConnection<E extends End<E>> {
   }
 
   /**
-   * Returns the arrival time of a message that is due at `at`, delayed if necessary so that it does not overtake
-   * earlier messages.
+   * Returns a message's arrival time. That is normally `at`, but may be later, because messages must arrive in order.
    */
   inOrder(receiver: E, at: Millis): Millis {
     const arrival = Math.max(at, this.#lastArrival.get(receiver) ?? 0)

@@ -1,6 +1,6 @@
 /**
- * A simulated network stack. It matches Linux in which changes it rejects, which it reports, and which routes it
- * removes without notification.
+ * A simulated network stack. It rejects the same changes as Linux, and sends the same notifications. Like Linux, it
+ * removes some routes silently.
  */
 
 import { type Address, addressBits, isUnroutable } from '../../src/core/ip/address.ts'

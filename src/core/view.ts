@@ -103,8 +103,8 @@ export interface SubnetView {
   readonly size: bigint
   readonly used: number
   /**
-   * The number of addresses that cannot be granted, because containers on nodes that owned the subnet earlier still
-   * use them.
+   * The number of addresses that cannot be granted, because the subnet's previous owners still have containers at
+   * them.
    */
   readonly withheld: number
   readonly resting: number

@@ -27,8 +27,9 @@ export interface Store {
 
 export interface LeaseStore {
   /**
-   * Writes the changes in order, without blocking the process. Resolves once all are durable, and rejects if none was
-   * stored. If the disk hangs, the result stays pending until the outcome is known. Calls must not overlap.
+   * Writes the changes in one transaction, without blocking the process. Resolves once they are durable. After a
+   * rejection, none of them is stored. If the disk hangs, the result stays pending until the outcome is known. Calls
+   * must not overlap.
    */
   commit(changes: readonly LeaseChange[]): AsyncResult<void>
   /** Like `commit`, but first moves the unreadable lease store aside and starts with an empty one. */

@@ -29,9 +29,7 @@ export interface SeedDiallerDeps {
 
 type Fault = Pick<ProblemReport, 'code' | 'reason' | 'keysDiffer'>
 
-/**
- * Failures that last less than this are not reported, because hosts that start together need time to find each other.
- */
+/** A failure is reported only once it has lasted this long. Hosts that start together need time to find each other. */
 const toleranceMs = 1_000
 /**
  * A handshake is reported as slow after this time, which is half the handshake timeout. A joining node needs the

@@ -71,7 +71,7 @@ export class RelevantRouteFilter {
     return facts.protocol === this.#scope.protocol && facts.table === this.#scope.table
   }
 
-  /** Returns the id of the route's routing table, or undefined if that is the table that the agent writes to. */
+  /** Returns the id of the route's routing table. Returns undefined for the agent's own table. */
   otherTable({ table }: DecodedRouteMessage): number | undefined {
     return table === this.#scope.table ? undefined : table
   }

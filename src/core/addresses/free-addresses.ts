@@ -32,8 +32,8 @@ export class FreeAddresses {
   /** The number of addresses that containers can have: the subnet's usable addresses, minus the gateway address. */
   readonly #size: bigint
   /**
-   * The offset in the subnet at which allocation starts. It is random so that, if another host takes over the subnet,
-   * that host is unlikely to grant the same addresses as this one.
+   * The offset in the subnet at which allocation starts. Another host may take over the subnet one day. A random start
+   * makes it unlikely that both hosts grant the same addresses.
    */
   readonly #start: bigint
   /** The position of the search for unused addresses: how many it has examined so far, beginning at `#start`. */

@@ -212,8 +212,8 @@ export class AddressesInLostSubnets {
   }
 
   /**
-   * Other nodes may still have containers in a subnet that this node now owns. Decides which node gets each address
-   * that those containers use, and keeps the local allocator from granting the addresses that go to other nodes.
+   * Other nodes may still have containers in a subnet that this node now owns. This method assigns each of those
+   * containers' addresses to one node. If an address goes to another node, the local allocator must not grant it.
    */
   #award(): void {
     const { cluster, ipam } = this.#deps

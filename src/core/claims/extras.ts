@@ -28,9 +28,9 @@ export type ReasonToRejectAnnouncedPrefix =
   | { readonly why: 'inside-extra'; readonly of: Prefix; readonly node: NodeId }
 
 /**
- * Returns why `announcer` may not announce a route to the prefix `extra`, or undefined if it may. The prefix is
- * rejected if, for example, it lies inside another node's subnet, or a node with a lower id announces a broader prefix
- * that contains it.
+ * Checks whether the node `announcer` may announce a route to the prefix `extra`. Returns the reason if it may not.
+ * For example, the prefix must not lie inside another node's subnet. Nor may it lie inside a prefix announced by a
+ * node with a lower id.
  */
 export function validateAnnouncedPrefix(
   extra: Prefix,

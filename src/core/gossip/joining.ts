@@ -52,8 +52,8 @@ export class ClusterJoiner {
   /** True if this node knew other nodes in its previous run. */
   #remembersOthers = false
   /**
-   * True if this node is new, and learns whether a cluster exists from the orchestrator's list of hosts (such as the
-   * Kubernetes Nodes).
+   * True if this is a new node under an orchestrator such as Kubernetes. It then uses the orchestrator's list of hosts
+   * to find an existing cluster.
    */
   #asksInventory = false
   #areSeedsSelf = false
@@ -225,8 +225,8 @@ export class ClusterJoiner {
   }
 
   /**
-   * Returns the hosts that the orchestrator lists as ready for containers, but that this node does not know as cluster
-   * members. Those hosts must be in a separate partition of the cluster.
+   * Finds hosts that must be in another partition of the cluster. The orchestrator lists them as ready for containers,
+   * yet this node does not know them.
    */
   #servingNonMembers(): DiscoveredHost[] {
     if (!this.#context.config.hasInventory) return []

@@ -82,8 +82,8 @@ export class PeerOverlay {
   readonly #deps: PeerOverlayDeps
   readonly #timer: Timer
   /**
-   * Peers that are connected although they are not our overlay neighbours, each with the time at which its connection
-   * became unneeded.
+   * The peers whose connections this node no longer needs, because they are not its gossip neighbours. Each maps to
+   * the time at which its connection became unneeded.
    */
   readonly #unneededSince = new Map<NodeId, Millis>()
   /**

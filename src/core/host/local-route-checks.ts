@@ -74,8 +74,8 @@ export class LocalRouteChecker {
   }
 
   /**
-   * Returns the problem that a route lookup reveals, if any. A missing route counts only if the interface has a
-   * carrier, because the kernel may ignore routes on an interface without one, such as an empty bridge.
+   * Returns the problem that a route lookup reveals, if any. A missing route is not a problem if its interface has no
+   * carrier, as with an empty bridge. The kernel may ignore routes on those interfaces.
    */
   #problemOf({ question, use }: EffectiveRouteResult): Problem | undefined {
     const { prefix } = question.key

@@ -53,7 +53,8 @@ const retractMs = 4_000
  */
 const redrawMs = 100
 /**
- * Backoff between this node's announcements that it is alive, which it publishes when other nodes report it as down.
+ * When other nodes report this node as down, it announces that it is alive. This is the backoff between those
+ * announcements.
  */
 const refuteBackoff: Backoff = { minMs: 1_000, maxMs: 60_000 }
 

@@ -56,8 +56,8 @@ export class PossiblyStaleFailureReports {
     const old = recordUnlessTombstone(before)
     const record = recordUnlessTombstone(after)
     const next = old && { ...old.version, seqno: old.version.seqno + 1 }
-    // Note the record's failure reports as possibly outdated, unless the record was only just published. We know that
-    // it was if it came by gossip and its version directly follows that of our copy.
+    // Mark the record's failure reports as possibly outdated, unless the record is fresh. A record is fresh if it came
+    // by gossip, and is exactly one version ahead of our copy.
     if (!record || (this.#context.isByGossip && isEqual(record.version, next))) return
     for (const { node, incarnation, state } of record.observed) {
       const isNewest = incarnation >= (this.#reported.get(node) ?? 0)

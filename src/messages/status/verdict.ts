@@ -62,8 +62,8 @@ function lacks(state: State): string[] {
   if (!convergence.digestsEqual) missing.push(disagreement(state))
   if (!convergence.kernelEqual) {
     const open = routes.wanted - routes.installed
-    // If a path does not answer probes, say "not working" rather than "not in the kernel". A route through an
-    // unresponsive tunnel is still in the kernel.
+    // Completes the message "routes are not ...". If probes go unanswered, the routes may well be in the kernel, but
+    // they are not working.
     const where = state.paths?.silent ? 'working' : 'in the kernel'
     const parts = [
       open > 0 ? `${open} of ${routes.wanted} routes ${areOf(open)} not ${where}` : '',

@@ -32,9 +32,8 @@ const quickRetriesMax = 4
 /** Backoff after a failed dial-back (a test dial that checks whether a connected peer accepts inbound connections). */
 const failedBackoff: Backoff = { minMs: 15_000, maxMs: 300_000 }
 /**
- * Backoff between test dials to a peer that accepts our connections, although its record says that it is behind NAT.
- * We repeat the test because the peer may not have learned that it passed. Other reachable peers are tested every
- * `maxMs`.
+ * A peer may accept our test connections while its record still says that it is behind NAT. It may have missed the
+ * test's result, so we repeat the test with this backoff. Other reachable peers are tested every `maxMs`.
  */
 const passedBackoff: Backoff = { minMs: 15_000, maxMs: 1_800_000 }
 /**

@@ -1,6 +1,4 @@
-/**
- * Compares when a CNI call was made with when a lease was granted, so that a delayed call cannot release a newer lease.
- */
+/** Compares the times of CNI calls and leases, so that a delayed call cannot release a newer lease. */
 
 import type { Lease, NamespaceIdentity } from '../../../core/addresses/lease.ts'
 

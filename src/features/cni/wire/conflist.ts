@@ -53,7 +53,8 @@ export function formatConflist(network: CniNetwork): string {
     ...(network.dns ? [{ type: ipamPluginName, addsDns: true }] : []),
     ...further.map((plugin) => configurations[plugin]),
   ]
-  // Disable CHECK if a plugin is known to fail it, because a runtime may stop a container whose CHECK fails.
+  // Disable CNI's CHECK call if an installed plugin is known to fail it. A runtime may stop a container after a failed
+  // CHECK.
   const flags = network.failsAtCheck ? { disableCheck: true } : {}
   const conflist = { ...versionsOf(network.versions), name, ...flags, plugins }
   return `${JSON.stringify(conflist, undefined, 2)}\n`

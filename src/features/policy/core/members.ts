@@ -206,8 +206,8 @@ export class ProjectAddressGroups {
       else this.#added.delete(place)
     }
     this.#stale.clear()
-    // Apply the additions last. An address may move between two pages of a member list, and its removal from the old
-    // page must not undo its addition from the new one.
+    // Apply removals before additions. An address that has moved within a node's list appears as both, and must end up
+    // in the group.
     for (const [group, texts] of additions) for (const text of texts) group.add(text)
     return concerned
   }

@@ -26,8 +26,8 @@ export class ContainerToBridgePortMatcher {
   /** All containers on this host. The array is replaced only when a container changes. */
   containers: readonly LocalContainer[] = []
   /**
-   * The containers that need attention, in the same order as `containers`. Each has no bridge port, is blocked because
-   * its address was just reused, or has a problem to report.
+   * The containers that need attention for any of three reasons: a missing bridge port, an address that is blocked
+   * after reuse, or a problem to report. They are in the same order as `containers`.
    */
   unsettled: ReadonlySet<LocalContainer> = new Set()
   /** All bridge ports except the veths of containers that have a lease. */

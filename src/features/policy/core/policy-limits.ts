@@ -17,8 +17,9 @@ interface Limit {
 }
 
 /**
- * Limits on the size of one node's policy rules. At each limit, nft 1.0.6 needs at most four seconds and 100 MB. Rules,
- * selectors and named ports share a limit, because each may need an nftables set.
+ * Limits on the size of one node's network policies. When a limit is reached, nft 1.0.6 takes up to four seconds and
+ * 100 MB to load the ruleset. Rules, selectors and named ports count towards one limit, because each may need an
+ * nftables set.
  */
 export const policyLimits = {
   entries: { most: 50_000, of: 'networks and ports' },

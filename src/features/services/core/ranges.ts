@@ -45,8 +45,8 @@ export class ServiceAddressRanges {
   }
 
   /**
-   * True if the service addresses that `isUsable` has checked must be checked again, for example because a node has
-   * since claimed or released a subnet that contains one.
+   * True if the cached results of `isUsable` are out of date. For example, a node may have claimed or released a
+   * subnet that contains a service address.
    */
   haveChanged(): boolean {
     const evaluated = [...this.#evaluated.values()]
