@@ -1,4 +1,4 @@
-/** Divides the test files between `npm test` and the tiers of `npm run test:NAME`. */
+/** Assigns each test file to a tier, which is a group of tests that `npm test` or `npm run test:NAME` runs. */
 
 import { globSync, statSync } from 'node:fs'
 import { join, matchesGlob, relative } from 'node:path'

@@ -77,7 +77,7 @@ export class ChaosHost extends AgentHost {
     return this.#docker.inspect(this.agent, '{{.Id}}')
   }
 
-  /** Returns the pid of the agent's child process that monitors the kernel, or 0 if it is not running. */
+  /** Returns the pid of the agent's netlink monitor (a child process), or 0 if the monitor is not running. */
   async monitorPid(): Promise<number> {
     return measureProcessOrZero(await this.agentPid(), (pid) => childPidsOf(pid)[0] ?? 0)
   }

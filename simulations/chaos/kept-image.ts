@@ -49,8 +49,8 @@ export async function buildOrReuseImage(
 }
 
 /**
- * Returns the cache key: a hash of the checkout's sources, the Node version, and this repository's lock file and image
- * recipe.
+ * Returns the cache key for an image built from the directory `sources`. The key is a hash of those source files, the
+ * Node version, and this repository's package-lock.json and image.ts.
  */
 export function imageCacheKey(sources: string): string {
   const hash = createHash('sha256').update(process.version)

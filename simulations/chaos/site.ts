@@ -1,4 +1,7 @@
-/** All hosts of a chaos run as one Compose project, with containers that exchange traffic. */
+/**
+ * Runs the cluster for a chaos test. All hosts belong to one Docker Compose project, and their containers exchange
+ * test traffic.
+ */
 
 import { mkdir, readdir, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -228,14 +231,17 @@ export class ChaosCluster {
       const wereRoutes = last.areRoutes
       last = await this.#wrong(except)
       if (last.wrong.length > 0) return undefined
-      // If the previous poll found a wrong number of routes, take the last route change as the time of recovery. It is
-      // more precise than the time of this poll.
+      // The cluster has recovered, so return the time of recovery. If the previous poll was still waiting for routes,
+      // use the time of the last route change, which is more precise than the time of this poll.
       return wereRoutes ? Math.min(askedAtMs, this.changedAtMs) : askedAtMs
     }, withinMs)
     return { rightAtMs, wrong: last.wrong }
   }
 
-  /** Runs the checks and returns the failures. `areRoutes` is true if a kernel has the wrong number of routes. */
+  /**
+   * Checks the hosts' routes and agents, and returns the failures in `wrong`. `areRoutes` is true if the failure is
+   * that a host's kernel has the wrong number of routes.
+   */
   async #wrong(
     except: readonly string[],
   ): Promise<{ wrong: readonly string[]; areRoutes: boolean }> {

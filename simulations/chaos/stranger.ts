@@ -38,7 +38,7 @@ export class ForeignLanDevice {
     return link?.stats64.tx.packets ?? 0
   }
 
-  /** Removes the device. Its link disappears with its namespace. */
+  /** Removes this simulated device from the LAN. Deleting its network namespace also deletes its veth pair. */
   async leave(): Promise<void> {
     await ip(`netns del ${this.namespace}`)
   }

@@ -188,7 +188,8 @@ export const attackCases: readonly AttackCase[] = [
     growthMbMax: 200,
     check: async (aftermath) => {
       const count = await aftermath.routeCount()
-      // Allow one route for each of 4,096 announced prefixes, and for each of the pool's 1,024 subnets.
+      // The most routes that a kernel should have: the agent's default limit of 4,096 announced prefixes, plus the
+      // pool's 1,024 subnets.
       return count > 4_096 + 1_024 ? [`a kernel has ${count} routes`] : []
     },
     ...member,

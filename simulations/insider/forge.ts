@@ -73,7 +73,7 @@ export class EntryForger {
     })
   }
 
-  /** Creates a tombstone for a record, signed with `keys`. */
+  /** Creates a tombstone that declares the node of `record` gone, and signs the tombstone with `keys`. */
   end(
     keys: KeyPair,
     record: SignedEntry<NodeRecord>,

@@ -164,7 +164,7 @@ export class ScenarioCluster {
     this.screen?.event(host.name, found.trim())
   }
 
-  /** Returns the host's subnet as it was when the cluster last settled. */
+  /** Returns the container subnet that the host reported when the cluster was last seen to converge. */
   subnetOf(host: LabHost): string {
     return this.#last(host).status.claims[0]?.prefix ?? ''
   }

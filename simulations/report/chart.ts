@@ -22,7 +22,10 @@ export interface ChartBand {
   readonly to: number
   /** Index of one of the page's colours. */
   readonly colour: number
-  /** The index of the band's lane. In a chart without lanes, a band has the full height. */
+  /**
+   * The index of the lane (a row of the chart) in which the band is drawn. If the chart has no lanes, the band fills
+   * its whole height.
+   */
   readonly lane?: number
   readonly what: string
 }

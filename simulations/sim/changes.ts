@@ -109,7 +109,8 @@ function massRestart(swarm: SimulatedCluster): void {
   swarm.start(swarm.hosts, 500)
   swarm.settle('before')
   swarm.world.runFor(10_000)
-  // Make one host unreachable shortly before the restart. Its record is then the most likely to be out of date on disk.
+  // Briefly make one host unreachable before all hosts restart. This makes its node record the most likely to be out
+  // of date on disk.
   const missed = random.sample(swarm.hosts, 1)
   const others = swarm.hosts.filter((host) => !missed.includes(host))
   const ids = (hosts: readonly SimulatedHost[]) => hosts.map(({ config }) => config.self)

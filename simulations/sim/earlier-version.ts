@@ -1,6 +1,7 @@
 /**
- * Makes an agent behave like a version before 0.3.0. Such an agent cannot exchange container lists in separate pages.
- * It reads and publishes them only as strings inside node records, and forwards other nodes' records unchanged.
+ * Makes an agent behave like a version before 0.3.0. Those versions do not support `pages` messages, which carry the
+ * nodes' container lists. They read and publish the lists only as strings inside node records. They forward other
+ * nodes' records unchanged.
  */
 
 import type { Effect, StoredState } from '../../src/core/effect.ts'

@@ -48,7 +48,10 @@ export interface HostObserver {
   published(host: SimulatedHost, entry: SignedEntry): void
   /** Called with the effects that the agent produced for one event, in order. */
   decided(host: SimulatedHost, effects: readonly Effect[]): void
-  /** Called after each of the agent's calls to the kernel. */
+  /**
+   * Called after the simulator has performed one of the agent's adapter calls, such as a route write or a firewall
+   * update.
+   */
   called(host: SimulatedHost, port: AdapterCallKind): void
   /** Called with the result of each command. */
   replied(host: SimulatedHost, id: number, result: CommandResult): void

@@ -38,7 +38,7 @@ export function rotateClusterKey(
   const leaving = without.map(({ config }) => config.self)
   const line = createKeyChange(host.keyFiles, {
     key: newKey(swarm),
-    // Use microseconds, so that rotations within the same millisecond are still ordered.
+    // Pass microseconds despite the field's name, so that key rotations within the same millisecond are still ordered.
     wallMs: swarm.world.now * 1_000,
     keyIds: view.keyIds,
     staying: view.nodes.map(({ record }) => record.origin).filter((id) => !leaving.includes(id)),

@@ -62,7 +62,8 @@ export function checkContainerNames({
       .flatMap(({ address, naming }) => naming?.names.map((name) => ({ name, address })) ?? []),
   )
   const wanted = new Set(expected.map(({ name, address }) => `${name} ${address.text}`))
-  // Skip hosts that are reachable but run no agent, because their containers are unknown.
+  // True if the node's host is reachable but runs no agent. We cannot tell which containers it has, so its container
+  // names are left out of the comparison.
   const isUnknown = (node: NodeId) =>
     records.some(({ origin }) => origin === node) &&
     !isGone(node) &&

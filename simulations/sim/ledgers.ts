@@ -7,7 +7,7 @@ export class EntryLogsByNetworkPartition {
   readonly #isOut: (body: RecordOrTombstone) => boolean
   #byGroup = new Map<number, LogOfPublishedEntries>()
 
-  /** `isOut` returns true for entries to ignore, such as those with a revoked certificate. */
+  /** `isOut` returns true for the node records and tombstones to ignore, such as those with a revoked certificate. */
   constructor(isOut: (body: RecordOrTombstone) => boolean) {
     this.#isOut = isOut
   }

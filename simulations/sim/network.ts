@@ -37,7 +37,7 @@ export interface SimulatedTrafficCounts {
   gossipMessages: number
   syncMessages: number
   bytes: number
-  /** The number of sync exchanges that were started. */
+  /** The number of `probe` messages sent. Each one starts a sync exchange between two nodes. */
   probes: number
 }
 
@@ -99,8 +99,8 @@ export class SimulatedNetwork {
   }
 
   /**
-   * Sets whether the process takes part in the cluster. Going offline closes its connections, but it keeps listening on
-   * its port.
+   * Sets whether a simulated agent takes part in the cluster. An agent that goes offline closes its connections, but
+   * keeps listening on its port.
    */
   goOnline(station: SimulatedTransport, isOnline: boolean): void {
     station.isOnline = isOnline

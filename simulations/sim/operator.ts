@@ -16,7 +16,8 @@ export class SimulatedOperator {
   readonly #signed = new Map<NodeId, string[]>()
   readonly #revoked = new Set<string>()
   /**
-   * The subnets that certificates have reserved for specific nodes, and the ids of those nodes, together in one set.
+   * Holds both the node id and the subnets of each certificate that reserves subnets for a node. `mayMove` uses the
+   * set to tell whether a reservation explains why a node's subnet changed.
    */
   readonly #moved = new Set<string>()
   #serial = 0

@@ -95,7 +95,8 @@ export class InvariantMonitor implements HostObserver {
   readonly allocations = new SimulatedLeaseRequests()
   readonly insiders: CompromisedMember[] = []
   /**
-   * Each agent's own record as it was on disk at startup. It is removed from this map when the agent first publishes.
+   * The node record that each host had stored for itself when its agent started. A host's entry is deleted when the
+   * agent first publishes.
    */
   readonly #bootedWith = new Map<SimulatedHost, SignedEntry>()
   /** The hosts whose traffic must not be interrupted. */

@@ -18,7 +18,7 @@ import { type FaultStormHooks, failureReportExpiryMs, faultStormScenario } from 
 /** The operator updates all hosts within this time, in random order. */
 const rolloutMs = 60_000
 const checkMs = 250
-/** How often the stolen host retries with a new identity. */
+/** How often a simulated thief, who has stolen one of the hosts, tries to rejoin the cluster under a new node id. */
 const thiefMs = 12_000
 
 export const rolloutUnderFaultsScenario = (seed: number, only?: ReadonlySet<number>): Scenario => ({
@@ -162,9 +162,9 @@ class Rollout implements FaultStormHooks {
       const isStolen = view.nodes.some(({ record }) => this.#stolen.has(record.origin))
       swarm.expect(view.keyIds[0] !== newest || !isStolen, 'the thief is back', host.name)
       const isRequired = view.own.wireguard?.isRequired === true
-      // A host that was restored from a backup may stop requiring encryption, because the backup can predate the
-      // requirement. `isExempt` is used to recognise restored hosts, since a restore exempts them from the version
-      // check.
+      // Once a host requires encryption, it must keep doing so. The exception is a host restored from a backup, which
+      // may predate the requirement. Restored hosts are exempt from the record version check, so `isExempt` identifies
+      // them.
       const mayForget = swarm.referee.versions.isExempt(host.config.self)
       swarm.expect(isRequired || mayForget || !this.#requiring.has(host), 'it fell back', host.name)
       if (isRequired) this.#requiring.add(host)

@@ -251,7 +251,8 @@ function aliens(swarm: SimulatedCluster): void {
   }
   swarm.referee.stayQuiet('claimed round the aliens')
 
-  // Another program replaces one of our routes. Its route must be left alone, and ours must return once it is removed.
+  // Simulate another program replacing one of the agent's routes. The agent must leave the foreign route alone, and
+  // restore its own once the foreign route is gone.
   const subnet = swarm.subnetOf(third)
   if (!subnet) return
   swarm.plant(second, via(subnet))

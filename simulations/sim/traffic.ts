@@ -48,7 +48,8 @@ export function checkNoPlaintext(
     )
     return (type === 'via' || type === 'tunnel') && !isCovered(kernel, to) && (!isInPool || isAlien)
   }
-  // With `encrypt=required`, the firewall forwards decrypted packets only to the host's own prefixes.
+  // True if the firewall would forward decrypted packets to `subnet`. With `encrypt=required`, it forwards them only
+  // to the host's own prefixes.
   const isForwarded = (subnet: Prefix) => {
     const { pools = [], own: listed = [] } = kernel.firewall.killSwitch ?? {}
     return pools.length === 0 || listed.some((prefix) => overlaps(prefix, subnet))

@@ -28,7 +28,7 @@ export const randomUnderlayConditions = (random: Random): UnderlayConditions => 
 
 export const linkMtu = 1_500
 
-/** Returns the MTU of a route between hosts: the smallest MTU in `ends`, minus any tunnel headers. */
+/** Returns the MTU of a route between hosts: the smallest MTU at either end of the path, minus any tunnel headers. */
 export function pathMtu(target: RouteTarget, ends: readonly UnderlayConditions[]): number {
   const headers = target.type !== 'tunnel' ? 0 : target.far.family === 4 ? 36 : 56
   return Math.min(...ends.map(({ mtu = linkMtu }) => mtu)) - headers

@@ -29,8 +29,8 @@ export interface FeatureCommands {
   /** The feature's rows in `starling status`. Rows with an empty string are omitted. */
   statusRows?(status: StatusResponse): readonly (readonly [label: string, text: string])[]
   /**
-   * Resolves a name to a virtual address, such as a service's. A match takes precedence over a container with the same
-   * name.
+   * Resolves a name to a virtual IP address, such as that of a service. If a container has the same name, the virtual
+   * address takes precedence.
    */
   findServiceAddress?(search: NameLookupRequest): Promise<NameLookupResult | undefined>
   /**
@@ -61,7 +61,7 @@ export interface NameLookupRequest {
 }
 
 export type NameLookupResult =
-  /** A match. `node` is set only if the name belongs to a node rather than a container. */
+  /** The name was found. `node` is set only if the name belongs to a node rather than a container. */
   | { readonly addresses: readonly string[]; readonly node?: ExplainNodeResponse }
   | { readonly code: FailureCode; readonly message: string }
 

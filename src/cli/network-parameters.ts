@@ -48,7 +48,7 @@ export async function withContainerNetworkParameters(
   })
 }
 
-/** A property of an existing network, with its actual and its required value. */
+/** A property of a network that already exists in the container runtime, with its actual and its required value. */
 export type ActualAndWantedProperty = readonly [
   what: string,
   has: string | undefined,

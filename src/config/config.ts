@@ -119,8 +119,10 @@ export function loadConfig(input: {
 export const kubernetesSettingsFile = 'kubernetes.yaml'
 
 /**
- * Reads the settings that Kubernetes nodes share, which have the lowest precedence. The shared key is ignored if the
- * operator has set a key file. The shared prefix length is ignored if the operator has set a different pool.
+ * Reads the cluster-wide settings of a Kubernetes installation, which have the lowest precedence. Two of them may be
+ * ignored:
+ * - The cluster key, if the operator has set a key file.
+ * - The subnet prefix length, if the operator has set a different address pool.
  */
 function readInstallation(
   schema: SettingsSchema,

@@ -41,7 +41,10 @@ interface Ungrouped<Value> extends Omit<Spec, keyof SettingHelpText>, Required<S
 }
 
 interface PlacedMistake extends ParseError {
-  /** The index of the invalid value. Undefined if the error concerns the list as a whole. */
+  /**
+   * The index of the invalid value among those given for the setting. Undefined if the error concerns the values as a
+   * whole.
+   */
   readonly at?: number
 }
 
@@ -81,7 +84,7 @@ interface Spec extends SettingHelpText {
    * If `starling set` changes the setting to this value, the change takes full effect only once all hosts are ready.
    */
   readonly stagedValue?: string
-  /** A new Kubernetes installation gets this value on all its nodes. */
+  /** The value that the setting gets on every node of a new Kubernetes installation. */
   readonly inKubernetes?: string
   /**
    * Set if the setting says where the agent keeps files or kernel state, such as a directory or a bridge. `starling

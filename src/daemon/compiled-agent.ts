@@ -76,7 +76,8 @@ function read({ path, checksum }: Kept): Buffer | undefined {
   try {
     const bytes = readFileSync(path)
     const data = bytes.subarray(headerBytes)
-    // Verify the checksum: V8 does not, and a host crash may have truncated the file.
+    // Verify the checksum of the cached code, because a host crash may have truncated the file. V8 does not check this
+    // itself.
     return bytes.subarray(0, headerBytes).equals(headerOf(checksum, data)) ? data : undefined
   } catch {
     return undefined

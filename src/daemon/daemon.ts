@@ -78,7 +78,8 @@ export async function runAgent(
       log.error('no CAP_NET_ADMIN: run as root or give the container the capability NET_ADMIN')
       return 1
     }
-    // If another agent is running, exit before touching the state.
+    // This call throws if another agent is listening on the socket, so a second agent exits before it touches the
+    // stored state.
     await removeStaleSocket(config.socket)
     let isNew = false
     const keys = await loadOrCreateIdentity(config.stateDir, () => {

@@ -68,7 +68,7 @@ export const logLevelsOf = (message: LogEventDefinition): readonly SeverityLevel
   ...new Set(message.examples.map((note) => message.describe(note).level)),
 ]
 
-/** Returns the names of the fields that a message has in JSON output, besides its code. */
+/** Returns the names of the fields that a log event has in JSON output, apart from `code`. */
 export const fieldNamesOfLogEvent = ({ examples }: LogEventDefinition): readonly string[] => [
   ...new Set(examples.flatMap((facts) => Object.keys(facts))),
 ]

@@ -53,7 +53,10 @@ export const transportProtocols = ['tcp', 'udp', 'sctp'] as const
 export interface InspectedFlow {
   readonly from: Address
   readonly to: Address
-  /** The destination port. If absent, the query is whether any traffic is allowed. */
+  /**
+   * The destination port. If absent, the inspection checks whether any traffic at all is allowed between the two
+   * addresses.
+   */
   readonly port?: {
     readonly protocol: (typeof transportProtocols)[number]
     readonly number: number

@@ -38,7 +38,10 @@ export interface ExternalRoute {
   readonly prefix: string
   readonly via: string
   readonly metric?: number
-  /** `ours` uses starling's route protocol, like a route left by an earlier run. */
+  /**
+   * `ours` gives the route starling's protocol number, as if an earlier run of the agent had left it behind. `alien`
+   * makes it another program's route.
+   */
   readonly protocol: 'ours' | 'alien'
   /** The routing table. Defaults to the one that the agent manages. */
   readonly table?: number

@@ -25,7 +25,10 @@ const files = [
 const program = programOf(files.map((file) => `${directory}${file}`))
 const checker = program.getTypeChecker()
 
-/** Returns the structure of the last JSON value that the function `name` in `file` prints. */
+/**
+ * Finds the function `name` in `file`, and returns the structure of the JSON that it prints. If it prints JSON in
+ * several places, the last one is used.
+ */
 export function shapeOfJsonPrintedBy(file: (typeof files)[number], name: string): JsonShape {
   const source = program.getSourceFile(`${directory}${file}`)
   const body = source?.statements.find((statement) => declares(statement, name))

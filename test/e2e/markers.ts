@@ -11,7 +11,7 @@ import type { HostWithContainer } from './pair.ts'
 export const plaintextCanary = 'a-secret-of-the-containers'
 
 export interface CanaryPacketCapture extends AsyncDisposable {
-  /** How often the marker has appeared in captured packets. */
+  /** How many times `plaintextCanary` has appeared in the captured packets. */
   readonly sightings: number
 }
 
@@ -53,7 +53,7 @@ export async function startCanaryPacketCapture({ hosts }: Lab): Promise<CanaryPa
 }
 
 export interface CanaryTraffic extends AsyncDisposable {
-  /** Resolves once both TCP connections have echoed new data. */
+  /** Resolves once the IPv4 and the IPv6 TCP connection have both echoed new data. */
   waitForEchoes(): Promise<void>
 }
 

@@ -21,7 +21,9 @@ interface Spare {
  * connection.
  */
 const keptMs = 1_000
-/** The idle connections, keyed by the agent's pid so that none is reused after a restart. */
+/**
+ * Idle API connections to agents. They are keyed by the agent's pid, so that none is reused after the agent restarts.
+ */
 const spares = new Map<number, Spare>()
 
 /** Makes an API call like `host.ask`, but reuses the connection. */

@@ -5,8 +5,8 @@ import type { Lab } from '../../simulations/lab/topology.ts'
 import { runShellCommand } from '../e2e/lab.ts'
 
 /**
- * Three addresses of the machine that is attached to the host's second interface. Only `plant` is in a network that the
- * tests announce to the cluster.
+ * The addresses of a test machine that sits behind the host, on the host's second interface. The tests announce the
+ * network of `plant` to the cluster, but not the two `office` networks.
  */
 export const addressesBehindHost = {
   office: '192.168.7.9',

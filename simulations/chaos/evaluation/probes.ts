@@ -81,8 +81,8 @@ function ofDead({ from, to, firstMs, lastMs, count }: Probe, played: readonly In
     const fromMs = bittenAtMs + deadMs
     const toMs = mendingAtMs - answerMs
     const isWithin = (atMs: Millis) => fromMs <= atMs && atMs <= toMs
-    // We know only when the first and last unanswered probes were sent. If the first was before `fromMs` and the last
-    // after `toMs`, assume that a probe fell in between, provided that there were more than two.
+    // We need to know whether an unanswered probe was sent between `fromMs` and `toMs`, but only the first and last
+    // send times are recorded. Assume that one was if a series of three or more probes spans the whole interval.
     const isThroughout = count > 2 && firstMs < fromMs && lastMs > toMs
     if (toMs < fromMs || !(isWithin(firstMs) || isWithin(lastMs) || isThroughout)) return false
     return !played.some((other) => other.fault !== fault && hinders(other, from, bittenAtMs, toMs))

@@ -24,7 +24,7 @@ export type PacketLossKind =
 
 export type TcpStreamFailure = 'stalled' | 'broken' | 'disordered'
 
-/** One line of the log. Times are in ms of CLOCK_MONOTONIC, and hosts are identified by number. */
+/** One line of a chaos run's log. Times are in ms of CLOCK_MONOTONIC, and hosts are identified by number. */
 export type ChaosLogLine =
   | { readonly type: 'run'; readonly schedule: ChaosSchedule }
   | { readonly type: 'round'; readonly number: number; readonly atMs: Millis }
@@ -151,8 +151,8 @@ export type ChaosLogLine =
   /** The number of messages echoed over a TCP connection. */
   | { readonly type: 'moved'; readonly from: number; readonly to: number; readonly count: number }
   /**
-   * The number of replies that a test container dropped because it was too slow. The cluster is not to blame for
-   * these.
+   * The number of echo replies that a test container dropped because it could not keep up. These losses do not count
+   * against the cluster.
    */
   | { readonly type: 'dropped'; readonly host: number; readonly count: number }
   | {

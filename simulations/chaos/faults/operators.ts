@@ -63,8 +63,8 @@ export const purgeRoutes: FaultInjector = async ({ host }) => {
   await host.ask('Purge', {}, callMs).catch(throwAgentUnresponsive)
   const left = (await host.routes()).length
   return async () => {
-    // Undo the purge by making the agent reinstall its routes. This is redundant if the agent has restarted since,
-    // because a restart reinstalls them too.
+    // Make the agent reinstall the routes that `Purge` removed. The call is redundant if the agent has restarted in
+    // the meantime, because it also installs its routes at startup.
     await host.ask('Resync', {}, callMs)
     return { what: 'routes that were purged', count: count - left }
   }

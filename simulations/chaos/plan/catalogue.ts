@@ -63,12 +63,12 @@ export type FaultImpactOnAgents = 'none' | 'ended' | 'lost'
 export type FaultTargetScope = 'one' | 'pair' | 'minority' | 'half' | 'all' | 'ring'
 
 /**
- * Which echoes may be lost during a fault and the recovery from it:
+ * Which test packets (echoes) may be lost during a fault and the recovery from it:
  * - `own`: those from or to the affected hosts.
  * - `across`: those between affected and unaffected hosts.
  * - `between`: those between the two affected hosts.
- * - `ring`: those between hosts that are far apart in the ring.
- * - `full`: like `own`, but only full-size echoes.
+ * - `ring`: the fault arranges the hosts in a ring, and packets between distant hosts may be lost.
+ * - `full`: like `own`, but only full-size packets.
  * - `edges`: like `across`, but only as the fault starts and ends.
  */
 export type ScopeOfAllowedPacketLoss =

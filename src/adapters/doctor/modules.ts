@@ -85,7 +85,8 @@ export function moduleAvailabilityOf(
   const file = new RegExp(`/${module.replaceAll('_', '[_-]')}[.]ko`)
   const isLoaded = new RegExp(`^${module} `, 'm').test(loaded)
   if (value === 'y' || isLoaded || file.test(`${installed}\n${builtIn}`)) return 'there'
-  // Kernels with the option NF_TABLES_BRIDGE support the nftables `bridge` family even without this module.
+  // Count `nft_meta_bridge` as present if the kernel has the option NF_TABLES_BRIDGE. Those kernels support the
+  // nftables `bridge` family without the module.
   if (module === 'nft_meta_bridge' && value === 'n' && config?.has('NF_TABLES_BRIDGE'))
     return 'there'
   if (value === 'n') return 'not-built'

@@ -142,7 +142,7 @@ export function createFirewall({
     return {}
   }
   const remove = async ({ resource, table }: FirewallRequest): Promise<Outcome> => {
-    // Concurrent requests share one run of nft.
+    // List the agent's tables and rules in the kernel. Concurrent removals share the listing, so nft runs only once.
     listing ??= findFirewallLeftovers(name, ownTables).finally(() => {
       listing = undefined
     })

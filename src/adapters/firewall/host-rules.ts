@@ -35,7 +35,9 @@ export class HostFirewallRulesCache {
     this.#changed = changed
   }
 
-  /** True if the cache is up to date, and any future rule change will be noticed without polling. */
+  /**
+   * True if the cached firewall rules are up to date, and any future change to them will be noticed without polling.
+   */
   get isCurrent(): boolean {
     return !this.#isDirty && !this.#legacy.includes('filter')
   }
@@ -74,7 +76,10 @@ export class HostFirewallRulesCache {
     this.#chains.clear()
   }
 
-  /** Returns other programs' base chains for the family, or undefined if the rules cannot be read. */
+  /**
+   * Returns the firewall base chains that other programs have installed for this address family, or undefined if the
+   * rules cannot be read.
+   */
   async chains(family: Family): Promise<readonly BaseChain[] | undefined> {
     if (!this.#chains.has(family)) {
       const chains = await readBaseChains(family, this.#ownTables, this.#read).catch(asValue)

@@ -125,7 +125,7 @@ function parse(chain: string, text: string): Parsed {
   return { conditions, action }
 }
 
-/** The options that this parser knows to be followed by a value. Each is either evaluated or safe to ignore. */
+/** The supported iptables options that take a value. Each is either evaluated or safe to ignore. */
 const valued: ReadonlySet<string> = new Set([
   ...['-i', '-o', '-s', '-d', '-m', '--comment', '--ctstate', '--state', '-p'],
   ...['--dport', '--dports', '--src-type', '--dst-type', '--tcp-flags'],
@@ -182,7 +182,7 @@ function conditionOf(word: string, rest: readonly string[]): Condition | undefin
   }
 }
 
-/** Match modules whose options are supported. */
+/** The iptables match modules (`-m NAME`) whose options this parser supports. */
 const known: ReadonlySet<string> = new Set([
   'addrtype',
   'comment',

@@ -35,7 +35,10 @@ interface Entry {
    * kernel reported during the write.
    */
   presumedOwn: readonly string[]
-  /** The current streak of repairs. The count resets after a quiet period. */
+  /**
+   * Tracks how often in a row we have had to repair the table after another program changed it. The count resets after
+   * a quiet period.
+   */
   repairs: { readonly count: number; readonly endedAt: number; readonly tookMs: number }
 }
 
@@ -91,7 +94,10 @@ export class ManagedNftTables {
     this.#entries.delete(names[0])
   }
 
-  /** Processes a committed transaction. Returns the changes that affect none of the maintained tables. */
+  /**
+   * Handles the kernel's report of a committed nftables transaction. Returns the changes to tables that this class
+   * does not manage.
+   */
   committed(changes: readonly NftChange[]): readonly NftChange[] {
     let rest = changes
     for (const entry of this.#entries.values()) {

@@ -40,8 +40,8 @@ const unknownToKernel =
   /No such file or directory|not supported|(initialization failed|generation id): Invalid argument/
 
 /**
- * Replaces an nft or iptables error with a message that names the missing modules. Returns it unchanged if none are
- * found.
+ * Replaces an nft or iptables error with a message that names the missing kernel modules. Returns the original error
+ * if no module is known to be missing.
  */
 export async function explainMissingModules(
   error: string,

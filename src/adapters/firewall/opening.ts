@@ -46,7 +46,10 @@ export class AcceptRuleInstaller {
     this.#inNftables = new NftAcceptRuleInstaller(name, ownTables, write)
   }
 
-  /** Installs the accept rules wherever forwarding is restricted. Rejects with a ProgramError on failure. */
+  /**
+   * Installs rules that accept starling's forwarded traffic, wherever the host's firewall might otherwise drop it.
+   * Rejects with a ProgramError on failure.
+   */
   async keep(opening: RulesToAcceptForwardedTraffic): Promise<TableWriteOutcome> {
     const { families } = opening
     const flavours = (await Promise.all(families.map(filtersOf))).flat()

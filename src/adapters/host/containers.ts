@@ -51,7 +51,7 @@ const ended = ['ENOENT', 'ESRCH']
 interface View {
   /** Existing namespaces as `device:inode`. */
   readonly inodes: ReadonlySet<string>
-  /** True if the list is complete, so a namespace that is not in it does not exist. */
+  /** True if `inodes` is complete. Only then does a missing entry prove that a namespace does not exist. */
   readonly isWhole: boolean
 }
 

@@ -80,7 +80,8 @@ async function seesNamespaces(): Promise<boolean> {
     const all = await Promise.all(names.map((name) => stat(join(named, name))))
     return all.every((each) => each.dev !== dev)
   } catch {
-    // Either the directory of named network namespaces is not mounted, or a namespace was removed during the scan.
+    // Treat the named network namespaces as not visible. Either their directory is not mounted, or one of them was
+    // removed while we were reading it.
     return false
   }
 }

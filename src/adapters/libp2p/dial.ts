@@ -193,8 +193,8 @@ export class Dialler {
     let answered = false
     let isLate = false
     let cancel = (): void => undefined
-    // Start the timeout only when TCP starts to connect. A busy process may take longer than `silentMs` to reach that
-    // point.
+    // Start the `silentMs` timeout only when the TCP connection attempt begins. Otherwise a busy process could use up
+    // the whole timeout before it has even tried to connect.
     const connects = () => {
       cancel()
       const dueAt = clock.now() + silentMs

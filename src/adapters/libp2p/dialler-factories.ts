@@ -26,8 +26,8 @@ type SeedDiallerFactory = (
 ) => SeedDialler
 
 /**
- * Returns a factory for `SeedDialler`. Its `special` argument holds the callbacks that differ between seeds and
- * discovered hosts.
+ * Returns a function that creates a `SeedDialler`. That class dials both configured seeds and discovered hosts, so the
+ * caller passes the callbacks that differ between the two in `special`.
  */
 export function createSeedDiallerFactory(
   setting: Libp2pOptions,

@@ -25,7 +25,7 @@ export interface PeerLink {
    * peer.
    */
   met: boolean
-  /** True once gossip has flowed in both directions. */
+  /** True once gossip has flowed in both directions between this node and the peer. */
   gossips: boolean
 }
 

@@ -14,7 +14,7 @@ export interface Libp2pOptions
     Partial<Pick<AgentViewForTransport, 'isListed' | 'memberAt' | 'admitsKey'>> {
   /** The cluster's name. It is included in gossip topic and protocol names, so that different clusters do not mix. */
   readonly cluster: string
-  /** This node dials others but cannot be dialled. */
+  /** True if this node dials other nodes but cannot be dialled itself. */
   readonly dialsOnly?: boolean
   /** The peers to dial in order to join the cluster. See `parseSeed` for the format. */
   readonly seeds: readonly string[]

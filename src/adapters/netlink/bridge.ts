@@ -119,7 +119,10 @@ export class BridgeConfigurator {
     }
   }
 
-  /** Reattaches detached ports, unless they have joined another bridge. */
+  /**
+   * Reattaches the interfaces that became detached from our bridge, whose ifindex is `master`. Skips any that have
+   * since joined another bridge.
+   */
   async #adopt(master: number): Promise<void> {
     const { loose } = this.#ports
     if (loose.length === 0) return

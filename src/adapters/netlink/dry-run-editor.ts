@@ -11,7 +11,10 @@ import { ensureSysctl, kernelSysctls, type SysctlAccess } from './forwarding.ts'
 import type { LinkEdit, LinkEditor } from './link-editor.ts'
 import type { KernelAddress, KernelReader } from './reader.ts'
 
-/** Simulated links are numbered downwards from this index, which no real link reaches. */
+/**
+ * The ifindex of the first link that a dry run pretends to create. Further links count down from here, far above any
+ * real ifindex.
+ */
 const firstIndex = 0x7fff_ffff
 
 export class DryRunLinkEditor implements LinkEditor {

@@ -1,4 +1,4 @@
-/** Reads all objects of a kind from the kernel. */
+/** Performs a netlink dump, which reads all kernel objects of one kind, such as all routes. */
 
 import { errnoOf, type NetlinkMessage, type NetlinkRequestEncoder } from './message.ts'
 import * as rt from './rtnetlink.ts'

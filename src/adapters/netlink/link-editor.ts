@@ -52,7 +52,10 @@ export type LinkEdit =
       readonly type: 'forget-route'
       readonly route: Parameters<typeof encodeRemovalOfAdvertisedRoute>[1]
     }
-  /** Removes the broadcast route for an address. Errors are ignored, because most kernels have no such route. */
+  /**
+   * Removes the broadcast route that Linux before 5.14 creates for a subnet's first address. Errors are ignored,
+   * because later kernels have no such route.
+   */
   | { readonly type: 'forget-broadcast'; readonly address: Address }
 
 type Action = 'add' | 'remove'

@@ -73,7 +73,8 @@ export class KernelNotificationQueue {
       case messageType.delNexthop:
       case messageType.newNetconf:
       case messageType.delNetconf:
-        // The agent only needs to know that something of this type changed, so keep one message per type.
+        // For the message types above, the agent needs to know only that a change happened, not its details. Keep just
+        // one message per type.
         return this.#keep(`type ${message.type}`, message)
       case messageType.noop:
         this.#foreign += message.seq
@@ -100,7 +101,8 @@ export class KernelNotificationQueue {
   }
 
   #offerRoute(message: NetlinkMessage): void {
-    // The monitor reports our own writes as header-only messages, which carry just the sequence number.
+    // A header-only message stands for one of the agent's own route writes. The netlink monitor process reports only
+    // the sequence number of those writes.
     if (message.end - message.start === netlinkHeaderLength) {
       this.#seq = message.seq
       return

@@ -33,7 +33,10 @@ export interface MonitorHandlers {
   readonly report: (report: ProblemReport) => void
 }
 
-/** Returns the path of the bundled native monitor, or an empty string if there is none for this architecture. */
+/**
+ * Returns the path of `starling-monitor`, the bundled C program that receives netlink notifications. Returns an empty
+ * string if there is no build for this architecture.
+ */
 export function nativeMonitorPath(): string {
   const dist = extname(import.meta.filename) === '.ts' ? '../../../dist' : '.'
   const folder = join(import.meta.dirname, dist, 'native', `linux-${process.arch}`)
@@ -89,7 +92,10 @@ export class KernelMonitor {
     return this.#capacity
   }
 
-  /** Resolves when the monitor works, or when the first attempt has failed. */
+  /**
+   * Starts the child process that receives netlink notifications. Resolves when it is ready, or when the first attempt
+   * to start it has failed.
+   */
   start(): Promise<void> {
     return this.#spawn(undefined)
   }

@@ -18,8 +18,8 @@ import { neighbourState } from './rtnetlink.ts'
 const probeTimeoutMs = 12_000
 const everyMs = 1_000
 /**
- * A neighbour that stays unresolved for this long counts as silent. Waiting for the kernel's FAILED state is
- * unreliable, because any further packet restarts the resolution.
+ * A neighbour is reported as not responding if its MAC address stays unresolved for this long. We do not wait for the
+ * kernel's FAILED state, because any further packet restarts the resolution.
  */
 const unresolvedMsMax = 4_000
 /** The discard port. The packet only serves to make the kernel resolve the neighbour. */

@@ -165,9 +165,11 @@ export class NftablesListener implements NftListener {
    */
   #advance(generation: number): void {
     const last = this.#generation
-    // Count the missed transactions (`| 0` handles wraparound). The count is zero or negative if we have already read
-    // this generation, or a later one, by querying the kernel. That is possible because the kernel increments the
-    // number before it sends the notification.
+    // Each nftables transaction increments the generation number, so the difference is the number of missed
+    // transactions (`| 0` handles wraparound).
+    //
+    // The difference can be zero or negative. The kernel increments the number before it sends the notification, so a
+    // direct query may already have given us this generation or a later one.
     const count = typeof last === 'number' ? (generation - last) | 0 : Number.POSITIVE_INFINITY
     if (count <= 0) return
     this.#generation = generation

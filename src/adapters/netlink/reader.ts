@@ -195,7 +195,10 @@ export class KernelReader {
     return found
   }
 
-  /** Decodes a lookup result. Returns undefined for an error, which the caller treats as "no route". */
+  /**
+   * Decodes the kernel's reply to a route lookup. Returns undefined for an error reply, which the caller treats as "no
+   * route".
+   */
   #readLookup(message: NetlinkMessage): RouteLookupResult | undefined {
     const facts = decodeRouteLookupReply(message)
     if (facts === undefined) return undefined

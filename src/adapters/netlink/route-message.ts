@@ -304,7 +304,7 @@ const typeOf = (change: Extract<RouteChange, { type: 'add' }>): number =>
 
 export interface RouteQuery {
   readonly destination: Address
-  /** The interface to use. Absent or 0 for any. */
+  /** Restricts the lookup to the outgoing interface with this index. If absent or 0, any interface may be used. */
   readonly oif?: number
   /** What to return: `entry` for the matching table entry, or `route` for the resolved route to this destination. */
   readonly answer: 'route' | 'entry'

@@ -14,7 +14,8 @@ const chunkSizeMax = 256
 const messageBytesMax = 204
 
 /**
- * The results of one `write` call. The change at index `i` was sent with the netlink sequence number `firstSeq + i`.
+ * The results of writing a list of route changes to the kernel. The change at index `i` was sent with the netlink
+ * sequence number `firstSeq + i`.
  */
 export interface RouteWriteOutcome {
   readonly firstSeq: number

@@ -142,7 +142,10 @@ export const linkFlagLowerUp = 0x1_0000
 /** Omits statistics from link messages, which saves 1 KiB per link. */
 export const flagToOmitLinkStatistics = 0x8
 
-/** `protocol` identifies the program that added the address. Since Linux 5.18. */
+/**
+ * The attributes of an address message (IFA_*). `protocol` identifies the program that added the address, and requires
+ * Linux 5.18 or later.
+ */
 export const addressAttribute = {
   address: 1,
   local: 2,

@@ -8,7 +8,7 @@ import type { DecodedRouteMessage } from './route-message.ts'
 export interface SerializedPrefix {
   readonly family: 4 | 6
   readonly length: number
-  /** The full address: 4 bytes for IPv4, 16 for IPv6. */
+  /** The prefix's network address. It always has 4 bytes for IPv4 and 16 for IPv6, whatever the prefix length. */
   readonly bytes: readonly number[]
 }
 
@@ -29,8 +29,9 @@ export const serializeRoutesOfInterest = ({
 })
 
 /**
- * The limit on watched prefixes. When it is reached, the oldest prefix is dropped. If a route for a dropped prefix is
- * removed, the agent notices only when it next rereads all routes.
+ * The maximum number of prefixes that the agent watches for route changes, in addition to its configured scope. At the
+ * limit, the oldest prefix stops being watched. If a route to that prefix is later removed, the agent does not notice
+ * until it next rereads all routes.
  */
 const watchedMax = 4_096
 
@@ -76,7 +77,10 @@ export class RelevantRouteFilter {
     return table === this.#scope.table ? undefined : table
   }
 
-  /** Adds a prefix to the watch list. Returns true if it is new. */
+  /**
+   * Makes the filter accept routes to the prefix `key`, even outside the configured scope. Returns false if the prefix
+   * was already being watched.
+   */
   watch(key: string): boolean {
     if (this.#watched.has(key)) return false
     const [oldest] = this.#watched

@@ -139,7 +139,10 @@ function isRunning(pid: number): boolean {
   }
 }
 
-/** The disk space to reserve: twice the maximum size of the file with this node's own state. */
+/**
+ * The disk space to set aside for essential writes when the disk is full. It is twice the maximum size of the file
+ * that holds this node's own state.
+ */
 const reserveBytes = 262_144
 
 /** A placeholder file that is deleted when the disk is full, to make room for essential writes. */

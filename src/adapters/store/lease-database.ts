@@ -62,7 +62,10 @@ export class LeaseDatabase {
   readonly #count: StatementSync
   #batch: number
 
-  /** Creates the file if there is none. Throws a StoreError if the file is damaged or from another node. */
+  /**
+   * Opens the lease database. A missing file is created, unless `setup.mustExist` is set. Throws a StoreError if the
+   * file is required but missing, is damaged, or belongs to another node.
+   */
   static open(setup: LeaseDatabaseOptions): LeaseDatabase {
     const { file, mustExist } = setup
     const isThere = statSync(file, { throwIfNoEntry: false }) !== undefined

@@ -16,7 +16,7 @@ const retryMs = 500
 
 const setup = workerData as LeaseDatabaseOptions
 let database: LeaseDatabase | undefined
-/** No lease was ever granted, and the file does not exist yet. */
+/** True if no lease has ever been granted and the database file does not exist yet. */
 let isNew = false
 
 const send = (message: LeaseWorkerMessage): void => parentPort?.postMessage(message)

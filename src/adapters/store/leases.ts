@@ -15,7 +15,10 @@ import type {
   LeaseWorkerRequest,
 } from './lease-database.ts'
 
-/** The worker's script. It has this file's extension: `.ts` in the sources, `.js` when compiled. */
+/**
+ * The script of the worker thread that runs the lease database. It has the same extension as this file: `.ts` in the
+ * sources, `.js` when compiled.
+ */
 const program = new URL(`./lease-worker${extname(import.meta.url)}`, import.meta.url)
 
 /**
@@ -46,7 +49,8 @@ export async function openLeaseStore(
 ): Promise<OpenedLeaseStore> {
   const setup: LeaseDatabaseOptions = { file: join(directory, 'leases'), owner, mustExist }
   const thread = new LeaseThread(setup)
-  // If there is no file to read, do not start the worker until the first write. The worker takes 20 MB of memory.
+  // The database's worker thread takes 20 MB of memory. If there is no lease file to read, do not start the thread
+  // until the first write.
   const isNew = !mustExist && !existsSync(setup.file)
   return {
     stored: isNew ? { leases: [], resting: [] } : await thread.start(),

@@ -1,4 +1,7 @@
-/** The list of all checks. The output, docs/reference/doctor.md and the tests are derived from it. */
+/**
+ * Lists all checks of `starling doctor`. The command's output, docs/reference/doctor.md and the tests are derived from
+ * this list.
+ */
 
 import type {
   CheckGroup,

@@ -1,4 +1,7 @@
-/** Collects the facts for the checks: from the agent, this host, and the paths to other hosts. */
+/**
+ * Collects the facts that `starling doctor` checks. Queries the agent, inspects this host, and probes the paths to
+ * other hosts.
+ */
 
 import { access, constants } from 'node:fs/promises'
 import {

@@ -80,8 +80,8 @@ export async function dismissFalseProbeFailures(
 }
 
 /**
- * True if this host should have a route to the claimed subnet: the claim is another node's, is confirmed, and has not
- * lost to a competing claim.
+ * True if this host should have a route to the subnet that a node has claimed. The claim must belong to another node,
+ * be confirmed, and win over any competing claims.
  */
 const isRoutedClaim = ({ own, standing, state }: ClaimInfo): boolean =>
   !own && standing === 'winner' && state === 'confirmed'

@@ -13,7 +13,7 @@ import type { SettingsFile } from '../settings-file.ts'
 export interface SettingsChangePlan extends LoadedConfig {
   /** The file's current contents. */
   readonly before: Buffer
-  /** The new text. Undefined if the file already has these values. */
+  /** The new contents of the settings file. Undefined if the file already has the requested values. */
   readonly text: string | undefined
 }
 

@@ -117,8 +117,8 @@ function assignmentText(
 }
 
 /**
- * Whether the running agent already uses the edited values. The file alone does not prove it, because an earlier run
- * may have been interrupted before the restart.
+ * True if the running agent already uses the edited values. Checking the settings file is not enough: an earlier
+ * `starling set` may have written the file, but been interrupted before it restarted the agent.
  */
 function runsWith(
   { running }: SettingsFile,

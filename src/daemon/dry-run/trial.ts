@@ -37,7 +37,7 @@ export interface SimulatedStartResult {
 /** The core is polled every `pollMs`, and counts as finished once it has changed nothing for `calmMs`. */
 const pollMs = 50
 const calmMs = 700
-/** How long after joining to wait for a subnet before giving up. */
+/** How long the dry run waits for the node to claim a container subnet, once it has joined the cluster. */
 const claimTimeoutMs = 6_000
 
 /**
@@ -83,7 +83,7 @@ export async function simulateAgentStart(
   const transport = createListenOnlyTransport(
     libp2pTransport({
       ...options,
-      // A temporary identity, which no other node knows.
+      // The dry run connects under a throwaway identity, which no other node knows.
       keys: keyPairFromSeed(randomBytes(32)),
       credentials: { required: false, own: () => undefined, refusal: () => undefined },
       dialsOnly: true,

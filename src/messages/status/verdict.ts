@@ -62,8 +62,8 @@ function lacks(state: State): string[] {
   if (!convergence.digestsEqual) missing.push(disagreement(state))
   if (!convergence.kernelEqual) {
     const open = routes.wanted - routes.installed
-    // Completes the message "routes are not ...". If probes go unanswered, the routes may well be in the kernel, but
-    // they are not working.
+    // If path probes go unanswered, say that the routes are "not working". Saying "not in the kernel" could be wrong,
+    // because they may well be installed.
     const where = state.paths?.silent ? 'working' : 'in the kernel'
     const parts = [
       open > 0 ? `${open} of ${routes.wanted} routes ${areOf(open)} not ${where}` : '',

@@ -103,7 +103,7 @@ export function createDnsResponderFixture(
     client,
     clock,
     state,
-    /** Puts the responder in its state just after start-up, before the agent has synchronised with its peers. */
+    /** Makes the DNS responder behave as if the agent had just started and not yet synchronised with its peers. */
     startJoining: () => Object.defineProperty(names, 'isInSync', { value: false }),
     table: cluster,
     host,

@@ -1,6 +1,6 @@
 /**
- * A reference evaluator that decides whether a connection is allowed, directly from the NetworkPolicy specification. It
- * shares no code with the compiler.
+ * A reference evaluator that decides whether a connection is allowed, by following the Kubernetes NetworkPolicy
+ * specification directly. It shares no code with starling's policy compiler.
  */
 
 import { BlockList } from 'node:net'

@@ -29,7 +29,10 @@ export class PeerForServiceTests {
   readonly #waiting = new Map<number, (answers: string) => void>()
   #program: LineBasedProcess | undefined
 
-  /** Starts a peer. `checkedAt` is the address on which its health check port, 8080, listens. */
+  /**
+   * Starts the test client and server in `namespace`. The server answers health checks on port 8080 of the address
+   * `checkedAt`.
+   */
   static async start(
     namespace: string,
     name: string,

@@ -65,7 +65,7 @@ export const switchForwardingOff = (family: Family): void =>
 export const hasAgentEnabledIpv6Forwarding = (): boolean =>
   readFileOrEmpty('/proc/sys/net/ipv6/conf/all/accept_ra') === '2'
 
-/** Empty if the file is missing or unreadable. */
+/** Returns the file's trimmed contents, or an empty string if the file is missing or unreadable. */
 export function readFileOrEmpty(path: string): string {
   try {
     return readFileSync(path, 'utf8').trim()

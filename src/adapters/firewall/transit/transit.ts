@@ -140,8 +140,10 @@ export class ForwardPolicyInstaller {
   }
 
   /**
-   * True if the agent cannot write sysctls, as in a container. Call this only after `keep()` has tried to write the
-   * sysctl that records our change to IP forwarding. If that record is missing, the write must have failed.
+   * True if the agent cannot write sysctls, as in a container.
+   *
+   * `keep()` writes a marker sysctl to record our change to IP forwarding. This method takes a missing marker to mean
+   * that the write failed, so call it only after `keep()` has attempted the write.
    */
   #isReadOnly(family: Family): boolean {
     return !this.#options.write && readRecordedForwardingChange(family) === 'none'
