@@ -4,8 +4,10 @@ import { isProblem } from '../src/messages/catalogue.ts'
 import { messages } from './product.ts'
 
 /**
- * Problem codes that the system tests need not trigger, each with the test that covers it instead. This check cannot
- * see the codes from those tests, because they start no real agent in a lab or run after the system tests.
+ * Problem codes that the system tests need not trigger. Each code maps to the test that covers it instead.
+ *
+ * These codes must be listed by hand, because their tests either start no real agent in a lab, or run after the system
+ * tests.
  */
 const causedElsewhere: ReadonlyMap<string, string> = new Map([
   ['bridge-netfilter-off', 'Kubernetes'],

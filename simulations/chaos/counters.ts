@@ -10,7 +10,8 @@ export interface NftCounters {
 }
 
 /**
- * Creates the table, replacing any left by an earlier run. `table` is "FAMILY NAME", and `hook` includes the priority.
+ * Creates an nftables table with the packet-counting `rules`, and replaces the table if an earlier run left it behind.
+ * `table` has the form "FAMILY NAME", and `hook` the form "HOOK priority NUMBER".
  */
 export async function addNftCounters(
   namespace: string,

@@ -70,7 +70,7 @@ export async function buildEarlierVersion(
   return join(place, 'dist/starling.js')
 }
 
-/** Builds an image of the latest earlier release. Returns false if this clone lacks the commit. */
+/** Builds a Docker image of starling's latest release. Returns false if this Git clone lacks the release's commit. */
 export async function buildLatestReleaseImage(docker: DockerCli, tag: string): Promise<boolean> {
   const place = await mkdtemp(join(tmpdir(), 'starling-earlier-'))
   const sources = join(place, 'sources')

@@ -38,7 +38,8 @@ export class TrafficMesh {
   }
 
   /**
-   * Starts the containers and their traffic. `claims` lists all hosts' subnets, so that an unclaimed one can be probed.
+   * Starts the test containers and the traffic between them. Also sends probes to a subnet that no host has claimed.
+   * `claims` lists the claimed subnets.
    */
   async start(claims: readonly string[]): Promise<void> {
     const report = this.#report

@@ -245,7 +245,7 @@ export class ChaosCluster {
   async #wrong(
     except: readonly string[],
   ): Promise<{ wrong: readonly string[]; areRoutes: boolean }> {
-    // Check the kernels first, because querying an agent is more expensive.
+    // Count each host's kernel routes first, because that is cheaper than querying its agent.
     for (const host of this.hosts) {
       const count = (await host.routes().catch(() => [])).length
       if (count !== this.hosts.length - 1) {

@@ -162,8 +162,8 @@ function earlier({ claims }: NodeRecord): SubnetClaim {
 }
 
 /**
- * Forges 40 tombstones. Each raises the fencing token of the victim's subnet by `step`. That token counts how often
- * the subnet has been reclaimed.
+ * Forges 40 tombstones to inflate the `fence` of the victim's subnet, which counts how often the subnet has been
+ * reclaimed. Each tombstone raises the count by another `step`.
  */
 function raised(forge: EntryForger, victim: NodeRecord, step: number): SignedEntry[] {
   return Array.from({ length: 40 }, (_, index) => {

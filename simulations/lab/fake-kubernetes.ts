@@ -1,4 +1,7 @@
-/** Runs a fake Kubernetes API server on a lab host, for tests with more objects than a real server could hold here. */
+/**
+ * Runs a fake Kubernetes API server on a lab host. It serves tests that need more objects than a real API server could
+ * hold on the test machine.
+ */
 
 import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'

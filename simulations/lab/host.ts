@@ -63,7 +63,8 @@ export class LabHost extends AgentHost {
       ...['--name', this.name, '--state-dir', join(this.directory, 'state')],
       ...['--socket', this.socket, '--log-format', 'json', ...options],
     ]
-    // Each wrapper execs the next program, so the child's pid is the agent's.
+    // The commands in `wrapper` run before the agent. Each execs the next, so the spawned process ends up being the
+    // agent itself and has its pid.
     const wrapper = options.includes('--encrypt') ? commandPrefixForPrivateWireguardDir(this) : []
     if (existsSync(this.hostsFile))
       wrapper.push('sh', '-c', 'mount --bind "$0" /etc/hosts && exec "$@"', this.hostsFile)

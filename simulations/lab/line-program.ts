@@ -4,7 +4,7 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 
-/** Called with the words of each line after "ready". */
+/** Receives each line that the child program prints, split into words. The initial "ready" line is skipped. */
 type Read = (words: readonly string[]) => void
 
 export class LineBasedProcess {

@@ -28,7 +28,10 @@ export interface ObservedHost {
   readonly reported: readonly RouteReportedByAgent[]
 }
 
-/** Hosts that are not checked, in their last known state. */
+/**
+ * The last known state of hosts whose agents are unavailable. Only the routes to these hosts are checked, not the
+ * hosts themselves.
+ */
 export interface AbsentHosts {
   /** Hosts that are down. The routes to them must be `unreachable`. */
   readonly gone?: readonly ObservedHost[]

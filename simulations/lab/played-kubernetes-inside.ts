@@ -13,7 +13,7 @@ import { loopbackCertificate } from './certificate.ts'
 import type { ApiObject } from './fake-kubernetes.ts'
 
 interface Collection {
-  /** The objects as JSON, keyed by namespace and name. */
+  /** The Kubernetes objects of one kind, such as Pods, as JSON text. Keyed by namespace and name. */
   readonly objects: Map<string, string>
   readonly events: { readonly version: number; readonly line: string }[]
   readonly watches: Set<ServerResponse>

@@ -110,7 +110,7 @@ export class ScenarioCluster {
     let rightAfterMs: number | undefined
     let wrong: readonly string[] = []
     const isSettled = async (): Promise<boolean> => {
-      // Check the kernels first, because querying an agent is more expensive.
+      // Check the hosts' kernel routes first, because that is cheaper than querying their agents.
       wrong = await this.#missingRoutes(hosts, absent)
       if (wrong.length > 0) return false
       rightAfterMs ??= performance.now() - from

@@ -24,8 +24,8 @@ export class SimulatedLeaseRequests {
   }
 
   /**
-   * Called with the result of every command. If the command came from `request`, checks that it granted no address
-   * twice.
+   * Called with the result of every command. For an allocation that the `request` method started, checks that no
+   * address was granted twice.
    */
   replied(host: SimulatedHost, id: number, result: CommandResult): Violation[] {
     const isOurs = this.#open.delete(keyOf(host, id))

@@ -245,7 +245,10 @@ export class SimulatedCluster {
     this.#admissionChanged()
   }
 
-  /** Restarts a stolen host (see `disown`) under a new identity. */
+  /**
+   * Simulates a thief who restarts a stolen host under a new node id. The checkers expect the cluster to exclude the
+   * new id. Use `disown` to mark the host as stolen.
+   */
   impersonate(host: SimulatedHost): SimulatedHost {
     if (host.isRunning) host.crash()
     this.#moves += 1

@@ -60,7 +60,10 @@ export class HostConnectivity {
     return this.receives(a, b) && !this.#isMuted(b, a)
   }
 
-  /** True if messages arrive over an existing connection. */
+  /**
+   * True if packets pass from `from` to `to`. This one direction is enough to deliver a message over an existing
+   * connection.
+   */
   receives(from: NodeId, to: NodeId): boolean {
     return this.#isLinked(from, to) && !this.#isMuted(from, to)
   }

@@ -31,8 +31,8 @@ export function compareWithFreshCluster(swarm: SimulatedCluster): Violation[] {
         ...expected.filter((one) => !found.includes(one)).map((one) => `only afresh: ${one}`),
       ].map((what) => ({ checker: 'afresh', host: host.name, what }))
     })
-  // Advance both clusters, because the fresh one also needs time, for example to detect that a direct path does not
-  // work.
+  // Run the tested cluster and the freshly started reference cluster until they agree. The reference needs time as
+  // well, for example to detect that a direct path between two hosts does not work.
   for (let waitedMs = 0; waitedMs < expiryMs && differences().length > 0; waitedMs += 10_000)
     for (const { world } of [swarm, fresh]) world.runFor(10_000)
   return differences()

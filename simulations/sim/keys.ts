@@ -56,8 +56,8 @@ export function switchClusterKey(
   invariant(keyFiles !== undefined, 'the host has a key')
   const standing = classifyKeyChange(line, keyFiles)
   if (standing !== 'next' && standing !== 'winning-rival') return standing
-  // Ignore the agent's key ids if it has not loaded the current key files yet. The real `starling key` command waits
-  // for the agent to load them.
+  // Use the key ids that the agent reports only if it has loaded the current key files. The real `starling key`
+  // command never sees outdated ids, because it waits for the agent to load the files.
   const keyIds = agent?.view().keyIds
   const isCurrent = keyIds?.[0] === createClusterKey(keyFiles.key).id
   const { key, changes } = applyKeyChange(keyFiles, line, isCurrent ? keyIds : undefined)

@@ -29,8 +29,8 @@ export function checkContainersReachable({
   return [...holders.values()].flatMap((all) => {
     const keeping = all.filter(({ host, lease }) => !reportsLost(host, lease))
     const [only, ...others] = keeping
-    // Every reachable host with a lease on this address reports that it has lost the address. That is no violation if
-    // an unreachable host may be the rightful owner.
+    // `only` is undefined if every reachable host that leased this address reports having lost it. Accept that if the
+    // address may belong to an unreachable host.
     if (!only && records.some((record) => isGone(record.origin) && mayHave(record, all))) return []
     if (!only)
       return all.map(({ host, lease }) => violation(host, `all lost ${lease.address.text}`))

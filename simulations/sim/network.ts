@@ -21,7 +21,10 @@ export interface NetworkFaults {
   readonly duplicateRate: number
 }
 
-/** A period of packet loss. A dropped heartbeat is lost for good, whereas a real connection would retransmit it. */
+/**
+ * A period in which the simulated network drops some heartbeats. Unlike real TCP, the simulator never retransmits
+ * them.
+ */
 export interface HeartbeatLossPeriod {
   readonly lossRate: number
   readonly until: Millis
@@ -111,7 +114,8 @@ export class SimulatedNetwork {
   /** Detaches a process that has exited. Its kernel closes all connections, so reachable peers notice at once. */
   detach(station: SimulatedTransport): void {
     station.stop()
-    // A clone may still be running under the same node id. If so, point the id at the clone's address.
+    // A second agent (a clone) may be running with the same node id as the stopped agent. If so, map the id to the
+    // clone's address.
     const left = this.#running().find(({ id }) => id === station.id)
     const [home] = left ? placesOf(left) : []
     if (home !== undefined) this.#homes.set(station.id, home)

@@ -29,9 +29,15 @@ export interface HostSnapshot {
   /** The index of the tunnel interface, or 0 if there is none. */
   readonly tunnel: number
   readonly conditionsAt?: (address: Address) => UnderlayConditions | undefined
-  /** True if the route delivers packets. The checkers accept a working route even if it is a detour. */
+  /**
+   * Called for a route that differs from the expected route. Returns true if it delivers packets anyway, and so is an
+   * acceptable detour. Absent if the simulation accepts no detours.
+   */
   readonly isDetour?: (route: KernelRoute) => boolean
-  /** Present if the host encrypts. Returns the node at which a packet to the address arrives. */
+  /**
+   * Returns the node to which this host's WireGuard device delivers a packet addressed to `to`. Absent if the host
+   * does not encrypt.
+   */
   readonly behindWireguard?: (to: Address) => NodeId | undefined
   /** The interface index of the container bridge, if it exists. */
   readonly bridge: number | undefined

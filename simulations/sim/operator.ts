@@ -63,8 +63,8 @@ export class SimulatedOperator {
   }
 
   /**
-   * True if the node may legitimately lose the subnet. A certificate can cause that in two ways: by reserving any
-   * subnet for this node, or by reserving this subnet for any node.
+   * True if the operator's certificates may force `node` to give up `subnet`. Either a certificate has assigned some
+   * subnet to `node`, or a certificate has assigned `subnet` to some node.
    */
   mayMove(node: NodeId, subnet: Prefix): boolean {
     return this.#moved.has(node) || this.#moved.has(subnet.text)

@@ -33,7 +33,10 @@ export const rolloutUnderFaultsScenario = (seed: number, only?: ReadonlySet<numb
 class Rollout implements FaultStormHooks {
   readonly #swarm: SimulatedCluster
   readonly #random: Random
-  /** The key changes made so far, oldest first. Each stands for a line that `starling key rotate` prints. */
+  /**
+   * The changes to the cluster key so far, oldest first. In a real cluster, `starling key rotate` prints each change
+   * as one line of text.
+   */
   readonly #lines: ClusterKeyChange[] = []
   /** All identities of the stolen host. */
   readonly #stolen = new Set<NodeId>()

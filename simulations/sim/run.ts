@@ -124,7 +124,7 @@ function smallestText(smallest: FaultStormCase): string {
 interface Parsed {
   readonly options: SimulationOptions
   readonly count: number
-  /** The number of storms (runs of random faults) to simulate, or 0. */
+  /** The number of storms (runs of random faults) to simulate. 0 if no storms were requested. */
   readonly swarm: number
   readonly page: Page | undefined
 }

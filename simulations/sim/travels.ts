@@ -1,6 +1,6 @@
 /**
- * Faults that change what agents detect about the network: hosts that move, routing rules, extra interfaces and badly
- * timed dials.
+ * Faults that test how agents detect their place in the network. They move hosts between networks, add routing rules
+ * or interfaces, and cause badly timed dials.
  */
 
 import { defaultTiming } from '../../src/core/config.ts'

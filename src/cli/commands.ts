@@ -70,7 +70,10 @@ function seconds(text: string): number {
 
 const actions = () => import('./actions.ts')
 
-/** Adds commands that change announcements, kernel routes and the membership of nodes. */
+/**
+ * Registers the commands in the "Change:" group of the help. They change things such as settings, announced prefixes,
+ * kernel routes and cluster membership.
+ */
 export function addMutatingCommands({ program, run }: CommandRegistrationContext): void {
   const change = (name: string, about: string): Command =>
     withSocketAndJsonOptions(program.command(name), about).helpGroup('Change:')

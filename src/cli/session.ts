@@ -28,7 +28,7 @@ export interface CommonOptions {
   readonly features: CliFeatures
 }
 
-/** Detects `--json`, for commands that parse their own flags. */
+/** Looks for `--json` in the raw command-line arguments. Used by commands that parse their flags themselves. */
 export const parseOutputFlags = (args: readonly string[]): Pick<CommonOptions, 'json'> =>
   args.includes('--json') ? { json: true } : {}
 

@@ -28,7 +28,7 @@ export interface SettingsFile {
   readonly path: string
   /** The running agent's settings. Undefined if no agent runs. */
   readonly running: readonly SettingInfo[] | undefined
-  /** True if systemd's service reads this file. */
+  /** True if starling's systemd service reads its settings from this file. */
   readonly isServed: boolean
   /**
    * Loads the settings as the agent would at start-up, optionally with `text` as the file's contents. Throws a

@@ -88,9 +88,9 @@ export function loadConfig(input: {
   const config = freeze({
     ...complete,
     ...deriveConfig(complete, { ...history, accepted }, isDefault, former),
-    // `staged` lists the settings that take effect only once all hosts are ready. A setting stays on the list only if
-    // its value has the same source as the list: flags, environment or file. For example, if the file stages a setting
-    // but a flag sets its value, the flag takes effect immediately.
+    // `staged` lists the settings that take effect only once all hosts are ready. Keep a setting on the list only if
+    // the setting and the list were given in the same place: flags, environment or settings file. For example, if the
+    // file lists a setting as staged but a flag sets its value, the flag takes effect immediately.
     staged: complete.staged.filter(
       (key) =>
         parsed.get(key) === schema.fieldOf(key).stagedValue &&

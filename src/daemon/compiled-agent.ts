@@ -21,7 +21,8 @@ const startedMs = 5_000
 const headerBytes = 8
 
 /**
- * The exports of the bundled agent script. `agentCommand` takes no list of features, because the bundle contains one.
+ * The exports of the bundled agent script. The list of features is built into the bundle, so `agentCommand` does not
+ * take it as an argument.
  */
 interface Agent {
   agentCommand(args: readonly string[], stop: AbortSignal): Promise<AgentExit>

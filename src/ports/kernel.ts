@@ -71,7 +71,10 @@ export interface Kernel {
   configureBridge(bridge: DesiredBridgeState): AsyncResult<string | undefined>
   /** Creates or removes the tunnel interface idempotently. Returns an error message, or undefined on success. */
   configureTunnel(tunnel: DesiredTunnelState | undefined): AsyncResult<string | undefined>
-  /** Idempotent. Creates or removes the WireGuard device, and writes the peers that differ. */
+  /**
+   * Creates the WireGuard device if necessary, and updates the peers that differ from `wanted`. Removes the device if
+   * `wanted` is undefined. Idempotent.
+   */
   configureWireguard(
     wanted: DesiredWireguardState | undefined,
   ): AsyncResult<ResourceReconcileResult>

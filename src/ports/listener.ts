@@ -1,4 +1,4 @@
-/** A socket on which the agent serves requests. */
+/** Defines the interface for closing the agent's listening sockets, and the error messages for a failure to listen. */
 
 export interface ClosableListener {
   /** Finishes running requests within a short time, cancels the rest, and removes the socket. */

@@ -62,7 +62,7 @@ export const anyClaim: fc.Arbitrary<SubnetClaim> = plainObjectArbitrary({
   fence: fc.integer({ min: 0, max: 3 }),
   state: fc.constantFrom<SubnetClaim['state']>('tentative', 'confirmed'),
   used: fc.boolean(),
-  // Timestamps from both unset clocks (near 1970) and correct clocks.
+  // The small timestamps stand for hosts whose clock was never set, and the large ones for hosts with a correct clock.
   confirmedAtMs: fc.constantFrom(1, 2, 1_700_000_000_001, 1_700_000_000_002),
 }).map((claim) => (claim.state === 'tentative' ? { ...claim, confirmedAtMs: 0 } : claim))
 

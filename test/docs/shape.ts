@@ -15,7 +15,7 @@ export interface JsonField {
   /** The field may be missing. */
   readonly isOptional: boolean
   readonly meaning: string
-  /** The fields of the object, or of each object in the list. */
+  /** The nested fields, if this field holds an object or a list of objects. */
   readonly shape?: JsonShape
 }
 

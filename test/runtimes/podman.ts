@@ -20,8 +20,8 @@ helper_binaries_dir = ["${runtimesDirectory}/lib/podman", "${runtimesDirectory}/
   }
   for (const [name, text] of Object.entries(files))
     await machine.write(`/etc/containers/${name}`, text)
-  // Wrap podman to add --cgroup-parent, which has no equivalent setting. Containers must be in the machine's cgroup so
-  // that they are cleaned up with it.
+  // Containers must run in the test machine's cgroup, so that removing the machine also removes them. Podman's
+  // configuration has no setting for the parent cgroup, so a wrapper script adds --cgroup-parent.
   const wrapper = `#!/bin/sh
 case $1 in run | create) verb=$1; shift; set -- $verb --cgroup-parent ${machine.controlGroup} "$@" ;; esac
 export CONTAINERS_CONF=/etc/containers/containers.conf PODMAN_IGNORE_CGROUPSV1_WARNING=1

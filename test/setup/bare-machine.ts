@@ -16,7 +16,10 @@ export interface ChildResult {
 const project = join(import.meta.dirname, '../..')
 /** The only programs available, apart from those that a test installs. */
 const shell = ['sh', 'chmod', 'sleep']
-/** The directories that are hidden behind empty ones. All exist on a machine after `npm run setup`. */
+/**
+ * Empty directories are mounted over these paths, so that nothing appears to be installed. All the paths exist on a
+ * machine where `npm run setup` has run.
+ */
 const folders = [
   ...['/usr/include', '/usr/aarch64-linux-gnu/include', '/usr/lib/cni'],
   ...['grpc', 'google/protobuf'].map((name) => `/usr/lib/python3/dist-packages/${name}`),

@@ -19,7 +19,7 @@ export interface ChaosResult {
   readonly echoes: {
     readonly sent: number
     readonly good: number
-    /** The number of lost echoes that an injected fault explains, by kind of fault. */
+    /** For each kind of fault, the number of echoes (test packets between containers) whose loss it explains. */
     readonly excused: ReadonlyMap<FaultName, number>
     readonly unexcused: number
     /** An upper bound on the number of lost echoes that the injected faults could explain. */

@@ -14,7 +14,10 @@ type Probe = Extract<ChaosLogLine, { type: 'lost' }>
 /** The time from a host's death until all other hosts must treat its subnet as unreachable. */
 const deadMs = 6_000
 const answerMs = 1_000
-/** How long the kernel's ICMP rate limit for one sender takes to recover. */
+/**
+ * The kernel limits the rate of ICMP errors to each sender, and a fault can use up that allowance. This is how long
+ * the allowance takes to refill.
+ */
 const emptiedMs = 10_000
 
 export function checkIcmpUnreachableReplies(

@@ -89,8 +89,8 @@ export const addForeignIpRule: FaultInjector = async ({ host, fault }) => {
 export const enableStrictRpFilter: FaultInjector = switching('net.ipv4.conf.all.rp_filter', 1)
 
 /**
- * Flushes the nftables ruleset. The returned function restores all tables except starling's, because Docker's name
- * resolution needs them.
+ * Flushes the nftables ruleset. The returned function restores other programs' tables, because Docker's name
+ * resolution depends on them. It does not restore starling's tables.
  */
 export const flushFirewall: FaultInjector = async ({ site, host }) => {
   const nft = (...words: string[]) => ip(`netns exec ${host.namespace} nft ${words.join(' ')}`)

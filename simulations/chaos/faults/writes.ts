@@ -1,4 +1,4 @@
-/** Makes an agent write to its disk all the time. */
+/** Keeps an agent writing to its disk, by allocating and releasing address leases in a loop. */
 
 import { repeatInBackground } from '../../lab/poll.ts'
 import type { ChaosHost } from '../chaos-host.ts'

@@ -80,7 +80,7 @@ export type ScopeOfAllowedPacketLoss =
   | 'full'
   | 'edges'
 
-/** Every round of faults gets at least this long to recover. */
+/** After each round of faults, the cluster gets at least this long to recover. */
 export const shortestRecoveryDeadlineMs = 10_000
 /**
  * The recovery limit after a host is replaced. The cluster must notice that a new node has the old node's address, and

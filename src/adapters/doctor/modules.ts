@@ -59,8 +59,8 @@ export async function readKernelModules(): Promise<KernelModules> {
     loaded: await tryReadText('/proc/modules'),
     installed: await tryReadText(`${directory}/modules.dep`),
     builtIn: await tryReadText(`${directory}/modules.builtin`),
-    // Check for other kernels only when running directly on the host. A container image may contain the modules of an
-    // unrelated kernel.
+    // Modules for a different kernel version suggest that the running kernel has been replaced on disk. Ignore them
+    // inside a container, whose image may include the modules of an unrelated kernel.
     hasOtherKernel: others.length > 0 && (await canSeeHostProcesses()),
   }
   return {

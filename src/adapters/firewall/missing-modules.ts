@@ -67,8 +67,10 @@ async function missingModules(error: string, rules: string): Promise<string[]> {
 
 /**
  * True if the nf_conntrack module is missing. Submits two rules that make the kernel load the module, then checks
- * whether the module's sysctl exists. Whether the rules are rejected proves nothing, because every rule that needs
- * nf_conntrack needs another module too.
+ * whether the module's sysctl exists.
+ *
+ * A rejected rule would not be proof enough. Every rule that needs nf_conntrack also needs a second module, which
+ * could be the missing one.
  */
 async function lacksConntrack(): Promise<boolean> {
   await Promise.all([probes.nft_ct, probes.nft_chain_nat].map(isRefused))

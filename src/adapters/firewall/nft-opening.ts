@@ -34,7 +34,9 @@ const untouched = ['ip', 'ip6'].flatMap((family) =>
 
 interface Wanted {
   readonly rules: readonly string[]
-  /** The tables that iptables manages. The agent does not use nft to change their built-in chains. */
+  /**
+   * The nftables tables that iptables manages, such as `ip filter`. This installer leaves their built-in chains alone.
+   */
   readonly known: IptablesTableNames
   readonly packets: readonly Packet[]
 }

@@ -33,7 +33,9 @@ export class AcceptRuleInstaller {
   readonly #ours: AgentIptablesChain
   readonly #write: FirewallCommandRunner
   readonly #inNftables: NftAcceptRuleInstaller
-  /** The iptables variants in which our rule is known to be installed. */
+  /**
+   * The iptables variants (legacy or nft) that are known to contain starling's rule for accepting forwarded traffic.
+   */
   readonly #installedIn = new Set<string>()
 
   constructor(

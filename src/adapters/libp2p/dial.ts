@@ -37,7 +37,10 @@ export interface DiallerDeps {
   ) => Promise<Connection>
   readonly clock: Clock
   readonly self: NodeId
-  /** How many cluster keys this node can offer. */
+  /**
+   * Returns how many cluster keys this node can try in a handshake. If a peer refuses the key, the dial is repeated,
+   * up to this many attempts in total.
+   */
   readonly keyCount: () => number
   readonly sentinels: Pick<HungPeerMonitor, 'post' | 'stands'>
   /**
@@ -71,7 +74,7 @@ export class Dialler {
   readonly #keyRefusals = new Map<string, string>()
   readonly #answers = new Map<string, () => void>()
   readonly #waiting: (() => void)[] = []
-  /** The probes in progress, each with its abort controller. */
+  /** The peers whose liveness is being probed right now, each with the controller that aborts its probe. */
   readonly #probed = new Map<NodeId, AbortController>()
   #running = 0
   #slowUntil = Number.NEGATIVE_INFINITY
@@ -234,7 +237,10 @@ export class Dialler {
     if (this.#answers.has(`${address}`)) this.#keyRefusals.set(`${address}`, evidence)
   }
 
-  /** Called when the handshake has revealed the peer. The connection may still be refused. */
+  /**
+   * Records which peer answered at `address`. Called as soon as the handshake reveals the peer's id, even if the
+   * connection is refused afterwards.
+   */
   identified(address: Multiaddr, peer: PeerId): void {
     this.#identified.set(address.toString(), peer.toString() as NodeId)
   }

@@ -16,8 +16,8 @@ import { socketOf } from './internals/connection.ts'
 
 export interface ConnectionGateLimits {
   /**
-   * Limits on connections that are still in their handshake. A handshake takes tens of ms, so the oldest connection is
-   * the least likely to be genuine and is dropped first.
+   * Limits on connections that are still in their handshake. At the limit, the oldest connection is dropped. It is the
+   * least likely to be genuine, because a real handshake takes only tens of milliseconds.
    */
   readonly halfOpen: ConcurrencyLimits
   /**
@@ -58,7 +58,7 @@ interface InboundConnection {
   readonly address: string
   readonly bytes: TokenBucket
   handshakeBytes: number
-  /** Undefined until the handshake has identified the peer. */
+  /** The id of the connecting node, or undefined until the handshake has revealed it. */
   peer: NodeId | undefined
 }
 

@@ -68,8 +68,8 @@ export class InboundMessageQueue {
   }
 
   /**
-   * Queues `read`, which handles one gossip message. Its cost is 2: one unit to validate the message, and one to
-   * forward it.
+   * Queues `read`, which handles one gossip message. Each turn of the event loop has a work budget, and the message
+   * uses two units of it: one for validation and one for forwarding.
    */
   gossiped(peer: NodeId, bytes: number, read: () => void): void {
     function* reading(): IncrementalMessageReader {

@@ -22,8 +22,8 @@ export function createListenOnlyTransport(transport: Transport, self: NodeId): T
         if (answer) deliver(answer)
       }),
     publish(entry) {
-      // A listen-only node publishes nothing. Another node's record is ignored, because the real cluster members
-      // forward it. An attempt to publish our own record stops the transport, so that no peer sees the record.
+      // A listen-only node never publishes. Drop other nodes' records, because the real cluster members forward them.
+      // If asked to publish this node's own record, stop the transport, so that no peer can see the record.
       if (entry.body.origin !== self || isMute) return
       isMute = true
       void transport.stop()
@@ -75,8 +75,8 @@ function answerTo(
 }
 
 /**
- * True for a record with our own node id. In a dry run it comes from this host's running agent, and must not be
- * mistaken for a clone's record.
+ * True for a record that has our own node id. A dry run shares its id with this host's running agent, so it receives
+ * that agent's record. It must not conclude that another host has copied the id.
  */
 const isTwin = (self: NodeId, { body }: SignedEntry): boolean =>
   body.kind === 'record' && body.origin === self

@@ -16,8 +16,8 @@ import type { Clock } from '../../ports/clock.ts'
  */
 const keepAliveMs = 1_000
 /**
- * A hung peer is monitored through an idle TCP connection, which each probe of the peer checks. The connection is
- * closed after this long without a check, so the value must exceed the interval between probes.
+ * This node keeps an idle TCP connection to each hung peer, and checks the connection whenever it probes the peer. A
+ * connection that goes unchecked for this long is closed, so the value must exceed the interval between probes.
  */
 const unusedMs = 3 * dialBackoff.maxMs
 

@@ -43,8 +43,8 @@ export interface TransportSession
 }
 
 /**
- * The TCP connect timeout of a probe, in multiples of the heartbeat interval `watchMs`. For comparison, TCP retransmits
- * a lost SYN after one second.
+ * A liveness probe waits this many heartbeat intervals (`watchMs`) for its TCP connection to open. The probe survives
+ * a lost SYN only if it waits more than one second, which is when TCP retransmits.
  */
 const connectTimeoutFactor = 1.2
 /**

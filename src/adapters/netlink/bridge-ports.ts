@@ -13,7 +13,7 @@ export class BridgePortTracker {
   #bridge = 0
   readonly #ports = new Map<number, Port>()
   readonly #loose = new Map<number, Port>()
-  /** Ports that left the bridge since the last `takeStrays`. */
+  /** The interfaces that were detached from the bridge since the last call to `takeStrays`. */
   #released: Port[] = []
 
   constructor(name: string) {

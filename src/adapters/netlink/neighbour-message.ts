@@ -74,7 +74,10 @@ export function encodeProxyArpSetting(
   })
 }
 
-/** Sets a link's proxy delay to zero. By default, the kernel delays proxy ARP and NDP replies by up to 0.8 s. */
+/**
+ * Encodes a request that makes a link send proxy ARP or NDP replies immediately. By default, the kernel delays these
+ * replies by up to 0.8 s.
+ */
 export function encodeDisableProxyArpDelay(
   writer: MessageWriter,
   { family, ifindex }: { family: 4 | 6; ifindex: number },

@@ -45,11 +45,12 @@ export class NftablesListener implements NftListener {
   #socket: NetlinkRequestSocket | undefined
   /** The deduplicated changes of the transaction that is being read. */
   readonly #changes = new Map<string, NftChange>()
-  /** The generation number of the last transaction that was reported. */
+  /** The nftables generation number of the last transaction that was reported to `#handlers`. */
   #generation: number | 'none yet' | 'unknown' = 'none yet'
   /**
-   * Set from the moment notifications are lost until the missed transactions have been counted. Each loss stores a new
-   * object, so `catchUp` can compare identities to detect a second loss while it was counting.
+   * A marker that is set when kernel notifications are lost, and cleared once the missed transactions have been
+   * counted. Each loss stores a new object. If `catchUp` finds a different object after counting, more notifications
+   * were lost in the meantime.
    */
   #loss: object | undefined = {}
   #hasAnswered = false

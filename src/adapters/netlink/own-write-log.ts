@@ -61,11 +61,12 @@ export class LogOfOwnRouteWrites {
   }
 
   /**
-   * True if the agent has rewritten `route` since a kernel notification about it, which makes the notification
-   * obsolete. `seq` is the sequence number of the agent's last write before the notification.
+   * True if a kernel notification about `route` is obsolete, because the agent has written the route since. `seq` is
+   * the sequence number of the agent's last write before the notification.
    *
-   * Only writes with the same route key count. Adding a route always supersedes the notification. Removing a route
-   * supersedes it only if `route` belongs to the agent.
+   * Two kinds of later write make the notification obsolete:
+   * - The agent added a route with the same key.
+   * - The agent removed a route with the same key, and `route` belongs to the agent.
    */
   supersedes(route: KernelRoute, seq: number): boolean {
     for (const entry of this.#entries) {

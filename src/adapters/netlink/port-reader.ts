@@ -12,8 +12,8 @@ import type { NetlinkRequestSocket } from './socket.ts'
 /** How long MAC addresses are cached. They seldom change, and reading a hundred takes 10 ms. */
 const rereadMs = 60_000
 /**
- * If the host has at most this many links, dump them all instead of using the cache. Such a dump takes only about a
- * millisecond.
+ * On a host with at most this many network links, skip the link cache and read all links from the kernel. Reading so
+ * few takes only about a millisecond.
  */
 const dumpedMax = 64
 
@@ -34,8 +34,8 @@ export interface BridgePortQuery {
    */
   isSettled(port: LinkDetails, mac: string): boolean
   /**
-   * The MAC addresses of containers that should already have a port. If any is missing, the cached links may be stale
-   * and a dump is taken.
+   * The MAC addresses of containers that should be attached to the bridge. If one of them is not found, the link cache
+   * may be stale, so all links are read from the kernel again.
    */
   readonly expectedMacs: readonly string[]
 }
@@ -69,8 +69,8 @@ export class BridgePortReader {
   }
 
   /**
-   * Returns the cached links, after refreshing those that may have changed. Returns undefined if a full dump is needed
-   * or just as cheap.
+   * Returns the cached links, after refreshing those that may have changed. Returns undefined if the caller should
+   * read all links from the kernel instead, because the cache is unavailable or would save no time.
    */
   async #knownLinks(question: BridgePortQuery): Promise<LinkDetails[] | undefined> {
     const links = this.#deps.knownLinks() ?? []
@@ -109,7 +109,10 @@ export class BridgePortReader {
     return mac !== undefined && link.peer !== undefined && question.isSettled(link, mac)
   }
 
-  /** Sends one link query for each of `links`. The results are keyed by those links' indexes. */
+  /**
+   * Queries the kernel once for each entry of `links`. `subjectOf` chooses which link to ask about. Each answer is
+   * keyed by the interface index of the entry in `links`.
+   */
   async #ask(
     links: readonly LinkDetails[],
     subjectOf: (link: LinkDetails) => Parameters<typeof encodeLinkQuery>[1],

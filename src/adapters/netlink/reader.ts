@@ -42,7 +42,7 @@ export interface KernelAddress extends HostAddress {
   readonly lasting: boolean
   /** True if the address comes from a router advertisement. */
   readonly isLearned: boolean
-  /** The protocol number of the program that added the address, or 0 if the kernel does not report it. */
+  /** The address's protocol tag (IFA_PROTO), which identifies who added it. 0 if the kernel does not report it. */
   readonly protocol: number
 }
 

@@ -197,8 +197,8 @@ async function towards(
 }
 
 /**
- * Returns the host's first stable address in the same network as `named`. That address is preferred, because `named`
- * may be a floating address that moves to another host.
+ * Returns the host's first stable address in the same network as `named`. `named` itself is only the fallback, because
+ * it may be a floating address that moves to another host.
  */
 const firstOfNetwork = (named: KernelAddress, { addresses }: HostNetwork): KernelAddress =>
   addresses.find(

@@ -124,7 +124,10 @@ export async function gatherFacts(
   return facts
 }
 
-/** Returns the agent's facts, or an error message if the agent cannot be queried. */
+/**
+ * Fetches the running agent's status, claims, routes, peers and settings. Returns an error message if the agent cannot
+ * be queried.
+ */
 async function askAgent(socket: string, features: CliFeatures): Promise<AgentFacts | string> {
   const facts = await withApiClient(
     socket,

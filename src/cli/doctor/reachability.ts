@@ -52,7 +52,7 @@ export async function probeGateways(
   }
 }
 
-/** How long the agent needs to detect that a path drops packets. */
+/** How long the agent's own probes take to detect that the network path to another host drops packets. */
 const noticeMs = 8_000
 
 /**

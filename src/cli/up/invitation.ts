@@ -21,8 +21,8 @@ const seedsMax = 3
 const addressesMax = 64
 
 /**
- * Builds the invitation, or returns an empty string if this host has no usable address. `status` is undefined if no
- * agent is running.
+ * Builds the invitation, the text that other hosts pass to `starling up --join`. Returns an empty string if this host
+ * has no usable address. `status` is undefined if no agent is running.
  */
 export function buildJoinInvitation(
   plan: UpCommandPlan,

@@ -166,8 +166,8 @@ function newSettings(
       )
     if (!hasPool && pool) values.set('pool', [pool.text])
   }
-  // Write the subnet length to the file, so that it stays the same if the pool is widened later. Do not do this for
-  // very small subnets, which probably come from a typo in the pool.
+  // Save the default subnet length in the settings file, so that widening the pool later does not change the length.
+  // Skip this if the subnets are very small, because the pool then probably contains a typo.
   const isSmall = requestedConfig.config.pools.some(hasUndersizedSubnets)
   if (values.has('pool') && !isExplicitlySet(requestedConfig, 'prefixLength') && !isSmall)
     values.set(

@@ -176,8 +176,8 @@ async function bringUp(
   const runtimes = await findRuntimes(plan.config, options.features)
   const connected = runtimes.filter((each) => 'command' in each)
   return {
-    // If this host is behind NAT, put the seeds before its own addresses, because hosts outside its LAN cannot reach a
-    // private address.
+    // The invitation tells new hosts which addresses to dial. If this host is behind NAT, prefer the seeds (bootstrap
+    // peers) to its own addresses, which are unreachable from outside its LAN.
     invitation: buildJoinInvitation(
       plan,
       [...(natAddress ? seeds : []), ...nextHops],

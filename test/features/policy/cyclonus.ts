@@ -15,7 +15,10 @@ import {
 } from './scene.ts'
 import { type PodPlacement, PolicyTestbed } from './stage.ts'
 
-/** One JSON line of FILE: a test step from the Cyclonus tool. Pod names have the form NAMESPACE/NAME. */
+/**
+ * One JSON line of the input file. It describes a test step from Cyclonus, a NetworkPolicy test generator. Pod names
+ * have the form NAMESPACE/NAME.
+ */
 interface Line extends Pick<KubernetesClusterState, 'namespaces'> {
   readonly policies: KubernetesClusterState['policies'] | null
   readonly case: string
