@@ -1,6 +1,6 @@
 /** Reduces a failing simulation or chaos run to a smaller one that still fails. */
 
-/** One shrinking step. It returns a smaller run, or undefined if it does not apply. */
+/** One way to simplify a failing test run. Returns the smaller run, or undefined if the step does not apply. */
 export type ShrinkStep<Run> = (run: Run) => Run | undefined
 
 export interface ShrinkOptions<Run> {

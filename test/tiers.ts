@@ -73,7 +73,8 @@ export const systemTests: ReadonlyMap<string, readonly string[]> = new Map([
 /** The slowest files. They start first, in this order, so that a run does not end with one long file and idle cores. */
 export const slowestTests: readonly string[] = [
   'test/**/underlays.test.ts',
-  // Start this early, because nomad.test.ts has to wait for it. Both run Nomad, and only one file may do so at a time.
+  // Start projects.test.ts early, because nomad.test.ts has to wait for it. Both run Nomad, and only one file may do
+  // so at a time.
   'test/**/runtimes/projects.test.ts',
   'test/**/kubernetes-*.test.ts',
   'test/**/runtimes/{kubernetes,bystanders,changes,transit}.test.ts',

@@ -71,7 +71,7 @@ export class ComposeCluster {
     return shown.split('\n').filter(Boolean)
   }
 
-  /** Lists the project's containers, networks and volumes that still exist. */
+  /** Lists the containers, networks and volumes that remain of this cluster's Docker Compose project. */
   async remains(): Promise<string[]> {
     const containers = await this.#docker.run('ps', '--all', '--quiet', ...this.#own())
     return [...lines(containers), ...(await this.#list('network')), ...(await this.#list('volume'))]

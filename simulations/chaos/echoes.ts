@@ -38,7 +38,7 @@ export class EchoClient {
     this.#summed = summed
   }
 
-  /** Starts the program, and resolves once it is ready to answer echoes. */
+  /** Starts the echo program in the container's namespace. Resolves once it is ready to answer test packets. */
   static async start(options: EchoClientOptions): Promise<EchoClient> {
     const { everyMs, fullMs } = options.isProbe ? probePace : pace
     const summed = Promise.withResolvers<void>()

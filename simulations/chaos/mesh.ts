@@ -68,8 +68,8 @@ export class TrafficMesh {
   }
 
   /**
-   * Starts echoes between this host's containers and all others. If this host's containers are detached, stops the
-   * echoes to them.
+   * Starts test packets (echoes) in both directions between this host and every other host. If this host's container
+   * has no address, the other hosts stop sending to it instead.
    */
   sendAll(host: ChaosHost): void {
     const own = this.#ends.get(host)

@@ -23,7 +23,10 @@ export interface ContainerAttacher {
 
 const project = join(import.meta.dirname, '../..')
 
-/** Chooses the CNI plugins if they are installed. Otherwise uses the API, and prints which package is missing. */
+/**
+ * Chooses how containers get their addresses. Uses the CNI plugins if they are installed. Otherwise uses the agent's
+ * API, and prints which package is missing.
+ */
 export async function chooseContainerAttacher(screen: LabConsole): Promise<ContainerAttacher> {
   const missing = lacking(['containernetworking-plugins'])
   if (!features.some(({ title }) => title === 'CNI')) return new ByApi(screen)

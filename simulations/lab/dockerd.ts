@@ -95,7 +95,7 @@ export class Dockerd {
 
 /** The dockerd of a lab host, with its own /run. */
 export class LabDockerd extends Dockerd {
-  /** The path at which this dockerd looks for starling's driver. */
+  /** The socket at which this dockerd looks for starling's Docker plugin. */
   readonly plugin: string
   readonly #host: LabHost
 

@@ -14,7 +14,7 @@ interface Guest {
   /** The host directory that serves as the guest's root. */
   readonly root: string
   readonly kernel: StockKernel
-  /** A directory inside the root, in which the command runs. */
+  /** The command's working directory, inside the guest's root file system. */
   readonly cwd: string
 }
 

@@ -15,8 +15,8 @@ const tmpfsMagic = 0x01021994
  */
 const freeBytesMin = 2 ** 30
 /**
- * The prefix of the directory's name. It is short because the directory holds Unix sockets, whose paths are limited to
- * 107 bytes.
+ * The name prefix of the temporary directory. It is short because the directory holds Unix sockets, whose paths are
+ * limited to 107 bytes.
  */
 const prefix = 'starling.'
 

@@ -26,7 +26,7 @@ export function preciseCpuTimeMs(pid: number): number {
   return readdirSync(`/proc/${pid}/task`).reduce((sum, task) => sum + ofThread(task), 0) / 1e6
 }
 
-/** Returns resident memory and its unshared part, in MB. */
+/** Returns a process's resident memory (`rss`), and the part that it shares with no other process (`own`), in MB. */
 export function memoryMb(pid: number): { readonly rss: number; readonly own: number } {
   const text = readFileSync(`/proc/${pid}/smaps_rollup`, 'utf8')
   const kilobytes = (name: string) => Number(new RegExp(`^${name}: *([0-9]+)`, 'm').exec(text)?.[1])

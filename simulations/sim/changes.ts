@@ -263,8 +263,8 @@ function copiedIdentity(swarm: SimulatedCluster): void {
   before.expectNoFlap()
   swarm.endCopy(copy)
   swarm.settle('the copy is gone', 60_000)
-  // Wait until the original host considers its clone gone and updates its record. If that update came during
-  // `stayQuiet` below, the check would fail.
+  // The original host publishes a new node record once it notices that its clone is gone. Wait for that update now,
+  // because it would fail the `stayQuiet` check below.
   swarm.world.runFor(cloneDetectionMs)
   swarm.referee.stayQuiet('the copy is gone')
   before.expectSubnets()

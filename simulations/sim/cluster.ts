@@ -338,8 +338,7 @@ export class SimulatedCluster {
   readdress(host: SimulatedHost, lan = 0): void {
     this.mark(`${host.name} has other addresses`)
     this.#moves += 1
-    // If the host is behind NAT, offset `lan` into the range of LAN numbers used for NAT, so that the host stays
-    // behind NAT.
+    // LANs behind NAT are numbered from 9. Add that offset for a host behind NAT, so that it stays behind NAT.
     this.place(
       host,
       uplinkAddressesOf(
@@ -408,7 +407,7 @@ export class SimulatedCluster {
     this.#await(host, this.referee.allocations.request(host, [address]), 'allocate')
   }
 
-  /** Requests a few addresses without waiting for the answers. */
+  /** Requests addresses for three new containers, without waiting for the agent's answers. */
   tryAllocate(host: SimulatedHost): void {
     for (let count = 0; count < 3 && host.isRunning; count += 1)
       this.referee.allocations.request(host)

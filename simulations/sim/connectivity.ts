@@ -1,4 +1,7 @@
-/** Decides which hosts reach each other: partitions, power failures, one-way connections and slow hosts. */
+/**
+ * Decides which simulated hosts can reach each other. Models partitions, power failures, one-way connections and slow
+ * hosts.
+ */
 
 import type { NodeId } from '../../src/core/records/record.ts'
 import type { Millis } from '../../src/core/step/rng.ts'

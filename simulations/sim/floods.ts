@@ -6,8 +6,8 @@ import type { Millis } from '../../src/core/step/rng.ts'
 import type { Violation } from './observed.ts'
 
 /**
- * The rate limits, set at several times what an agent needs. The burst sizes grow with the cluster, because a seed
- * answers all hosts when they start together.
+ * Returns the message rates above which an agent counts as flooding. They are several times what an agent needs. The
+ * burst sizes grow with the cluster, because a seed (bootstrap peer) answers all hosts when they start together.
  */
 const ratesFor = (hosts: number) => ({
   publish: { burst: 200 + hosts, perMinute: 20 * 60 },

@@ -52,7 +52,7 @@ export interface FakeKernelOptions {
   readonly scope: RoutesOfInterest
   /** Addresses of the uplink, which is interface 2. */
   readonly addresses: readonly Omit<HostAddress, 'ifindex'>[]
-  /** Schedules the delivery of notifications. */
+  /** Schedules `deliver`, which passes the fake kernel's change notifications to the agent. */
   readonly later: (deliver: () => void) => void
 }
 

@@ -25,8 +25,8 @@ export function distributeClusterKey(swarm: SimulatedCluster): void {
 }
 
 /**
- * Rotates the key on one host, excluding the hosts in `without`. Returns the key change that the other hosts must
- * apply.
+ * Rotates the cluster key on `host`. The hosts in `without` do not get the new key. Returns the key change that the
+ * remaining hosts must apply.
  */
 export function rotateClusterKey(
   swarm: SimulatedCluster,

@@ -99,7 +99,7 @@ export class LogOfPublishedEntries {
     return this.#past.values()
   }
 
-  /** Invalidates the cached claim results. Call it when the operator expels or readmits a node. */
+  /** Makes `standings` recompute which subnet claims win. Call it when the operator expels or readmits a node. */
   admissionChanged(): void {
     this.#standings = undefined
   }

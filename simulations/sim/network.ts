@@ -62,7 +62,7 @@ const { watchMs } = defaultTiming
 
 export class SimulatedNetwork {
   readonly traffic = new Map<NodeId, SimulatedTrafficCounts>()
-  /** Counts the overdue heartbeats and unanswered dials that simulated packet loss (`strain`) has caused. */
+  /** Counts the effects of simulated packet loss: late heartbeats (`overdue`) and unanswered dials (`silent`). */
   readonly strained = { overdue: 0, silent: 0 }
   /**
    * Nodes to which dial-backs fail, although other connections succeed. A dial-back is a peer's test of whether the
@@ -278,8 +278,8 @@ export class SimulatedNetwork {
         if (!from.isRunning) return
         const connection = from.connection(peer)
         const isUseless = what === 'refused' || what === 'silent' || what === 'displaced'
-        // A failed probe closes only the connection that existed before it. As in the real transport, a connection made
-        // during the probe stays open.
+        // If the probe failed, close the connection to the peer, but only if it predates the probe. As in the real
+        // transport, a connection made during the probe stays open.
         if (isUseless && connection && connection === before) this.#end(from, connection)
         from.deliver({ type: 'peer-probed', peer, answer: { type: what } })
       })
@@ -288,7 +288,7 @@ export class SimulatedNetwork {
     if (address === undefined) return answer('unknown', 0)
     if (!to && (this.#vacant.has(address) || this.#isPrivate(address)))
       return answer('silent', watchMs * silentShare)
-    // No agent has ever run at that address, so the host refuses the connection.
+    // No agent has ever run at `address`. Simulate a closed port, which refuses the connection.
     if (!to) return answer('refused', roundTripMs)
     if (!this.#reaches(from, to)) return answer('silent', watchMs * silentShare)
     if (to !== from && to.isRunning && from.keyFor(to) === undefined)

@@ -6,7 +6,7 @@
 import type { LogNote } from '../../src/core/note.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 
-/** The measurements of a phase. Times are virtual, and relative to the start of the phase. */
+/** The measurements of one phase of a scenario. Times are simulated, and relative to the start of the phase. */
 export interface PhaseMeasurements {
   readonly name: string
   readonly firstClaimMs: Millis | undefined

@@ -20,7 +20,7 @@ export interface FakeProbeSenderDeps {
   later(callback: () => void): void
   /** Returns the sockets of the agent that runs at this address, if its host is reachable. */
   at(address: Address): FakeProbeSender | undefined
-  /** Sends the packet through WireGuard, and returns the probe sockets on the host that receives it. */
+  /** Routes a probe packet through the simulated WireGuard, and returns the probe sockets of the receiving host. */
   behindWireguard(packet: Record<'from' | 'to', Address>): FakeProbeSender | undefined
   deliver(event: ProbeEvent): void
 }

@@ -57,8 +57,8 @@ export function measurePropagation({ samples, knows, ...options }: PropagationOp
     }
   }
   for (const isKnown of swarm.hosts.map(run)) while (!isKnown()) world.runFor(500)
-  // Wait for the seed to close its bootstrap connections. Until then it is connected to every host, so news would
-  // spread unrealistically fast.
+  // Every host joins through the seed host. Wait for the seed to close those connections, or updates would spread
+  // through it unrealistically fast.
   world.runFor(45_000)
 
   const waiting = new Map<() => boolean, { readonly at: Millis; readonly isSample: boolean }>()

@@ -356,8 +356,8 @@ export class InvariantMonitor implements HostObserver {
           },
           isGone: (origin: NodeId) =>
             this.#swarm.network.isGone(origin, group) &&
-            // A host behind NAT does not count as gone while the cluster sees it as merely unresponsive. Only hosts on
-            // its own private network can confirm that it is down.
+            // Only hosts on the same private network can confirm that a host behind NAT is down. So do not count a
+            // host behind NAT as gone while the cluster sees it as merely unresponsive.
             !(recordUnlessTombstone(ledger.get(origin))?.nat && isOnlyMissed(hosts[0], origin)),
           isStrange: ({ text }: Prefix) => this.insiders.some(({ wanted }) => wanted.has(text)),
         },

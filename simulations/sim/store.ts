@@ -43,7 +43,7 @@ export class FakeStore {
     if (state !== 'hung') for (const write of this.#hanging.splice(0)) this.#later(write)
   }
 
-  /** Replaces the content by that of another disk. */
+  /** Loads a saved state, such as a backup or another host's state, onto this simulated disk. */
   copy({ own, known, lists = [], leases }: StoredState): void {
     this.#own = own
     this.#known = known

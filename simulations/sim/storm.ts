@@ -29,7 +29,9 @@ export interface RandomFault {
   readonly name: keyof typeof allFaults
   readonly atMs: Millis
   readonly forMs: Millis
-  /** Random numbers in [0, 1) that determine the affected hosts. */
+  /**
+   * Random numbers in [0, 1). `which` selects the first affected host, and `share` determines how many are affected.
+   */
   readonly which: number
   readonly share: number
 }

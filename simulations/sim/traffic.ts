@@ -54,7 +54,8 @@ export function checkNoPlaintext(
     const { pools = [], own: listed = [] } = kernel.firewall.killSwitch ?? {}
     return pools.length === 0 || listed.some((prefix) => overlaps(prefix, subnet))
   }
-  // True if decrypted packets for the host's own containers would wrongly leave the host through a gateway.
+  // Detects a plaintext leak for one of the host's own subnets: the host would decrypt incoming packets, and then
+  // route them out to a gateway instead of delivering them to its containers.
   const strays = (subnet: Prefix) =>
     isForwarded(subnet) &&
     kernel.has(gatewayOf(subnet)) &&

@@ -128,7 +128,7 @@ const pathColumns: readonly TableColumn<PathInfo & { readonly name: string }>[] 
   },
 ]
 
-/** Explains why routes are not in the kernel, limited to one screen. */
+/** Explains why routes are missing from the kernel. Lists at most `reasonsMax`, so that the output fits one screen. */
 function reasons(all: readonly RouteInfo[]): string[] {
   const wrong = all.filter(({ reason }) => reason !== '')
   if (wrong.length === 0) return []

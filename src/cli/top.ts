@@ -12,7 +12,7 @@ export interface TopCommandOptions extends Omit<CommonOptions, 'json'> {
   readonly once?: true
 }
 
-/** Redraws at most twice per second, and every 2 s without events. */
+/** The minimum and maximum time between redraws. The maximum applies when no events arrive from the agent. */
 const drawMsMin = 500
 const drawMsMax = 2_000
 /** How many event lines are kept, which is more than any terminal can show. */

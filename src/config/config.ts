@@ -101,7 +101,8 @@ export function loadConfig(input: {
     .keysWhere(({ secret }) => secret)
     .some((key) => readings.get(key)?.where.startsWith(`${path}:`))
   const keyFiles = schema.keysWhere(({ namesSecret }) => namesSecret).map((key) => parsed.get(key))
-  // Report the effective values of these two settings, whose defaults are derived from the pools.
+  // The defaults of `prefixLength` and `acceptPrefixes` depend on the address pools. Store the computed values, so
+  // that the returned `settings` show what the agent really uses.
   const lengths = config.pools.map(({ subnetLength }) => subnetLength)
   parsed.set('prefixLength', lengths).set('acceptPrefixes', config.accept)
   return {

@@ -49,7 +49,7 @@ export function deriveConfig(
     dialNetworks: isDefault('dialNetworks') ? undefined : settings.dialNetworks,
     /** Undefined if the cluster has no shared key. */
     clusterKey: keys.key,
-    /** The rotations that led to the key, oldest first. */
+    /** The key rotations that led to the current `clusterKey`, oldest first. */
     keyChanges: keys.changes,
     clusterKeysAccepted: keys.accepted,
     pools: pairPoolsWithSubnetLengths(settings.pool, settings.prefixLength, former),

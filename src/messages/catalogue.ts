@@ -57,7 +57,7 @@ const isMessage = (
   entry: [string, LogEventDefinition | FailureDefinition],
 ): entry is [string, LogEventDefinition] => 'describe' in entry[1]
 
-/** Returns the message for a log event. Knows only the base codes, not those that features add. */
+/** Returns the message for a built-in log event. Does not cover the events that features define. */
 export const describeBuiltInLogNote: LogNoteFormatter = buildMessageCatalogue([]).describe
 
 export const isProblem = (message: LogEventDefinition): message is ProblemDefinition =>

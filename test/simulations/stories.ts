@@ -14,8 +14,8 @@ import { gatewayOf } from '../../src/core/ip/pool.ts'
 interface Layout {
   readonly nodes: number
   /**
-   * The number of hosts without NAT. The rest are spread over three LANs behind NAT. If omitted, all hosts are behind
-   * one router.
+   * The number of hosts without NAT. The remaining hosts are spread over three LANs behind NAT. If `open` is omitted,
+   * all hosts are behind one router.
    */
   readonly open?: number
 }

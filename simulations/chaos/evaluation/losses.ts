@@ -1,6 +1,6 @@
 /**
- * Checks lost echoes and stalled or broken TCP connections. Each is a violation unless an injected fault accounts for
- * it.
+ * Finds lost test packets (echoes) and stalled or broken TCP connections in a chaos run. Each is a violation unless an
+ * injected fault accounts for it.
  */
 
 import type { FaultName } from '../plan/catalogue.ts'

@@ -4,8 +4,8 @@ import type { Millis } from '../../../src/core/step/rng.ts'
 import type { ChaosSchedule } from '../plan/schedule.ts'
 
 /**
- * The host number that the log uses for probes to an unclaimed subnet, which belongs to no real host. The echo program
- * has 64 peer slots, and this is the last.
+ * A dummy host number, which the log uses as the destination of probes to a subnet that no host has claimed. 63 is the
+ * highest peer number that the echo program, which sends the probes, supports.
  */
 export const hostNumberForUnclaimedSubnet = 63
 

@@ -168,8 +168,8 @@ function routing(
   const { host, atMs, destination, change, isOwned } = route
   if (!isOwned) return [found('alien', atMs, host, `somebody else's route to ${destination} went`)]
   if (change === 'removed' || destination.startsWith(stormPrefix)) return []
-  // Accept a subnet that was claimed at any time in the run, because a route may be logged before the claim to its
-  // subnet is.
+  // Compare the route with the subnet claims of the whole run, including later ones. The log may show a route before
+  // it shows the matching claim.
   const isClaimed = (claim: string) => [claim, ...testRoutesOf(claim)].includes(destination)
   if (!nodes.some(({ claims }) => claims.some(isClaimed)) && !isKept(destination, left)) {
     return [found('stranger', atMs, host, `a route to ${destination}, which nobody ever claimed`)]

@@ -26,7 +26,8 @@ export type CheckerName =
   | 'lease'
   // An agent restarted, or logged an error, without a fault.
   | ('crash' | 'error')
-  // An agent used over 400 MB or grew by 100 MB, held 600 files, or logged 1,000 events a minute.
+  // `memory`: an agent used over 400 MB, or grew by 100 MB. `descriptors`: it had 600 open file descriptors.
+  // `chatter`: it logged 1,000 events a minute.
   | ('memory' | 'descriptors' | 'chatter')
 
 export interface ChaosViolation {

@@ -1,5 +1,6 @@
 /**
- * Faults in an agent's stored state. The disk is full or read-only, or the files are damaged, foreign or out of date.
+ * Faults in an agent's stored state. The disk is full or read-only, or the files are damaged, out of date or from
+ * another node.
  */
 
 import { copyFile, cp, mkdir, readFile, rm, statfs, truncate, writeFile } from 'node:fs/promises'
@@ -13,7 +14,7 @@ import { runningAgentPid } from './agents.ts'
 import { type FaultInjector, FaultNotApplicable } from './fault.ts'
 import { startLeaseChurn } from './writes.ts'
 
-/** How long a starting agent may take to exit or report a problem with its state. */
+/** An agent that starts with unusable stored state must exit or report the problem within this time. */
 const refusedMs = 10_000
 /**
  * How long the agent runs between the backup of its state and the restore. In this time it stores several newer

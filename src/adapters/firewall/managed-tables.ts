@@ -112,9 +112,9 @@ export class ManagedNftTables {
         entry.presumedOwn = sets
         continue
       }
-      // This transaction was unexpected, so another program has changed the table. Mark the affected sets as altered.
-      // Include `presumedOwn`, the sets of the earlier transaction that we assumed was ours: if both arrived during
-      // our write, that assumption may be wrong.
+      // We expected no transaction, so another program has changed the table. Mark the affected nftables sets as
+      // altered. Also mark the sets of the transaction that we took for our own (`presumedOwn`). If both transactions
+      // arrived during our write, we may have mixed them up.
       entry.table.markAltered([...sets, ...entry.presumedOwn])
       this.#deps.changed()
     }

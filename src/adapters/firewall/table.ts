@@ -87,7 +87,8 @@ export class ManagedNftTable {
       }
     }
     const altered = this.#altered
-    // Skip the sets that are known to be intact, because refilling 100,000 elements takes seconds.
+    // List the nftables sets that no other program has changed, so that the rewrite can skip them. Refilling a set of
+    // 100,000 elements takes seconds.
     const intact = (this.#isInDoubt ? undefined : before)?.map((objects) =>
       flattenTableParts(objects).sets.filter(({ name }) => !altered?.has(name)),
     )
@@ -176,8 +177,8 @@ export class ManagedNftTable {
 const intervalsMax = 10_000
 
 /**
- * True if rewriting the table would be faster than running this incremental script. Scripts with `element` commands are
- * slow on large tables, because nft 1.0.6 first reads all interval sets (60 ms for `intervalsMax` elements).
+ * True if rewriting the whole table would be faster than running `script`, an incremental update. Before nft 1.0.6
+ * adds or deletes a set element, it reads all interval sets. That takes 60 ms for 10,000 intervals.
  */
 const readsManyIntervals = (script: string, tables: readonly NftTableObjects[]): boolean =>
   /^\w+ element /m.test(script) && intervalsInAll(tables) > intervalsMax

@@ -124,7 +124,7 @@ interface Evaluation {
    * that the rule applies, and that it does not.
    */
   readonly assumed: false | undefined
-  /** Cached results, because many rules may lead to the same chain. */
+  /** Caches the outcomes of each evaluated chain, because many rules may jump to the same chain. */
   readonly known: Map<FirewallChain, readonly Outcome[]>
 }
 

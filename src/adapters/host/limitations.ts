@@ -33,8 +33,8 @@ export async function findMissingPrivileges(
   const paths = [...leases].map(({ witness }) => witness.path).filter((path) => path !== '')
   if (paths.length === 0) return []
   const isAmongAll = (await link('/proc/self/ns/pid')) === firstPidNamespace
-  // Detect whether the agent runs as a systemd service, for which systemd sets INVOCATION_ID. Unlike a container, a
-  // service can always see the host's processes.
+  // systemd sets INVOCATION_ID for its services. A service needs different advice than a container and, unlike a
+  // container, can always see the host's processes.
   const isService = process.env.INVOCATION_ID !== undefined
   const found: MissingPrivilege[] = []
   if (

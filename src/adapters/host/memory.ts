@@ -10,7 +10,7 @@ const neededBytes = 128 * mebibyte
 
 /** Returns an error message with a fix if the memory limit is too low, or else undefined. */
 export function checkMemoryLimit(limitBytes = process.constrainedMemory()): string | undefined {
-  // 0 and very large numbers mean "no limit".
+  // Without a memory limit, Node reports either 0 or a very large number. Both pass this check.
   if (limitBytes === 0 || limitBytes >= neededBytes) return undefined
   const [limit, needed] = [limitBytes, neededBytes].map((bytes) => Math.floor(bytes / mebibyte))
   return `the memory limit of ${limit} MiB is too low, the kernel would kill the agent: give it at least ${needed} MiB`

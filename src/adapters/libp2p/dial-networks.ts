@@ -29,7 +29,10 @@ export class DialAllowlist {
   readonly #isListed: ((ip: string) => boolean) | undefined
   readonly #ofSeeds = new Map<string, Prefix>()
 
-  /** If `configured` is undefined, private networks, link-local networks and the seeds' networks are allowed. */
+  /**
+   * `configured` lists the networks that the agent may dial. The default is private networks, link-local networks, and
+   * the networks of the seeds (bootstrap peers).
+   */
   constructor(
     configured: readonly Prefix[] | undefined,
     isPublic = false,

@@ -21,8 +21,8 @@ export interface ConnectionGateLimits {
    */
   readonly halfOpen: ConcurrencyLimits
   /**
-   * Limits on connections from unknown nodes. The newest connection is dropped first, so that a flood cannot displace
-   * established connections.
+   * Limits on connections from unknown nodes. At the limit, the newest connection is dropped, so that a flood cannot
+   * displace established connections.
    */
   readonly strangers: ConcurrencyLimits
   readonly handshakes: TokenBucketRate

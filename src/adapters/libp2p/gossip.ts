@@ -49,8 +49,9 @@ const limited = (topic: string) =>
     // Encodes each message once for all peers.
     batchPublish: true,
     fallbackToFloodsub: false,
-    // The mesh degree: the number of peers to which a node forwards each message. It matters in larger clusters.
-    // Raising it by one costs every node another copy of each message.
+    // The mesh degree: the number of peers to which a node forwards each message. Larger clusters rely on forwarding,
+    // because a publisher is not connected to every node. Raising the degree by one costs every node another copy of
+    // each message.
     D: 4,
     Dlo: 3,
     Dhi: 5,

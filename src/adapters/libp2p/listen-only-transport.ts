@@ -45,8 +45,8 @@ export function createListenOnlyTransport(transport: Transport, self: NodeId): T
 }
 
 /**
- * A dry run sends this dummy value instead of its real state digest. If a joining peer saw a digest that matched its
- * own, it would wrongly conclude that it is in sync with the cluster.
+ * A dry run sends this dummy value instead of its real digest of the cluster state. The real digest could match that
+ * of a joining peer, which would then wrongly conclude that it is in sync with the cluster.
  */
 const unmatchableDigest = 'f'.repeat(16)
 

@@ -86,7 +86,7 @@ export function createNode(options: NodeOptions) {
       maxConnections: 8_192,
       // Disable libp2p's reconnects, which stop after five attempts. `RedialScheduler` retries indefinitely.
       reconnectRetries: 0,
-      // `Dialler` applies its own, lower limit on concurrent dials.
+      // This is only an upper bound. Our `Dialler` class enforces a lower limit on concurrent dials.
       maxParallelDials: 32,
       maxDialQueueLength: 1_024,
       maxPeerAddrsToDial: 16,

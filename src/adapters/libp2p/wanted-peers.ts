@@ -8,7 +8,10 @@ import type { DiallerFactoryDeps } from './dialler-factories.ts'
 import type { RedialScheduler } from './redial.ts'
 import { tcpMultiaddr } from './seeds.ts'
 
-/** Keeps one redial task for each wanted peer that this node must dial. */
+/**
+ * Maintains connections to the peers that the agent asks for. Keeps one redial task for each peer that this node must
+ * dial.
+ */
 export function createDiallerForWantedPeers(
   deps: DiallerFactoryDeps & { readonly self: NodeId; readonly redial: RedialScheduler },
 ) {

@@ -72,10 +72,11 @@ export interface AddressWriteRequest {
   /** The protocol number that marks the address as added by this agent. Old kernels ignore it. */
   readonly protocol: number
   /**
-   * Marks a special-purpose address, for which the kernel adds no prefix route.
-   * - `source`: may be used as a source address.
-   * - `hidden`: is not picked as the source for other links.
-   * - `floating`: is not picked as the source if the link has an earlier address.
+   * Marks a special-purpose address, for which the kernel adds no prefix route. The role decides when the kernel may
+   * pick it as a packet's source address:
+   * - `source`: without restriction.
+   * - `hidden`: not for packets that leave through other interfaces.
+   * - `floating`: not if the interface has an address that was added earlier.
    */
   readonly role?: 'source' | 'hidden' | 'floating'
   /**

@@ -21,7 +21,7 @@ export interface KernelNotification {
 export interface NotificationBatch {
   /** Some notifications before these were lost. */
   readonly lost: boolean
-  /** The netlink sequence number of the agent's last route write that the monitor process has reported. */
+  /** The monitor process has seen the agent's own route writes up to this netlink sequence number. */
   readonly seq: number
   /** The number of changes to routes that do not concern the agent. */
   readonly foreign: number
@@ -114,8 +114,8 @@ export class KernelNotificationQueue {
     const textAt = (at: number) => (at === 0 ? '' : message.data.toString('latin1', at, at + bytes))
     const identity = `${family}/${length}/${table}/${metric}/${protocol}/${type}/${oif}/${textAt(destinationAt)}/${textAt(gatewayAt)}`
     if ((message.flags & messageFlag.replace) === 0) return this.#keep(identity, message)
-    // The queue keeps only the latest notification per key. This one says that a route was replaced, so give it a
-    // separate key. Otherwise a later notification about the new route would overwrite it and hide the replacement.
+    // Store a "route replaced" notification under a separate key. The queue keeps only the latest notification per
+    // key, so a later one about the new route would otherwise hide the replacement.
     this.#waiting.delete(identity)
     this.#keep(`${identity}=`, message)
   }

@@ -68,8 +68,8 @@ export class KernelMonitor {
   readonly #queue = new KernelNotificationQueue()
   #reader: NetlinkMonitorProcess | undefined
   /**
-   * The promise for the latest configuration update sent to the monitor process. Several callers may await the same
-   * update. They compare their promise with this one, so that only the first calls `handlers.ready`.
+   * The promise for the latest configuration update sent to the monitor process. It is stored so that `handlers.ready`
+   * is called only once, even if several callers await the same update.
    */
   #beginning: Promise<unknown> | undefined
   #isAnnounced = false
@@ -108,7 +108,10 @@ export class KernelMonitor {
     await this.#reader?.order()
   }
 
-  /** Stops reading route changes, our own and others', until `resume`. Returns false if that is not possible. */
+  /**
+   * Stops reading all route notifications until `resume`, including those caused by other programs. Returns false if
+   * the monitor cannot be paused.
+   */
   async pause(): Promise<boolean> {
     // Refuse to pause if the monitor is not ready. Also refuse if it has not acknowledged an earlier pause, because
     // its process may be suspended. The caller can safely write routes anyway: at worst the monitor's buffer overruns,

@@ -1,4 +1,7 @@
-/** Finds out whether neighbours answer: sends them packets and reads the kernel's neighbour table. */
+/**
+ * Checks whether on-link addresses answer ARP or NDP, by sending them packets and reading the kernel's neighbour
+ * table.
+ */
 
 import { createSocket, type Socket } from 'node:dgram'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -22,7 +25,10 @@ const everyMs = 1_000
  * kernel's FAILED state, because any further packet restarts the resolution.
  */
 const unresolvedMsMax = 4_000
-/** The discard port. The packet only serves to make the kernel resolve the neighbour. */
+/**
+ * Probe packets go to UDP port 9 (discard). Their only purpose is to make the kernel resolve the neighbour's MAC
+ * address.
+ */
 const port = 9
 /**
  * The send buffer size, enough for about 500 packets. Packets stay in the buffer until their neighbour is resolved, and
@@ -30,8 +36,9 @@ const port = 9
  */
 const sendBufferBytes = 212_992
 /**
- * How long to wait after each round of a scan. Containers reply within the first round. The second round covers a
- * neighbour table that was flushed at startup, and the third covers slow virtual machines.
+ * How long to wait for replies after each round of scanning the bridge for neighbours. Containers reply within the
+ * first round. The second round helps if the neighbour table was flushed at startup, and the third allows for slow
+ * virtual machines.
  */
 const scanWaitsMs = [5, 10, 500]
 

@@ -84,9 +84,9 @@ async function readdress(
   }
   const wanted = [...gateways, ...trialAddresses]
   for (const address of wanted) if (!includesAddress(held, address)) await write('add', address)
-  // Probes of alternative paths are sent from `trialAddresses`, the first address of each subnet. Linux before 5.14
-  // treats that address as a broadcast address, and cannot send from it. Remove the broadcast route to make the
-  // address usable. Later kernels create no such route.
+  // Remove the broadcast route of each trial address, so that the agent can send from it. A trial address is the first
+  // address of a subnet, and is the source of probes that test alternative paths to a peer. Only Linux before 5.14
+  // treats it as a broadcast address and creates this route.
   for (const address of trialAddresses.filter(({ family }) => family === 4)) {
     await editor.write('', { type: 'forget-broadcast', address })
   }

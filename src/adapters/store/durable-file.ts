@@ -1,6 +1,6 @@
 /**
- * Replaces a small file atomically, so that a crash leaves the old contents or the new. Can reserve space for when the
- * disk is full.
+ * Replaces a small file atomically, so that a crash leaves either the old or the new contents. Can reserve disk space
+ * in advance, so that the file can be written on a full disk.
  */
 
 import { randomBytes } from 'node:crypto'

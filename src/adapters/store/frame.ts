@@ -163,8 +163,8 @@ function rotationFrom(value: unknown): KeyRotationProgress {
 const shortText = (value: unknown): string => expectString(value, 64, 'a name')
 
 /**
- * Decodes the stored credentials. `certificate` and `papers` are missing in files written by versions without
- * certificate support.
+ * Decodes the node's stored certificate and its other credentials (`papers`). Both fields are optional, because agent
+ * versions without certificate support do not write them.
  */
 function credentialsFrom({ certificate = null, papers = [] }: Record<string, unknown>): {
   certificate?: Uint8Array

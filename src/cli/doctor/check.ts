@@ -127,7 +127,7 @@ export interface SeedFacts {
 export interface GatewayReachability {
   readonly from: readonly string[]
   readonly probed: readonly GatewayProbe[]
-  /** The number of nodes that were not probed. */
+  /** The number of nodes that were not probed. By default, the doctor probes only a sample of a large cluster. */
   readonly left: number
 }
 

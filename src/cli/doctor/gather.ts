@@ -177,8 +177,8 @@ const canWrite = (path: string): Promise<boolean> =>
   )
 
 /**
- * Guesses the uplink: the interface that leads to the seeds, else the default route's interface, else the only
- * interface with routes. Returns an empty string if none applies.
+ * Guesses which interface leads to the other hosts. Prefers the interface that leads to the seeds (bootstrap peers),
+ * then the default route's interface, then the only interface with routes. Returns an empty string if none applies.
  */
 export function guessUplink(
   routes: readonly RouteOnHost[],

@@ -1,4 +1,4 @@
-/** Collects the names that must be replaced in a support bundle. */
+/** Collects the names to anonymize in a support bundle, such as those of hosts and containers. */
 
 import { parseAddress } from '../../core/ip/address.ts'
 import type * as api from '../../wire/proto/starling.ts'
@@ -74,8 +74,8 @@ function namesOfEvent({ code, fields }: api.EventInfo): string[] {
   const facts = JSON.parse(fields) as Record<string, unknown>
   const textsAt = (...keys: string[]): string[] =>
     keys.flatMap((key) => [facts[key] ?? []].flat()).filter((each) => typeof each === 'string')
-  // Skip the name fields of bridge and uplink events. In those events `name` is an interface name, and interface names
-  // are handled separately.
+  // In bridge and uplink events, `name` is an interface name. Do not collect it here, because interface names are
+  // handled separately.
   const names =
     code.startsWith('bridge-') || code.startsWith('uplink-') ? [] : textsAt(...nameFields)
   const lists = Array.isArray(facts.by) ? textsAt('by') : []

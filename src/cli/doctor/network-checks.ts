@@ -165,7 +165,8 @@ function checkAdvertisements({ sysctls, setup, uplink, agent }: DoctorFacts): On
   const value = sysctls.get(setting)
   // Skip the check if the sysctl does not exist, which means that IPv6 is disabled or the bridge is missing.
   if (value === undefined) return []
-  // accept_ra=1 accepts advertisements only while forwarding is off. accept_ra=2 always accepts them.
+  // With accept_ra=1, the kernel accepts IPv6 router advertisements only while forwarding is off. With accept_ra=2, it
+  // always accepts them.
   const believes =
     value === '2' || (value === '1' && sysctls.get(`ipv6/conf/${bridge}/forwarding`) !== '1')
   if (!believes) return okFinding(`containers on ${bridge} cannot give this host a route`)

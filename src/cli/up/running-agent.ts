@@ -122,8 +122,8 @@ export function isNetworkUp({
   routes,
 }: StatusResponse): boolean {
   if (!convergence.converged || problems.some(({ code }) => blocking.has(code))) return false
-  // Require an installed route, unless this is the only node. A successful probe is not enough: a peer's bridge address
-  // may respond while another route diverts the traffic for its containers.
+  // Without any installed route, the network counts as up only in a single-node cluster. A successful probe is not
+  // enough: a peer's bridge address may respond while another route diverts the traffic for the peer's containers.
   if (routes.installed === 0) return nodes === 1
   // One working path to another node is enough. An untested path also counts if there are no problems, because older
   // agents do not respond to probes.

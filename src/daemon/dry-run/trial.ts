@@ -129,8 +129,8 @@ export async function simulateAgentStart(
     const { convergence } = agent.view()
     const join = agent.joinProgress
     if (ended || failure !== undefined || stop.aborted) return true
-    // End the dry run if the join is `held`. In that state the agent knows that other hosts exist, and would wait for
-    // them indefinitely rather than start alone.
+    // Keep waiting while the agent joins the cluster, unless the join is `held`. A held agent knows that other hosts
+    // exist and would wait for them indefinitely, so end the dry run.
     if (join.state !== 'in-sync') return join.state === 'held'
     if (now - join.at >= claimTimeoutMs) return true
     return convergence.claimed && convergence.kernelEqual && now - changedAt >= calmMs

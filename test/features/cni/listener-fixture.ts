@@ -159,7 +159,7 @@ export class CniListenerFixture {
     return caller
   }
 
-  /** Sends a call as the plugin does, reads the response, and acknowledges it. */
+  /** Acts as the CNI plugin: sends a CNI command to the agent's listener, reads the response, and acknowledges it. */
   async ask(
     command: string,
     config?: object | string,

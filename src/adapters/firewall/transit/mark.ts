@@ -1,6 +1,6 @@
 /**
- * Records whether starling has enabled IP forwarding and changed the FORWARD policy. This marker is stored in a sysctl,
- * so it lasts until the next boot.
+ * Records whether starling has enabled IP forwarding and changed the policy of iptables' FORWARD chain. The
+ * information is stored in a sysctl, so it lasts until the next boot.
  */
 
 import { readFileSync, writeFileSync } from 'node:fs'

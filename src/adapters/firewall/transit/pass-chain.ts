@@ -38,7 +38,7 @@ export interface PassThroughChainRules {
   readonly pass: readonly string[]
   /**
    * The rules of two helper chains. `from` accepts packets that come from the cluster, and `to` accepts packets that
-   * go to it. The main chain jumps to them for each extra prefix that this host announces to the cluster.
+   * go to it. The main chain jumps to them for each prefix in this host's `announce` setting.
    */
   readonly from: readonly string[]
   readonly to: readonly string[]

@@ -188,8 +188,8 @@ export const didAgentSetIpv6DropPolicy = (): boolean =>
 export async function removeForwardPolicyRules(name: string): Promise<void> {
   const chain = passThroughChainName(name)
   const filters = await readFilterTables(existingFamilies()).catch((thrown) => {
-    // A read error matters only if starling has set a FORWARD policy. Otherwise ignore it, so that `starling down`
-    // does not fail needlessly.
+    // Failing to read the iptables rules matters only if starling has set the FORWARD policy to DROP. Otherwise ignore
+    // the error, so that `starling down` does not fail needlessly.
     if (isAnyLimited()) throw thrown
     return []
   })

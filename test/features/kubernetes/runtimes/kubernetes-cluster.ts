@@ -99,7 +99,7 @@ export class KubernetesCluster {
     const kubelet = [
       `--node-ip=${address} --cgroup-root=${machine.controlGroup} --volume-plugin-dir=/var/lib/volumes`,
       '--fail-swap-on=false --eviction-hard= --image-gc-high-threshold=100 --node-status-update-frequency=2s',
-      // Set the label explicitly. It defaults to the node name, which may be too long for a label.
+      // Set the hostname label explicitly. Its default, the node name, may exceed the length limit for label values.
       `--node-labels=kubernetes.io/hostname=${machine.host.name}`,
     ]
     await machine.start('kubelet', `kubelet ${both} ${kubelet.join(' ')}`)
