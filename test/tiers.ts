@@ -21,8 +21,10 @@ export const longTests: readonly string[] = [
 ]
 
 /**
- * The system tier's files, grouped by what they need. A file is in the quick tier unless it is listed here or in
- * `longTests`, or is in a `runtimes` or `release` folder.
+ * The files of the system tests, grouped by what they need in order to run.
+ *
+ * A test file counts as a quick test by default. The exceptions are the files listed here or in `longTests`, and those
+ * in a `runtimes` or `release` folder.
  */
 export const systemTests: ReadonlyMap<string, readonly string[]> = new Map([
   [

@@ -113,7 +113,7 @@ export class ChaosHost extends AgentHost {
     await ip(`netns del ${this.namespace}`)
   }
 
-  /** Attaches both test containers to the host's subnet through CNI. */
+  /** Attaches the host's two test containers, `guest` and `prober`, to its subnet through CNI. */
   async attachContainers(): Promise<void> {
     if (this.#runtime.conflist.plugins.length === 0) await this.#runtime.install()
     await this.guest.attach()

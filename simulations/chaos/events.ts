@@ -5,7 +5,7 @@ import { monotonicNow } from '../lab/observer.ts'
 import { repeatInBackground } from '../lab/poll.ts'
 import type { ChaosCluster } from './site.ts'
 
-/** Interval between attempts to reach an agent. */
+/** The delay between attempts to subscribe to an agent's events. */
 const againMs = 200
 
 /** Subscribes to the events of every agent. Returns a function that unsubscribes. */

@@ -44,7 +44,10 @@ export class ChaosSession {
     this.#before = before
   }
 
-  /** Cleans up after any killed run, then starts the daemon and builds the images. */
+  /**
+   * Removes anything that a killed run left behind, then starts an isolated Docker daemon and builds the container
+   * images.
+   */
   static async open(screen: LabConsole): Promise<ChaosSession> {
     await removeDockerd(name)
     await removeAll()

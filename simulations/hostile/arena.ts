@@ -124,8 +124,8 @@ class Arena implements PostAttackObservations {
       ...this.#memory(residentMb),
       ...(isLast || this.#case.joined ? await this.#newcomer(before) : []),
       ...(await this.#standing(before)),
-      // `#flaps` stops the route monitors. It must run before the case's own checks, which may change routes by making
-      // hosts leave.
+      // Stop the route monitors, and report any route between honest hosts that changed. Do this before the test
+      // case's own `check`, which may change routes by making hosts leave.
       ...(await this.#flaps(monitors, before)),
       ...((await this.#case.check?.(this)) ?? []),
       ...(isLast && this.#case.fixes === 'core' ? await this.#restart(before) : []),

@@ -128,7 +128,8 @@ export const attackCases: readonly AttackCase[] = [
     arena: 'established',
     promise: 'hosts that are connected to each other are evicted by nobody',
     fixes: 'core',
-    // `established` shortens `tenureMs`, the time that an evicted node has to object before the eviction takes effect.
+    // This case sets `established` to make evictions take effect sooner. The option shortens `tenureMs`, the period in
+    // which a node can object to its eviction.
     established: true,
     ...member,
   },

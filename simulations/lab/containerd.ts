@@ -58,7 +58,8 @@ export class LabContainerd {
     await copyPrograms(root, ['sleep'])
     await writeFile(join(directory, 'config.toml'), settings)
     const mounts = [
-      // Stop mounts from propagating to the machine, then make them shared within this namespace, as systemd would.
+      // Make all mounts private, so that new mounts do not propagate out of this mount namespace. Then make them
+      // shared within the namespace, as systemd would.
       'mount --make-rprivate / && mount --make-rshared /',
       // Mount a private copy of /etc rather than an empty directory, because Debian's iptables is found through a
       // symlink in /etc.

@@ -19,7 +19,10 @@ export class PortForwarder {
     this.#child = child
   }
 
-  /** Starts forwarding to `port` in the namespace. `wanted` is the port to listen on here, or 0 for any free port. */
+  /**
+   * Starts forwarding connections from 127.0.0.1:`wanted` to `port` inside the network namespace. If `wanted` is 0,
+   * listens on any free port.
+   */
   static async start(namespace: string, port: number, wanted = 0): Promise<PortForwarder> {
     const words = ['netns', 'exec', namespace, process.execPath, inside, `${port}`]
     const child = spawn('ip', words, { stdio: ['ignore', 'inherit', 'inherit', 'ipc'] })

@@ -23,7 +23,9 @@ export class RouteObserver {
   #program: LineBasedProcess | undefined
   readonly #listeners = new Set<(change: ObservedRouteChange) => void>()
 
-  /** Starts the observer, and resolves once it is listening. */
+  /**
+   * Starts a helper program that watches for route changes in `namespaces`. Resolves once the program is listening.
+   */
   static async start(namespaces: readonly string[]): Promise<RouteObserver> {
     const observer = new RouteObserver()
     const command = [compileCProgram(new URL('./observer.c', import.meta.url)), ...namespaces]

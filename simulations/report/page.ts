@@ -14,7 +14,10 @@ ${parts.join('\n')}
 </body></html>
 `
 
-/** Renders the violations. `describe` returns a summary line, followed by lines of evidence. */
+/**
+ * Renders a run's failed checks as HTML. For each violation, `describe` returns a summary line followed by lines of
+ * evidence.
+ */
 export function renderViolations<T>(
   all: readonly T[],
   describe: (one: T) => readonly string[],

@@ -243,8 +243,8 @@ export function checkSubnetsUnchanged(
   hosts: readonly HostSnapshot[],
   held: ReadonlyMap<NodeId, Prefix>,
 ): Violation[] {
-  // Collect the addresses that each host has given up to containers on other nodes. They lie in the host's subnet, but
-  // their routes are allowed to lead elsewhere.
+  // A host can hand over single addresses in its subnet to containers on other nodes. Collect those addresses, because
+  // their routes need not lead to the subnet's owner.
   const left = new Map(hosts.map((host) => [host.id, awardedBy(host)]))
   return hosts.flatMap((host) => {
     const own = held.get(host.id)

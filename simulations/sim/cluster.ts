@@ -70,8 +70,8 @@ export class SimulatedCluster {
   /** A timeline of the scenario's actions, for reports. */
   readonly marks: TimelineMark[] = []
   /**
-   * True if network conditions block some preferred paths between hosts. Agents then keep adding temporary routes to
-   * retest those paths, and the checkers ignore these routes.
+   * True if the simulated network blocks the best path between some hosts. Agents keep retesting a blocked path
+   * through temporary routes, so the checkers ignore those routes while this flag is set.
    */
   isRough = false
   /**
@@ -119,7 +119,7 @@ export class SimulatedCluster {
     if (options.sampleMs !== undefined) this.#sampleEvery(options.sampleMs)
   }
 
-  /** Creates a fresh cluster of the same size and settings, in a separate simulation. */
+  /** Creates a fresh cluster with the same size and settings as this one, in a separate simulation. */
   twin(): SimulatedCluster {
     const { sampleMs: _, ...options } = this.#options
     const world = new SimulatedWorld(this.world.random.below(2 ** 31))

@@ -44,8 +44,8 @@ export class ExpectedRoutes {
     let owned = 0
     for (const route of routes) {
       if (!route.owned) {
-        // Give up on this quick check if another program's route overlaps a pool. The agent then omits some of its own
-        // routes, and only the full check accounts for that.
+        // Return false (inconclusive) if another program's route overlaps an address pool. Such a route makes the
+        // agent omit some of its own routes, and only the caller's full check allows for that.
         const isElsewhere = config.pools.every(({ prefix }) => !overlaps(prefix, route.prefix))
         if (isElsewhere || held.some(({ prefix }) => prefix.text === route.prefix.text)) continue
         return false

@@ -5,7 +5,7 @@ import type { SimulatedCluster } from './cluster.ts'
 import type { SimulatedHost } from './host.ts'
 import { defaultScenarioPool, firstHostAsSeed, ownedRoutesOf, type Scenario } from './scenario.ts'
 
-/** The time limit for all kernels to converge after a change, in virtual time. */
+/** The time limit for the routes of all hosts to converge after a change, in virtual time. */
 const soonMs = 10_000
 /** The time limit for converging after one host loses power, in a cluster of any size. */
 const oneMs = 5_000

@@ -236,8 +236,9 @@ export const faults = {
 } as const satisfies Record<string, SimulatedFaultInjector>
 
 /**
- * Creates a fault that makes some kinds of adapter calls fail, slow down or hang. The kinds are chosen at random. About
- * half of the agents also restart, so that they have no cached results to rely on.
+ * Creates a fault that makes an agent's calls to its I/O adapters fail, slow down or hang. The affected kinds of calls
+ * are chosen at random. About half of the agents are restarted first, so that they cannot rely on the cached results
+ * of earlier calls.
  */
 function somePorts(fault: AdapterFault): SimulatedFaultInjector {
   return (swarm, hosts) => {

@@ -17,7 +17,10 @@ const ratesFor = (hosts: number) => ({
 export class MessageFloodDetector {
   readonly #buckets = new Map<object, Record<'publish' | 'send', TokenBucket>>()
 
-  /** Counts the effects of one agent step, and returns a violation if they exceed the rate limit. */
+  /**
+   * Counts the messages that an agent gossips or sends in one step. Returns a violation if the agent exceeds its rate
+   * limit.
+   */
   check(
     host: { readonly name: string },
     effects: readonly Effect[],

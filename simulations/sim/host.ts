@@ -301,7 +301,10 @@ export class SimulatedHost {
     if (from?.isOnline && to?.isOnline) from.connect(to, other.addresses[0] ?? '')
   }
 
-  /** Installs the certificate now and at each start. */
+  /**
+   * Gives the host a cluster membership certificate. Installs it now if the agent is running, and again whenever the
+   * agent starts.
+   */
   certify(certificate: Uint8Array): void {
     this.#certificate = certificate
     if (this.#process) this.command({ type: 'install', credentials: [certificate] })

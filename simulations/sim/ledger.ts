@@ -61,7 +61,10 @@ export class LogOfPublishedEntries {
     }
   }
 
-  /** Returns a copy of the ledger with only the given records and tombstones. The history of past claims is kept. */
+  /**
+   * Returns a copy of this log whose only records and tombstones are `entries`. The copy keeps the history of past
+   * subnet claims.
+   */
   reducedTo(entries: Iterable<SignedEntry>): LogOfPublishedEntries {
     const reduced = new LogOfPublishedEntries(this.#isOut)
     for (const owned of this.#past.values()) reduced.#past.set(pastKey(owned), owned)
@@ -70,8 +73,8 @@ export class LogOfPublishedEntries {
   }
 
   /**
-   * Forgets a node's latest entry, and replaces it with `entries`, the copies that other hosts hold. Used when the
-   * node's disk is lost, because its latest record may never have reached another node.
+   * Resets this log's entry for the node `origin` to what other hosts know about it, given as `entries`. Used when the
+   * node's disk is lost, because its latest record may have existed only on that disk.
    */
   rewrite(origin: NodeId, entries: Iterable<SignedEntry>): void {
     const before = this.#entries.get(origin)

@@ -377,7 +377,7 @@ export class SimulatedNetwork {
     if (this.#random.chance(this.#faults.lossRate)) return
     const mayLosePages = message.type === 'pages' && this.pageLossRate > 0
     if (mayLosePages && this.#random.chance(this.pageLossRate)) return
-    // The messages of one stream stay in order.
+    // Delay the message if necessary, so that it does not overtake earlier messages on the same stream.
     const at = connection.inOrder(peer, this.#world.now + this.#latency(from, peer))
     this.#world.plan(at, () => {
       if (connection.isOpen(peer)) {

@@ -52,7 +52,7 @@ export interface HostSnapshot {
 /** A group of hosts that can reach each other, and the published state available to them. */
 export interface GroupOfConnectedHosts {
   readonly hosts: readonly HostSnapshot[]
-  /** All current claims published within the group, in order of precedence. */
+  /** All current subnet claims published within this group of hosts, in order of precedence. */
   readonly standings: readonly ResolvedClaim[]
   /** The latest records of all nodes that have not left or been evicted. */
   readonly records: readonly NodeRecord[]

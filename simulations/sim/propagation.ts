@@ -68,8 +68,8 @@ export function measurePropagation({ samples, knows, ...options }: PropagationOp
   while (takenMs.length < samples) {
     if (world.now >= nextAt) {
       const host = swarm.host(world.random.below(options.nodes))
-      // Only the first `samples` containers are timed. Later ones keep the load steady until every timed container is
-      // known everywhere.
+      // Measure the propagation time of only the first `samples` containers. Keep starting more containers, so that
+      // the load stays steady until those measurements are complete.
       waiting.set(run(host), { at: world.now, isSample: started < samples })
       started += 1
       nextAt += 60_000 / options.nodes

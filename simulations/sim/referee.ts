@@ -113,7 +113,10 @@ export class InvariantMonitor implements HostObserver {
     this.#phase = this.#newPhase()
   }
 
-  /** Prepares the checks for an agent that is about to start. */
+  /**
+   * Called just before a host's agent starts. Marks the host as not yet in sync, and remembers its stored record for
+   * later checks.
+   */
   booting(host: SimulatedHost): void {
     this.#inSync.delete(host)
     // Create the ledger of published records for the host's partition, if it is missing. Otherwise the checks would
@@ -224,8 +227,8 @@ export class InvariantMonitor implements HostObserver {
 
   wrote(host: SimulatedHost, entry: SignedEntry): void {
     this.#authenticity.wrote(entry)
-    // In a large cluster, non-urgent updates are never gossiped, so the `published` hook misses them. Record them here
-    // instead.
+    // In a large cluster, log the entry as soon as the host writes it. Large clusters do not gossip non-urgent
+    // updates, so the `published` method below would never see them.
     if (this.#swarm.hosts.length > fullMeshNodeLimit) this.#ledgerOf(host).write(entry)
   }
 

@@ -60,7 +60,10 @@ function overTime(outcome: SimulationResult): Chart[] {
   ]
 }
 
-/** Charts the first phase of each run against the cluster size. */
+/**
+ * Charts how convergence time and work grow with the cluster size. Uses only the first measured phase of each
+ * simulation run.
+ */
 function acrossSizes(outcomes: readonly SimulationResult[]): Chart[] {
   const sizes = outcomes.map(({ nodes }) => nodes)
   const x: Axis = { label: 'nodes', from: Math.min(...sizes), to: Math.max(...sizes), scale: 'log' }

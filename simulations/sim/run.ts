@@ -103,7 +103,10 @@ async function playSwarm(count: number, { seed: from }: SimulationOptions): Prom
   return failed > 0 ? 1 : 0
 }
 
-/** Describes the failure, how to repeat it, and its last steps. */
+/**
+ * Reruns the smallest failing case and returns a report. The report lists the faults, the first violations, the last
+ * simulation steps, and how to reproduce the failure.
+ */
 function smallestText(smallest: FaultStormCase): string {
   const { seed, nodes, only } = smallest
   const lines: string[] = []

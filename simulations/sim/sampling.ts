@@ -6,7 +6,7 @@ import type { SimulatedHost } from './host.ts'
 import type { GroupOfConnectedHosts, HostSnapshot } from './observed.ts'
 import { type MessageAndWriteCounts, sum } from './phase.ts'
 
-/** The state at one moment of virtual time. */
+/** Statistics about the simulated cluster at one moment of virtual time. */
 export interface ClusterSample {
   readonly atMs: Millis
   /** The number of running agents. */

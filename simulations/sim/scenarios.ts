@@ -240,7 +240,8 @@ function aliens(swarm: SimulatedCluster): void {
   // Add routes of other programs that cover the whole pool. They must not stop any subnet from being claimed.
   for (const host of swarm.hosts) swarm.plant(host, via('0.0.0.0/0'))
   swarm.plant(second, via('172.16.0.0/12'))
-  // The lowest subnet overlaps a local network, so nobody may claim it.
+  // Give one host a route to a local network that overlaps the pool's lowest subnet. No host may then claim that
+  // subnet.
   swarm.plant(first, via('172.16.0.0/22'))
   swarm.plant(first, { ...via('172.17.0.0/16'), target: { type: 'other', ifindex: 2, text: '' } })
   swarm.start(swarm.hosts, 500)
@@ -311,8 +312,8 @@ function insider(swarm: SimulatedCluster): void {
       swarm.world.runFor(5_000)
     }
     member.publish(publish, published)
-    // Wait only briefly if a host was crashed above. Once it has been down for longer than `tenureMs`, any member may
-    // evict it.
+    // If a host was crashed above, keep this wait short, so that the host restarts before it can be evicted. Any
+    // member may evict a host that has been down for longer than `tenureMs`.
     swarm.referee.endure(name, absent ? 8_000 : 45_000)
     if (!absent) continue
     swarm.start([absent], 0)

@@ -190,8 +190,8 @@ function play(swarm: SimulatedCluster, { rounds }: ChaosSchedule): void {
 }
 
 /**
- * Injects and repairs a round's faults at their scheduled times. Faults that cannot apply are skipped and added to
- * `absentees`.
+ * Injects and repairs one round of faults at their scheduled times. If the simulator cannot inject a fault, skips it
+ * and adds its name to `absentees`.
  */
 function playRound(
   swarm: SimulatedCluster,

@@ -15,12 +15,12 @@ export interface SimulationOptions {
   readonly scenario: Scenario
   readonly nodes: number
   readonly seed: number
-  /** Network latency, loss and duplication. Values that are omitted are drawn from the seed. */
+  /** Network latency, loss and duplication. Omitted values are chosen at random, based on `seed`. */
   readonly faults?: Partial<NetworkFaults>
   /** Scales the scenario's length, if the scenario supports that. */
   readonly times?: number
   readonly onTrace?: (line: string) => void
-  /** Interval between samples in virtual ms. Undefined for none. */
+  /** How often to sample the cluster's statistics, in virtual milliseconds. If undefined, no samples are taken. */
   readonly sampleMs?: Millis
 }
 

@@ -40,7 +40,10 @@ const stormMs = 60_000
 const faultMsMax = 30_000
 /** The time limit for converging after the last fault is repaired. */
 const mendedMs = 60_000
-/** The time within which nodes withdraw their failure reports about nodes that have left or been evicted. */
+/**
+ * After a node leaves or is evicted, other nodes may still report it as failed. They withdraw those reports within
+ * this time.
+ */
 export const failureReportExpiryMs = 180_000
 
 /** Faults of an agent, its disk or its helper programs. None of them may interrupt traffic. */
@@ -133,8 +136,8 @@ function roughen(swarm: SimulatedCluster): void {
 }
 
 /**
- * Runs the faults on hosts spread over `lans` LANs, in two passes. The first pass injects only the faults that must not
- * interrupt traffic, and checks that they do not. The second injects all faults.
+ * Spreads the hosts over `lans` LANs, then injects the faults in two passes. The first pass injects only the faults
+ * that should be harmless to traffic, and checks that traffic keeps flowing. The second pass injects all faults.
  */
 function play(
   swarm: SimulatedCluster,

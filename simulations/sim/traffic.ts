@@ -16,7 +16,10 @@ export interface TrafficEndpoint extends Socket {
   readonly subnet: Prefix
 }
 
-/** Checks that the containers of `host` exchange packets with those of `others`, and with the outside. */
+/**
+ * Checks that the containers on `host` can exchange packets with the containers on `others`, and with addresses
+ * outside the cluster.
+ */
 export function checkContainerConnectivity(
   host: TrafficEndpoint,
   others: Iterable<TrafficEndpoint>,

@@ -13,8 +13,8 @@ import { locationBehindNat, type NetworkLocation } from './location.ts'
 
 const home = locationBehindNat(addressOf('203.0.113.77'))
 /**
- * The minimum time that a moved host stays on the other network. It is long enough for the agent to detect the NAT
- * there.
+ * When a fault moves a host to another network, the host stays there for at least this long. That gives its agent time
+ * to detect the new network's NAT.
  */
 const visitMsMin = 10_000
 

@@ -136,7 +136,10 @@ export async function admitNode(node: string, options: AdmitNodeOptions): Promis
         node,
         /** Name of the node. */
         name,
-        /** Serial number, which increases each time the operator signs. */
+        /**
+         * Serial number, which increases each time the operator signs a certificate, a revocation or a batch of
+         * tokens.
+         */
         serial,
         /** The certificate, for `starling admin install`. */
         paper: formatCredential(bytes),
@@ -184,7 +187,10 @@ export async function createJoinTokens(options: JoinTokenOptions): Promise<numbe
       json: {
         /** Always `tokens`. */
         kind: 'tokens',
-        /** Serial number, which increases each time the operator signs. */
+        /**
+         * Serial number, which increases each time the operator signs a certificate, a revocation or a batch of
+         * tokens.
+         */
         serial,
         /** The new tokens. */
         tokens: json,

@@ -22,7 +22,7 @@ export async function showConfig(args: readonly string[], features: CliFeatures)
   if (args.includes('--json')) {
     printJson({
       settings,
-      /** Whether these are the settings of a running agent. */
+      /** Whether `settings` came from a running agent. */
       running: running !== undefined,
     })
     return exitCode.fine

@@ -108,7 +108,8 @@ async function explainEnds(ends: readonly string[], shared: Options): Promise<nu
     const pairs = sources.flatMap((from) => destinations.map((to) => ({ from, to })))
     const isOfOneFamily = ({ from, to }: Record<'from' | 'to', string>) =>
       from.includes(':') === to.includes(':')
-    // If the endpoints share no family, send a mixed pair anyway: the agent rejects it with a suitable message.
+    // Prefer a source and destination of the same address family. If there is no such pair, send a mixed IPv4/IPv6
+    // pair, which the agent rejects with a suitable message.
     const [pair = { from: '', to: '' }] = [...pairs.filter(isOfOneFamily), ...pairs]
     return explainPath(agent, { ...pair, port: 0, protocol: '', ...shared.port }, shared)
   })

@@ -49,7 +49,10 @@ export async function adoptCniLeases(options: AdoptCniLeasesOptions): Promise<nu
   return callAndPrint(options, 'AdoptLeases', { leases }, printableMessageOf)
 }
 
-/** Empty values for the lease fields that the CNI cache lacks. The agent does not need them to adopt a lease. */
+/**
+ * Empty placeholders for the lease fields that a container runtime's cached CNI results do not provide. The
+ * `AdoptLeases` call does not need these fields.
+ */
 const unknownFields = {
   subnet: '',
   name: '',

@@ -12,8 +12,8 @@ export interface ContainerRuntime<FeatureFields extends SettingFields = Record<n
   /** Detects the runtime and returns how to set it up for starling. Returns false if it is not installed. */
   find(config: Config & SettingValuesOf<FeatureFields>): Promise<RuntimeSetupPlan | false>
   /**
-   * Checks whether starling's plugin or network in this runtime still matches the settings. Returns how to update it,
-   * or false if no update is needed.
+   * Checks whether the plugin or network that starling set up in this container runtime still matches the settings.
+   * Returns a plan for updating it, or false if it is up to date.
    */
   refresh?(config: Config & SettingValuesOf<FeatureFields>): Promise<RuntimeSetupPlan | false>
   /** Instructions for the steps that the operator must do by hand. */
@@ -49,7 +49,10 @@ export interface RuntimeLeftovers {
   /** A reason why `starling down` must refuse to proceed, other than the containers in `users`. */
   readonly obstacle?: string | false
   removeBeforeLeave?(steps: StepReporter): Promise<void>
-  /** Called after the agent has exited, so that the agent cannot recreate what is removed. */
+  /**
+   * Removes what starling set up in the container runtime. Called after the agent has exited, so that the agent cannot
+   * recreate any of it.
+   */
   remove?(steps: StepReporter): Promise<void>
 }
 

@@ -104,8 +104,8 @@ export const hasUndersizedSubnets = ({ prefix, subnetLength }: Pool): boolean =>
   addressBits(prefix.family) - subnetLength <= 4
 
 /**
- * Returns the pools whose subnets are very small only because their size was inherited from an earlier run. The default
- * size would be at least eight times as large.
+ * Returns the address pools that inherited a very small subnet size from an earlier run. A pool counts only if
+ * `prefixLength` sets no size for it, and its default subnets would be at least eight times as large.
  */
 export const poolsWithUndersizedSubnets = ({ pools, prefixLength }: Config): Pool[] =>
   pools

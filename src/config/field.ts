@@ -142,8 +142,8 @@ export function defineOptionalSetting<T>(
   parser: SettingParser<T>,
   spec: Spec,
 ): Ungrouped<T | undefined> {
-  // Reuse the list parser and take the first item. No length limit is needed here, because the code that reads the
-  // settings rejects a second value.
+  // Parse the setting as a list, and take the first item. The list needs no length limit, because the settings loader
+  // rejects multiple values for a setting with `list: false`.
   const list = defineListSetting(parser, Number.POSITIVE_INFINITY, spec)
   return {
     ...list,

@@ -1,7 +1,7 @@
 /**
- * In the built package, this file takes the place of `agent-command.ts`. It runs the bundled agent with V8's code cache
- * from an earlier run, which saves a fifth of the start-up time. Node's own compile cache is less effective, because it
- * lacks lazily compiled functions.
+ * In the built package, this file takes the place of `agent-command.ts`. It runs the bundled agent with V8's code
+ * cache from an earlier run, which saves a fifth of the start-up time. Node's own compile cache would save less,
+ * because it omits the functions that V8 compiles only on their first call.
  */
 
 import { readFileSync } from 'node:fs'
@@ -33,7 +33,7 @@ export const agentCommand: Agent['agentCommand'] = async (args, stop) => {
   // The build emits only single-byte characters, so the script can be read as latin1.
   const source = readFileSync(filename, 'latin1')
   const directory = getCompileCacheDir()
-  // Store the cache in Node's compile cache directory, which is specific to the Node version and flags.
+  // Store V8's code cache in Node's compile cache directory, which is specific to the Node version and flags.
   const kept = directory ? { path: join(directory, name), checksum: crc32(source) } : undefined
   const ofStart = kept && read({ ...kept, path: `${kept.path}-start` })
   const cachedData = ofStart ?? (kept && read(kept))

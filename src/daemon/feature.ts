@@ -28,8 +28,8 @@ export interface DaemonFeature<FeatureFields extends SettingFields = Record<neve
   /** Loads the feature's I/O code. */
   agent?(): Promise<AgentHooks<FeatureFields>>
   /**
-   * Loads the feature's API. This happens even if the feature is disabled, so that its calls can fail with an
-   * explanation.
+   * Loads the feature's API handlers. They are loaded even if the feature is disabled, so that a client that calls
+   * them gets an explanatory error.
    */
   api?(): Promise<FeatureApi>
 }

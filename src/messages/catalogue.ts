@@ -22,7 +22,7 @@ export interface FeatureMessageCodes {
 export type LogNoteFormatter = (note: LogNote) => DiagnosticMessage
 
 export interface MessageCatalogue {
-  /** The messages grouped by heading, in the order of the manual. */
+  /** The log message definitions, grouped by their heading in the manual and listed in the manual's order. */
   readonly topics: ReadonlyMap<string, ReadonlyMap<string, LogEventDefinition>>
   readonly messages: ReadonlyMap<string, LogEventDefinition>
   readonly failures: ReadonlyMap<string, FailureDefinition>

@@ -29,6 +29,6 @@ export interface Discovery {
   start(deliver: (event: DiscoveryEvent) => void): void
   /** Moves discovery to the given link, or suspends it if `link` is an empty string. Idempotent. */
   follow(uplink: { readonly link: string; readonly nextHops: readonly Address[] }): void
-  /** Stops discovery, and announces that this node is leaving the link. */
+  /** Stops discovery, and announces on the local network that this node is leaving. */
   stop(): Promise<void>
 }

@@ -1,4 +1,4 @@
-/** Reads settings from flags, and fails the test if they are refused. */
+/** Builds an agent configuration from command-line flags, and fails the test if the flags are invalid. */
 
 import assert from 'node:assert/strict'
 import { formatConfigProblems, loadConfig } from '../../src/config/config.ts'

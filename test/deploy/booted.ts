@@ -77,7 +77,8 @@ export class BootedSystem {
   /** Kills all processes of the system at once. Its files and network namespace remain. */
   async powerOff(): Promise<void> {
     this.#process.kill('SIGKILL')
-    // Waiting for systemd is enough: as PID 1, it is the last process in its namespace to exit.
+    // Wait until all of the system's processes have exited. Only systemd needs watching: as PID 1, it is the last
+    // process in its namespace to exit.
     await until('systemd has ended', async () =>
       /^$|\) Z /.test(await present(`/proc/${this.#pid}/stat`)),
     )

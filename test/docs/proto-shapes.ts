@@ -1,4 +1,4 @@
-/** Describes the messages of starling.proto as JSON, with their comments. */
+/** Derives the JSON structure of each message in starling.proto, including the comments on its fields. */
 
 import protobuf from 'protobufjs'
 import { joinedProto } from '../../packaging/proto.ts'

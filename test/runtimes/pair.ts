@@ -8,7 +8,7 @@ import { eventually, IsolatedMachine } from './machine.ts'
 
 export type MachinePair = readonly [IsolatedMachine, IsolatedMachine]
 
-/** The seed addresses that appear in the guides. */
+/** The example addresses that the user guides give for seeds (bootstrap peers). */
 export const seedAddressesInGuides = '10.0.1.70,10.0.1.71'
 
 /** Runs `use` with two machines and an image archive, which `saveImages` creates from `builds`. */

@@ -60,7 +60,10 @@ export class FakeUnprovisionedMachine {
     return readFileSync(this.#file('/usr/bin/apt-log'), 'utf8').split('\n').filter(Boolean)
   }
 
-  /** Runs a project file in the namespace. `options` go to Node, and `args` to the file. */
+  /**
+   * Runs one of the project's scripts in a new mount namespace that hides the installed programs. `options` are passed
+   * to Node, and `args` to the script.
+   */
   start(file: string, options: readonly string[] = [], args: readonly string[] = []): ChildProcess {
     const mounts = folders
       .map((folder) => `mount --bind ${this.#file(folder)} ${folder}`)

@@ -73,8 +73,9 @@ function isFlooded(played: readonly InjectedFault[], fromMs: Millis, toMs: Milli
 }
 
 /**
- * A probe to a dead host should get an ICMP error. Given a run of unanswered probes, returns the faults that had
- * killed their target at the time. Leaves out a fault if the sender may not have known that the target was dead.
+ * Takes a series of unanswered probes, and returns the faults that kept the target host dead while they were sent.
+ * Probes to a dead host should have got an ICMP error. A fault is left out if the sender may not have known that the
+ * target was dead.
  */
 function ofDead({ from, to, firstMs, lastMs, count }: Probe, played: readonly InjectedFault[]) {
   if (isFlooded(played, firstMs, lastMs)) return []

@@ -57,7 +57,7 @@ export type ChaosLogLine =
     }
   /** The number of route changes seen after the cluster had recovered from a round of faults. It should be 0. */
   | { readonly type: 'quiet'; readonly round: number; readonly changes: number }
-  /** A series of consecutive echoes between two containers that failed in the same way. */
+  /** Consecutive echo requests from one container to another, all of which failed in the same way. */
   | {
       readonly type: 'lost'
       readonly from: number

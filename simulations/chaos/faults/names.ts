@@ -17,7 +17,10 @@ export const breakNameResolution: FaultInjector = async (victims) => {
   return async () => ({ what: 'questions that were not answered', count: await counted() })
 }
 
-/** Makes the seeds' name resolve to an unused address, with an /etc/hosts entry that overrides the resolver. */
+/**
+ * Simulates a stale DNS record for the seeds (bootstrap peers). Adds an /etc/hosts entry that points their host name
+ * at an unused address.
+ */
 export const serveStaleDnsRecord: FaultInjector = async (victims) => {
   const { site, host } = victims
   const counted = await counting(victims, `ip daddr ${old} counter`)

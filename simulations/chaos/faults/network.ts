@@ -1,4 +1,4 @@
-/** Faults of the network between hosts: connectivity, losses, and links without a carrier. */
+/** Injects faults into the network between hosts, such as partitions, packet loss and links without a carrier. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { compileCProgram } from '../../lab/compiler.ts'

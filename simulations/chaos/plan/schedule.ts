@@ -81,7 +81,7 @@ export function randomSchedule({
   }
 }
 
-/** Keeps only some faults, and removes empty rounds. */
+/** Returns the schedule with only the faults that `keeps` accepts. Drops any round that has no faults left. */
 export function filterSchedule(
   schedule: ChaosSchedule,
   keeps: (fault: ScheduledFault, round: FaultRound) => boolean,

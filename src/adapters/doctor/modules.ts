@@ -40,7 +40,10 @@ export interface KernelModules {
   readonly modules: Readonly<Record<KernelModule, ModuleAvailability>>
 }
 
-/** A field is undefined if this process cannot read its file. */
+/**
+ * The contents of the files that show which kernel modules are available. A field is undefined if the corresponding
+ * file cannot be read.
+ */
 export interface KernelModuleFiles {
   /** The kernel config options that are enabled. The value is `y` (built in) or `m` (module). */
   readonly config: ReadonlyMap<string, string> | undefined

@@ -44,9 +44,12 @@ export interface FirewallOptions {
   readonly name: string
   readonly ownTables: readonly NftTableDefinition[]
   readonly clock: Clock
-  /** Subscribes to nftables changes. If absent, every request rewrites a whole table. */
+  /**
+   * Subscribes to nftables change notifications. Without this function, every request to update a table rewrites the
+   * whole table.
+   */
   readonly listen?: NftListenerFactory
-  /** Runs the programs that change the firewall. A dry run only records them. */
+  /** Runs the commands that change the firewall. A dry run passes a function that only records the commands. */
   readonly write?: FirewallCommandRunner
 }
 

@@ -54,8 +54,8 @@ export async function removeOwnFirewallRules(
 }
 
 /**
- * True if a legacy iptables `filter` table is loaded, and so might contain our rules. Reading the rules to make sure
- * would be expensive. The rough test is enough, because few hosts have legacy tables.
+ * True if a legacy iptables `filter` table is loaded, and so might contain our rules. Does not read the rules, which
+ * would be expensive. False positives are rare, because few hosts have legacy tables.
  */
 async function isInLegacy(): Promise<boolean> {
   const tables = await Promise.all([

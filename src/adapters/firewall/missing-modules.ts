@@ -11,7 +11,7 @@ import { formatMissingModules } from '../../core/text/kernel-modules.ts'
 import { tryRunProgram } from './program.ts'
 
 interface Probe {
-  /** Matches the text of rules that need the module. */
+  /** Matches the text of nftables rules that need the kernel module being probed. */
   readonly use: RegExp
   readonly family?: 'bridge'
   /** The body of a test chain that needs only this module and its dependencies. */

@@ -117,7 +117,7 @@ function objectsIn(listed: string): readonly Listed[] {
   try {
     return (JSON.parse(listed) as { nftables?: readonly Listed[] }).nftables ?? []
   } catch {
-    // One known cause is nft 1.0, which prints invalid JSON for a table that has flags.
+    // Parsing can fail with nft 1.0, for example, which prints invalid JSON for a table that has flags.
     throw new ProgramError('nft did not print JSON')
   }
 }

@@ -63,8 +63,8 @@ async function isNewerNft(execute: Execute, name: string): Promise<boolean> {
 const declaration = /(?<=(?:^|\s)(?:set|map) [^{\n]+\{ )type [^;]+/
 
 /**
- * Translations for rewriting a set declaration, such as from `type ipv4_addr` to `typeof ip saddr`. nft 1.0.6 can read
- * all the rewritten sets, and 0.9.8 can read all except verdict maps.
+ * The word replacements that convert an nftables set declaration to its `typeof` form: for example, `type ipv4_addr`
+ * becomes `typeof ip saddr`. nft 1.0.6 can read all sets in this form, and nft 0.9.8 all except verdict maps.
  */
 const expressions: ReadonlyMap<string, string> = new Map([
   ['type', 'typeof'],

@@ -43,7 +43,7 @@ export const connectionGateLimits: ConnectionGateLimits = {
   handshakes: { burst: 512, perMinute: 1_200 },
   ofPeer: 8,
   handshakeBytes: 65_536,
-  // The burst fits the records of 4,000 nodes. The sustained rate is 0.5 MiB per second.
+  // Allow a burst of 32 MiB, which is enough for the records of 4,000 nodes. The sustained rate is 0.5 MiB per second.
   bytes: { burst: 32 * 2 ** 20, perMinute: 30 * 2 ** 20 },
 }
 

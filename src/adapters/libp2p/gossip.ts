@@ -62,8 +62,9 @@ const limited = (topic: string) =>
     // repairs the mesh and offers missed messages, which anti-entropy delivers anyway.
     heartbeatInterval: 2_000,
     allowedTopics: [topic],
-    // Size limit for one RPC, which may contain hundreds of messages for a peer that is behind. If an RPC is larger,
-    // gossipsub drops the peer and `PeerLinks` closes the connection. `decodeEntry` limits individual messages.
+    // Size limit for one gossipsub RPC (a batch of messages). A batch for a lagging peer may hold hundreds of
+    // messages. If a peer exceeds the limit, gossipsub drops the peer and `PeerLinks` closes the connection. The size
+    // of each message is limited separately, in `decodeEntry`.
     maxInboundDataLength: 4 * 2 ** 20,
     // If a peer reads so slowly that this buffer fills up, it loses its gossip stream and `PeerLinks` closes the
     // connection.

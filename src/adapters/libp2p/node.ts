@@ -93,8 +93,8 @@ export function createNode(options: NodeOptions) {
       addressDialTimeout: handshakeTimeoutMs.usual,
       dialTimeout: 30_000,
       inboundUpgradeTimeout: handshakeTimeoutMs.usual,
-      // Use the longest timeout for protocol negotiation. Negotiation follows the handshake, so timing out here would
-      // waste a completed handshake.
+      // Give protocol negotiation a generous timeout. It runs after the handshake, so giving up early would waste a
+      // completed handshake.
       inboundStreamProtocolNegotiationTimeout: handshakeTimeoutMs.max,
       outboundStreamProtocolNegotiationTimeout: handshakeTimeoutMs.max,
     },

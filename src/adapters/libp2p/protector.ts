@@ -95,7 +95,10 @@ function plain(connection: MultiaddrConnection, watcher: HandshakeListener): Mul
   return connection
 }
 
-/** Waits for the first bytes and finds the key that decrypts them. */
+/**
+ * Accepts an inbound connection. Finds out which cluster key the peer uses, by trying each of `keys` on the first
+ * encrypted bytes that the peer sends.
+ */
 async function accept(
   connection: MultiaddrConnection,
   keys: readonly Uint8Array[],

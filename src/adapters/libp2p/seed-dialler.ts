@@ -15,8 +15,9 @@ export interface SeedDiallerDeps {
   readonly dialler: Dialler
   readonly needs: (peer: NodeId) => boolean
   /**
-   * Returns the known cluster member at an address, so that a seed can be identified without dialling it. Without this
-   * lookup, every node would keep dialling the seed after a cluster-wide restart.
+   * Returns the id of the cluster member that is known to have this address. This identifies a seed (bootstrap peer)
+   * without a connection. Otherwise, after a cluster-wide restart, every node would keep dialling the seed to learn
+   * its id.
    */
   readonly memberAt?: ((address: string) => NodeId | undefined) | undefined
   readonly resolved: (ip: string) => void

@@ -234,7 +234,8 @@ export async function openTransportSession(
       ofNeighbours.clear()
       for (const neighbour of neighbours) {
         const made = createDiallerForDiscoveredHost(neighbour, parts, seekerOf)
-        // Skip a host that already has a dialler. For example, a host from the inventory may also be a configured seed.
+        // Skip a host that already has a dialler. For example, a discovered host may also be configured as a seed
+        // (bootstrap peer).
         if (ofNeighbours.has(made.key) || seekers.some(({ key }) => key === made.key)) continue
         const seeker = before.get(made.key) ?? made
         ofNeighbours.set(seeker.key, seeker)

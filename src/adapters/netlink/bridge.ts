@@ -33,7 +33,7 @@ export class BridgeConfigurator {
     this.#node = node
   }
 
-  /** Applies the wanted state. Returns an error message, or undefined on success. */
+  /** Configures the container bridge to match `wanted`. Returns an error message, or undefined on success. */
   async configure(wanted: DesiredBridgeState): Promise<string | undefined> {
     try {
       const links = await this.#editor.links()

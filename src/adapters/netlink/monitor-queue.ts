@@ -85,7 +85,10 @@ export class KernelNotificationQueue {
     return this.#lost || this.#waiting.size > 0 || this.#foreign > 0 || this.#seq !== this.#seqTaken
   }
 
-  /** Returns all pending notifications and counts, and empties the queue. */
+  /**
+   * Empties the queue and returns its notifications. The result also says whether any were lost, and counts the route
+   * changes that did not concern the agent.
+   */
   take(): NotificationBatch {
     const news: NotificationBatch = {
       lost: this.#lost,

@@ -166,8 +166,8 @@ export class KernelMonitor {
   }
 
   /**
-   * Sends the configuration to the monitor process, and calls the `ready` handler once it is applied. If notifications
-   * may have been lost, `missed` gives the reason.
+   * Sends the monitor process its configuration, waits until the process has applied it, and calls the `ready`
+   * handler. If netlink notifications may have been lost, `missed` gives the reason.
    */
   async #begin(missed: string | undefined): Promise<void> {
     const { seq } = this.#handlers.setup()

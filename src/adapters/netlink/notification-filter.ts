@@ -92,8 +92,8 @@ function whole(message: Buffer): Buffer {
 }
 
 /**
- * True for an IPv6 link-local route. Every container's interface has such a route, so they are ignored. Relevant
- * changes are still noticed through address notifications.
+ * True for an IPv6 link-local route. Notifications about these routes are ignored, because every container's interface
+ * has one. The agent learns of the changes that matter from address notifications instead.
  */
 const isLinkLocal = ({ family, destinationAt, message }: DecodedRouteMessage): boolean =>
   family === 6 &&

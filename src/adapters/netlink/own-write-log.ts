@@ -8,8 +8,8 @@ import type { KernelRoute } from '../../core/kernel/route.ts'
 import type { RouteWriteOutcome } from './route-writer.ts'
 
 /**
- * Limit on the remembered writes. It is reached only while the monitor is paused, and the oldest writes are then
- * dropped.
+ * The maximum number of route writes in the log. Beyond that, the oldest are dropped. The log grows this large only
+ * while the netlink monitor is paused.
  */
 const resultsMax = 65_536
 

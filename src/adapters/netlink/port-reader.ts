@@ -22,7 +22,10 @@ export interface BridgePortSnapshot {
   readonly links: readonly LinkDetails[]
   readonly bridge: LinkDetails | undefined
   readonly ports: readonly LinkDetails[]
-  /** The container's MAC address for each port index. Containers that have exited in the meantime are missing. */
+  /**
+   * Maps each bridge port's interface index to its container's MAC address. Omits containers that exited before their
+   * address could be read.
+   */
   readonly macs: ReadonlyMap<number, string>
 }
 

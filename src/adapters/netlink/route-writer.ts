@@ -38,7 +38,7 @@ export class NetlinkRouteWriter {
   readonly #chunkSize: number
   readonly #writer: MessageWriter
 
-  /** Nothing else may write through `socket`, because the sequence numbers must be consecutive. */
+  /** Nothing else may write through `socket`, because route changes must get consecutive netlink sequence numbers. */
   constructor(socket: NetlinkRequestSocket, scope: { table: number; protocol: number }) {
     this.#socket = socket
     this.#scope = scope

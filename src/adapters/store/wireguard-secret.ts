@@ -9,7 +9,10 @@ import { StoreError } from './store-error.ts'
 
 const name = 'wireguard-secret'
 
-/** Reads the secret, and creates it if it does not exist. Rejects with a StoreError on failure. */
+/**
+ * Reads the secret from which this node's WireGuard key is derived, or generates and stores one if none exists.
+ * Rejects with a StoreError on failure.
+ */
 export async function loadOrCreateWireguardSecret(directory: string): Promise<Uint8Array> {
   const stored = await readWireguardSecret(directory)
   if (stored) return stored
@@ -17,7 +20,10 @@ export async function loadOrCreateWireguardSecret(directory: string): Promise<Ui
   return loadOrCreateWireguardSecret(directory)
 }
 
-/** Reads the secret, or returns undefined if it does not exist. Rejects with a StoreError on failure. */
+/**
+ * Reads the secret from which this node's WireGuard key is derived. Returns undefined if the file does not exist.
+ * Rejects with a StoreError on failure.
+ */
 export async function readWireguardSecret(directory: string): Promise<Uint8Array | undefined> {
   const text = (await readIfPresent({ directory, name }))?.toString('latin1').trim()
   if (text === undefined) return undefined

@@ -128,8 +128,8 @@ function chainFix({ family, table, name, hook }: ForwardingChain, facts: DoctorF
     conditions.map((each) => `nft insert rule ${family} ${table} ${name} ${each} accept`).join('; ')
   if (hook === 'forward')
     return openFix(facts, inserted([`iifname ${bridge}`, `oifname ${bridge}`]))
-  // In other hooks, match container traffic by address instead of by bridge. Only the forward hook knows both the input
-  // and the output interface.
+  // For any hook except `forward`, match container traffic by address instead of by bridge name. Only the `forward`
+  // hook knows both the input and the output interface.
   return inserted(
     pools.flatMap((pool) =>
       ['saddr', 'daddr'].map((word) => `${pool.family === 4 ? 'ip' : 'ip6'} ${word} ${pool.text}`),

@@ -119,8 +119,8 @@ export async function removeSettings(
     resolve(dirname(key)) === dirname(defaultSettingsPath)
       ? isUsual || !existsSync(defaultSettingsPath)
       : clusterKeyFile === resolve(key)
-  // If the key was ever rotated, delete its file even if the operator created it. The file now holds a key that
-  // starling generated.
+  // If the cluster key was ever rotated, the key file now holds a key that starling generated. In that case delete the
+  // file, even if the operator created it.
   const rotated = clusterKeyFile && keyChanges.length > 0 ? [clusterKeyFile] : []
   const ownKeys = new Set([...(path && isOwnKey ? [resolve(key)] : []), ...rotated])
   const written = [

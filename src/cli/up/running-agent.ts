@@ -125,8 +125,8 @@ export function isNetworkUp({
   // Without any installed route, the network counts as up only in a single-node cluster. A successful probe is not
   // enough: a peer's bridge address may respond while another route diverts the traffic for the peer's containers.
   if (routes.installed === 0) return nodes === 1
-  // One working path to another node is enough. An untested path also counts if there are no problems, because older
-  // agents do not respond to probes.
+  // The network counts as up if the path to at least one other node works. Older agents do not answer probes, so also
+  // accept an untested path, provided that the status lists no problems.
   return paths.works > 0 || (paths.untested > 0 && problems.length === 0)
 }
 

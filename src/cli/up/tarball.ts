@@ -30,8 +30,8 @@ export const isRunningFromTarball = (): boolean => existsSync(join(ownHome, 'sys
 export const isTarballInstalled = (): boolean => existsSync(join(record, 'files'))
 
 /**
- * Installs this build unless it is already installed. The `build` marker is written last, so an interrupted
- * installation is completed by the next run.
+ * Installs this build unless it is already installed. The `build` file, which names the installed build, is written
+ * last. If the installation is interrupted, the next run therefore completes it.
  */
 export async function installTarball(steps: StepReporter, features: CliFeatures): Promise<void> {
   const build = await readFile(join(ownHome, 'system/build'), 'utf8')

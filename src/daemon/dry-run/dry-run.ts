@@ -66,7 +66,7 @@ export async function dryRun(
     const plan = planOf(parts, await simulateAgentStart({ ...parts, isRunning }, options.stop))
     const result = {
       ...plan,
-      /** Whether an agent is running on this host's socket. */
+      /** Whether an agent is already listening on this host's API socket. */
       agentRuns: isRunning,
       /** Why the agent would refuse to start. */
       refusals,

@@ -84,8 +84,8 @@ export class AgentInvariantChecker {
   #holds(gateway: Address, length: number): boolean {
     const body = this.#stored.entry?.body
     const claims = body?.kind === 'record' ? body.claims : []
-    // When a node loses a subnet, the old gateway address may stay on the bridge as a /32 or /128. The claim to that
-    // subnet was stored earlier, so there is nothing to check.
+    // Always accept a /32 or /128. A node that loses a subnet may keep the old gateway address on the bridge in that
+    // form, and it had saved its claim to that subnet earlier.
     if (length === addressBits(gateway.family)) return true
     return claims.some(
       ({ prefix, state }) =>

@@ -49,7 +49,7 @@ export interface ForwardPolicyOptions {
    * If our chain of accept rules already exists, a guess does not overwrite it.
    */
   readonly isGuess?: boolean
-  /** A dry run passes a function that only records the changes. */
+  /** Runs the commands that change the firewall. A dry run passes a function that only records the commands. */
   readonly write?: FirewallCommandRunner | undefined
 }
 
@@ -151,8 +151,8 @@ export class ForwardPolicyInstaller {
 }
 
 /**
- * Version 0.2.0 enabled forwarding without recording that it had done so. This adds the missing record after an
- * upgrade.
+ * Records that starling enabled IP forwarding, if nothing else explains why forwarding is on. This is needed after an
+ * upgrade from version 0.2.0, which enabled forwarding without recording the change.
  */
 export function recordThatOldAgentEnabledForwarding(): void {
   for (const family of hasAgentEnabledIpv6Forwarding() ? families : ([4] as const)) {

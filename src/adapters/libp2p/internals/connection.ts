@@ -4,11 +4,14 @@ import { Socket } from 'node:net'
 import type { MessageStream, MultiaddrConnection } from '@libp2p/interface'
 
 /**
- * Returns the socket from a private field of `@libp2p/tcp`, so that incoming bytes can be observed. The public
- * `message` event is no substitute: libp2p buffers data only while that event has no listener, so an observer would
- * swallow bytes that arrive between two stages of the handshake.
+ * Returns the connection's TCP socket, so that the caller can observe incoming bytes. The socket comes from a private
+ * field of `@libp2p/tcp`.
  *
- * Throws if the field is gone, which makes libp2p close the connection rather than run it without its byte limits.
+ * Listening to the public `message` event would lose bytes that arrive between two stages of the handshake, because
+ * libp2p stops buffering data once that event has a listener.
+ *
+ * Throws if the private field no longer exists. libp2p then closes the connection, which would otherwise run without
+ * our byte limits.
  */
 export function socketOf(connection: MultiaddrConnection): Socket {
   if ('socket' in connection && connection.socket instanceof Socket) return connection.socket

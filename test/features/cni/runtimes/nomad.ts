@@ -63,7 +63,8 @@ export const startNomad = (machine: IsolatedMachine): Promise<void> =>
  * afterwards unless they existed before.
  */
 export async function acquireNomadLock(): Promise<void> {
-  // The lock is an abstract socket, which the kernel releases when this process exits.
+  // Use an abstract Unix socket as the lock. Only one process can listen on its name, and the kernel frees the name
+  // when that process exits.
   const lock = createServer().unref()
   const isTaken = () => once(lock.listen('\0starling-nomad'), 'listening').catch(() => undefined)
   await until('no other test runs Nomad', isTaken, 600_000)
