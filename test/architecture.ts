@@ -161,8 +161,8 @@ const bordered: readonly Rule[] = [
 ]
 
 /**
- * `from` must not import `to`, even indirectly. Imports through the feature list do not count, because it loads
- * features lazily.
+ * Files that match `from` must not import files that match `to`, even indirectly. Imports through the module that
+ * lists all features do not count, because it loads them lazily.
  */
 const outOfReach: readonly Rule[] = [
   { from: '^simulations/sim/', to: ['^src/adapters/'] },

@@ -16,7 +16,7 @@ const lanesMax = 3
 const spareCoresMin = 0.6
 const windowMs = 2_000
 
-/** Resolves with the number of cores that were idle, on average, over the next few seconds. */
+/** Measures CPU use for a few seconds, and resolves with the average number of idle cores. */
 export type IdleCoreCounter = () => Promise<number>
 
 export interface TestJob {

@@ -102,8 +102,8 @@ export const isCpuIntensiveTest = (file: string): boolean =>
 
 export function sortSlowestTestsFirst(files: Iterable<string>): string[] {
   const all = [...files]
-  // Start the CPU-intensive files back to back, so that they run at the same time. Concurrency drops to two files
-  // while any of them runs, so running them together keeps that slow phase short.
+  // Start the CPU-intensive test files back to back, so that they overlap. While any of them is running, only two
+  // files may run at once. Overlapping them keeps that slow phase short.
   const first = [...slowestTests, ...cpuIntensiveTests].flatMap((glob) =>
     all.filter((file) => matchesGlob(file, glob)),
   )

@@ -5,7 +5,7 @@
 
 import { globSync } from 'node:fs'
 
-/** Returns the library's path. Throws if it is not installed. */
+/** Returns the path of libfaketime's shared library. Throws if it is not installed. */
 export function findLibfaketime(): string {
   const [found] = globSync('/usr/lib/*/faketime/libfaketime.so.1')
   if (found === undefined) throw new Error('no libfaketime: npm run setup')

@@ -63,7 +63,7 @@ export class ComposeCluster {
     await this.#docker.run('rm', '--force', '--volumes', host.id)
   }
 
-  /** Returns the subnets of the hosts' network. */
+  /** Returns the subnets of the Docker network that connects the hosts. */
   async subnets(): Promise<string[]> {
     const format = '{{range .IPAM.Config}}{{println .Subnet}}{{end}}'
     const networks = await this.#list('network')

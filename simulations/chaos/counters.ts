@@ -5,7 +5,7 @@ import { runInNamespace } from '../lab/iproute.ts'
 export interface NftCounters {
   /** The sum of all counters. */
   read(): Promise<number>
-  /** Removes the table and resolves with the final sum. */
+  /** Removes the nftables table that holds the counters, and resolves with their final sum. */
   remove(): Promise<number>
 }
 

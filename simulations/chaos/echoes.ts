@@ -11,7 +11,7 @@ export interface EchoClientOptions {
   readonly next: number
   /** Namespace of the container. */
   readonly namespace: string
-  /** The size of the large, MTU-sized echo requests. */
+  /** The MTU, which is used as the size of the large echo requests. */
   readonly mtu: number
   /**
    * True if this container is a prober, which checks that unreachable addresses produce an ICMP error. Probers send at
@@ -25,7 +25,10 @@ export interface EchoClientOptions {
  * The intervals between echo requests to each peer: `everyMs` for small packets, and `fullMs` for MTU-sized packets.
  */
 const pace = { everyMs: 50, fullMs: 1_000 }
-/** The rate for probes that expect an ICMP error. It is low, because Linux sends at most one such error every 2 s. */
+/**
+ * The send interval for packets that are meant to trigger an ICMP error. It is long, because Linux sends at most one
+ * such error every 2 s.
+ */
 const probePace = { everyMs: 4_000, fullMs: 0 }
 
 export class EchoClient {
@@ -62,7 +65,7 @@ export class EchoClient {
     this.#connected = ends
   }
 
-  /** Sends the echoes for host `peer` to this address from now on. */
+  /** Sets the address to which echo requests for host number `peer` are sent. */
   towards(peer: number, address: string): void {
     this.#program.send(`to ${peer} ${address}`)
   }

@@ -17,7 +17,10 @@ export interface MachineSnapshot {
   readonly lines: ReadonlySet<string>
 }
 
-/** Takes a snapshot. It includes the network namespaces whose names start with `prefix`. */
+/**
+ * Records this machine's links, addresses, routes, firewall rules and sysctls. Also lists the network namespaces whose
+ * names start with `prefix`.
+ */
 export async function snapshotMachine(prefix: string): Promise<MachineSnapshot> {
   const lines = [
     ...(await shown('link', ['ip', '-o', 'link', 'show'])),

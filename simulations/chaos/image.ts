@@ -124,7 +124,7 @@ async function importRoot(docker: DockerCli, tag: string, root: string): Promise
 export async function prepareBuildContext(context: string, checkout: string): Promise<void> {
   for (const file of imageSourcePaths)
     await cp(join(checkout, file), join(context, file), { recursive: true })
-  // Build inside the context, because other tests may be using the repository's dist.
+  // Run the build in the `context` directory rather than in the repository, whose dist/ other tests may be using.
   await symlink(join(repository, 'node_modules'), join(context, 'node_modules'))
   await run([process.execPath, 'build.ts'], { cwd: context })
   await rm(join(context, 'node_modules'))

@@ -140,7 +140,10 @@ export class ChaosSession {
     return diffSnapshots(this.#before, await snapshotMachine(name))
   }
 
-  /** Builds the image of the earlier version on first use. Returns undefined if this clone lacks its commit. */
+  /**
+   * Returns the image tag of starling's latest release, and builds the image on first use. Returns undefined if this
+   * git clone lacks the release's commit.
+   */
   async #earlier(): Promise<string | undefined> {
     this.#earlierImage ??= buildLatestReleaseImage(this.#daemon.docker, images.earlier)
     const made = await this.#earlierImage

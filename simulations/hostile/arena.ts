@@ -40,7 +40,10 @@ const key = '5a'.repeat(32)
 const port = 7_871
 const honestHosts = 3
 const growthMbMax = 80
-/** How long to wait for an attack to finish. After that, the victims are considered to have stalled it. */
+/**
+ * How long to wait for an attack to finish. If it takes longer, the test assumes that the victims have stalled the
+ * attacker, and carries on.
+ */
 const attackMsMax = 90_000
 /** How long to wait after an attack, so that the agents can read everything that the attacker sent. */
 const settleMs = 1_000

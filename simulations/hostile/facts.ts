@@ -7,7 +7,10 @@ export interface AttackerConfig {
   readonly port: number
   /** The cluster key as 64 hex digits, or undefined if the attacker does not know it. */
   readonly clusterKey: string | undefined
-  /** A join token. Undefined if none is needed, empty if the attacker has none. */
+  /**
+   * The attacker's token for joining the cluster. Undefined if the cluster requires no token, and empty if it requires
+   * one that the attacker lacks.
+   */
   readonly token: string | undefined
   /** The attacker's own addresses. It normally uses the first. */
   readonly addresses: readonly string[]

@@ -26,7 +26,8 @@ const inside = new URL('./caller-inside.ts', import.meta.url).pathname
 export class ConnectivityTester {
   readonly namespace: string
   /**
-   * The source address of each incoming TCP connection or UDP datagram, whether or not the reply reached the sender.
+   * The source address of each incoming TCP connection or UDP datagram. It is recorded even if this tester's reply
+   * never reaches the sender.
    */
   readonly received: string[] = []
   readonly #waiting = new Map<number, (answers: boolean[]) => void>()

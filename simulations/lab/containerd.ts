@@ -39,7 +39,10 @@ export class LabContainerd {
     return join(this.root, 'var/lib/cni/results')
   }
 
-  /** The file system as seen by this host's runtimes and plugins. */
+  /**
+   * The path to the root of containerd's mount namespace. It shows the files that this host's container runtimes and
+   * CNI plugins see.
+   */
   get root(): string {
     return `/proc/${this.#daemon?.pid}/root`
   }
@@ -121,7 +124,7 @@ export class LabContainerd {
     await removeDockerdLeftovers({ namespace: this.#host.namespace, directory: this.#directory })
   }
 
-  /** Returns nsenter's arguments for running `ctr` in the daemon's network and mount namespaces. */
+  /** Returns nsenter's arguments for running `ctr` in containerd's network and mount namespaces. */
   #words(words: readonly string[]): string[] {
     const pid = this.#daemon?.pid
     return [

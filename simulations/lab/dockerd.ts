@@ -32,7 +32,7 @@ export class Dockerd {
   readonly #flags: readonly string[]
   #child: ChildProcess | undefined
 
-  /** Stops dockerd and removes everything, including the network namespace. */
+  /** Stops dockerd and its containers, and removes its mounts, cgroups, directory and network namespace. */
   readonly remove: () => Promise<void> = registerCleanup(async () => {
     await this.stop()
     await this.keeper?.stop()

@@ -10,7 +10,7 @@ import type { Violation } from './observed.ts'
 
 export class SimulatedLeaseRequests {
   readonly grants = new DuplicateLeaseChecker()
-  /** The pending commands, identified by host name and command id. */
+  /** The address requests that agents have not answered yet, identified by host name and command id. */
   readonly #open = new Set<string>()
   #containers = 0
 

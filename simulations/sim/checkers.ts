@@ -383,8 +383,8 @@ function expectedRoutes(
 }
 
 /**
- * True if another program's route on this host overlaps the prefix. Routes that cover the whole pool, such as a default
- * route, do not count.
+ * True if another program's route on this host overlaps `prefix`. Routes that cover the cluster's whole address pool,
+ * such as a default route, do not count.
  */
 function isLocal(prefix: Prefix, aliens: readonly KernelRoute[], pools: readonly Pool[]): boolean {
   const pool = pools.find((candidate) => contains(candidate.prefix, prefix))

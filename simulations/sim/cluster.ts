@@ -491,7 +491,7 @@ export class SimulatedCluster {
     if (!condition) this.referee.violations.push({ checker: 'scenario', host, what })
   }
 
-  /** Returns the host's confirmed subnet as text. */
+  /** Returns the host's subnet in CIDR notation, or undefined if none of its subnet claims is confirmed. */
   subnetOf(host: SimulatedHost): string | undefined {
     return loadOwnRecord(host)?.claims.find(({ state }) => state === 'confirmed')?.prefix.text
   }

@@ -107,7 +107,7 @@ export const faults = {
     for (const host of hosts) if (host !== seed && host.isRunning) swarm.readdress(host)
     return noopRepair
   },
-  // Moves hosts to other LANs, behind a router. The repair moves all but the first host back.
+  // Moves hosts to other LANs, behind a router. The repair moves them back, except for the first one moved.
   move: (swarm, hosts) => {
     const [seed] = swarm.hosts
     const hit = hosts.filter((host) => host !== seed && host.isRunning)
@@ -195,7 +195,7 @@ export const faults = {
     for (const host of hosts) host.kernel.failWrites(3)
     return noopRepair
   },
-  // Switches each agent to the newer version, or back.
+  // Restarts each agent as a simulated newer version. An agent that was already upgraded is rolled back instead.
   upgrade: (swarm, hosts) => {
     const hit = hosts.filter((host) => host.isRunning)
     for (const host of hit) {

@@ -10,7 +10,7 @@ import { enableEncryption } from './make-host.ts'
 import type { Violation } from './observed.ts'
 import { startWireguardKeepalives } from './sites.ts'
 
-/** How long to wait for stale state to expire. The longest-lived state is the agents' reports about untrusted nodes. */
+/** How long to wait for the agents' stale state to expire. Their reports about untrusted nodes take the longest. */
 const expiryMs = 600_000
 const startMs = 45_000
 
@@ -68,7 +68,7 @@ function placeLike(swarm: SimulatedCluster, host: SimulatedHost, model: Simulate
  */
 function beliefsOf({ own, nodes, problems }: AgentView): string[] {
   return [
-    // Ignore lost container addresses, because the fresh cluster has no containers.
+    // Leave out the `addresses-lost` problem. It concerns containers, and the freshly started cluster has none.
     ...problems.flatMap((problem) =>
       problem.code === 'addresses-lost'
         ? []

@@ -233,8 +233,8 @@ export function* expectedRoutesToSingleContainers(
       [...addressesIn(each)].some(({ text }) => text === address.text),
     )
     const awardee = nodes.find((node) => node === award?.node)
-    // The node that now owns the subnet decides who keeps a contested address. If there is no reachable owner, the
-    // contender with the lowest id keeps it.
+    // If several nodes want to keep the same address, the current owner of its subnet picks one (`awardee`). If the
+    // subnet has no reachable owner, the node with the lowest id keeps the address.
     const isUnheld = holder === undefined || isGone(holder.origin)
     const keeper = awardee ?? (isUnheld ? nodes.sort()[0] : undefined)
     if (keeper === undefined) continue

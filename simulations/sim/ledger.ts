@@ -26,7 +26,10 @@ export class LogOfPublishedEntries {
   #standings: readonly ResolvedClaim[] | undefined
   readonly #isOut: (body: RecordOrTombstone) => boolean
 
-  /** `isOut` returns true for entries to ignore, such as those with a revoked certificate. */
+  /**
+   * `isOut` returns true for node records and tombstones that must be ignored, such as those with a revoked
+   * certificate.
+   */
   constructor(isOut: (body: RecordOrTombstone) => boolean = () => false) {
     this.#isOut = isOut
   }

@@ -39,7 +39,10 @@ export class EntryLogsByNetworkPartition {
     this.#byGroup = new Map([[0, this.#joined()]])
   }
 
-  /** Reduces each group's ledger to the entries that `storedBy` returns. */
+  /**
+   * For each side (`group`) of a network partition, keeps only the records and tombstones that `storedBy` returns for
+   * that side.
+   */
   reduce(storedBy: (group: number) => Iterable<SignedEntry>): void {
     for (const [group, ledger] of this.#byGroup) {
       this.#byGroup.set(group, ledger.reducedTo(storedBy(group)))

@@ -156,7 +156,8 @@ export class SimulatedNetwork {
     this.extend(station, addresses, location)
     for (const connection of station.connections()) {
       const peer = connection.other(station)
-      // The moved host's end closes at once, because its kernel resets the connections that used a removed address.
+      // Close the moved host's end of the connection at once, because its kernel resets connections that used a
+      // removed address.
       connection.close(station)
       if (peer.isRunning && connection.fallsSilent(peer)) this.#silence(peer, connection)
     }
@@ -402,7 +403,9 @@ export class SimulatedNetwork {
     }
   }
 
-  /** Closes one end and informs the other if it is reachable. */
+  /**
+   * Closes `station`'s end of the connection. If the peer is reachable, its end closes too, after the network latency.
+   */
   #end(station: SimulatedTransport, connection: SimulatedConnection<SimulatedTransport>): void {
     const peer = connection.other(station)
     connection.close(station)

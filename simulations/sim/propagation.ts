@@ -38,7 +38,9 @@ export function startSettledCluster(
   return swarm
 }
 
-/** Returns, for each sampled container, the time until the last host knew of it. */
+/**
+ * Starts containers in a simulated cluster. Returns how long it took for all hosts to learn of each sampled container.
+ */
 export function measurePropagation({ samples, knows, ...options }: PropagationOptions): Millis[] {
   const swarm = startSettledCluster(options)
   const { world } = swarm

@@ -453,8 +453,8 @@ export class InvariantMonitor implements HostObserver {
 }
 
 /**
- * True if `viewer` considers the node unresponsive, but has not declared its host down. A node behind NAT can stay in
- * that state if too few nodes are left to report it.
+ * True if `viewer` considers `node` unresponsive, but has not declared the node's host down. A node behind NAT can
+ * stay in that state if too few other nodes are left to report its failure.
  */
 function isOnlyMissed(viewer: SimulatedHost | undefined, node: NodeId): boolean {
   const seen = viewer?.agent?.view().nodes.find(({ record }) => record.origin === node)

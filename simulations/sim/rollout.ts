@@ -79,7 +79,10 @@ class Rollout implements FaultStormHooks {
     this.#check()
   }
 
-  /** Acts as the operator: finishes the rollout, and follows the advice of `starling status`. */
+  /**
+   * Acts as an operator who follows the advice of `starling status`: completes any key change or encryption rollout on
+   * all hosts.
+   */
   afterFaults(): void {
     const swarm = this.#swarm
     swarm.world.runFor(rolloutMs)

@@ -17,7 +17,7 @@ export interface ClusterSample {
   readonly complete: number
   /** The number of subnet claims that lose to a competing claim. */
   readonly conflicts: number
-  /** Messages sent since the start. `bytes` is cumulative too. */
+  /** The total number of messages sent since the simulation started. `bytes` is their total size. */
   readonly messages: number
   readonly bytes: number
 }

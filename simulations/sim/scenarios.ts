@@ -163,7 +163,8 @@ function partitionAndHeal(swarm: SimulatedCluster): void {
 function crashRestart(swarm: SimulatedCluster): void {
   const { random } = swarm.world
   swarm.start(swarm.hosts, 500)
-  // Crash agents at random times while they join and claim subnets, so that a crash can hit any stage of a disk write.
+  // Crash agents while they are joining and claiming subnets. The timing is random, so that a crash can hit any stage
+  // of a disk write.
   for (let round = 0; round < swarm.hosts.length; round += 1) {
     swarm.world.runFor(random.between(0, 3_000 / swarm.hosts.length))
     const victim = swarm.host(random.below(swarm.hosts.length))

@@ -93,7 +93,7 @@ export function canDeliverPacket(from: Socket, to: Socket, size?: number): boole
   if (target?.type !== 'via' && target?.type !== 'tunnel') return false
   const here = from.kernel.conditions
   const there = to.kernel.conditions
-  // Cap the size at the route's MTU, because the kernel would fragment a larger packet.
+  // Cap the packet's size at the route's MTU, because the kernel would fragment a larger packet.
   const routeMtu = target.mtu ?? (target.type === 'via' ? linkMtu : 1_450)
   if (Math.min(size ?? routeMtu, routeMtu) > pathMtu(target, [here, there])) return false
   if (target.type === 'via') return to.kernel.has(target.nextHop) && !here.checksSources

@@ -58,7 +58,7 @@ export class FakeWireguard {
     this.kernel = kernel
   }
 
-  /** Creates the function with which one agent process configures the device. */
+  /** Returns a function that configures this simulated WireGuard device. Each agent process gets its own. */
   adapter(
     publicKey: string,
   ): (wanted: DesiredWireguardState | undefined) => ResourceReconcileResult {
@@ -88,8 +88,8 @@ export class FakeWireguard {
   }
 
   /**
-   * Follows a packet through WireGuard, including a relay, and returns the kernel that finally receives it. In the mode
-   * `look`, the packet leaves no trace in NAT state, endpoints or counters.
+   * Follows a packet through WireGuard, via a relay host if needed, and returns the kernel that finally receives it.
+   * If `how` is `look`, this only inspects the path, without changing NAT state, peer endpoints or counters.
    */
   carry(packet: Packet, how: 'send' | 'look', relaysLeft = 1): FakeKernel | undefined {
     const peer = this.#peerFor(packet.to)

@@ -11,8 +11,8 @@ import type { LeaseInfo } from '../wire/proto/starling.ts'
 export type CachedCniLease = Pick<LeaseInfo, 'address' | 'door' | 'network' | 'id' | 'interface'>
 
 /**
- * Returns the cached leases, or an error message if the directory or any file in it is unreadable. Files that are not
- * CNI results are skipped.
+ * Reads containers' addresses from libcni's result cache in `directory`. Files that are not CNI results are skipped.
+ * Returns an error message if the directory or any file in it is unreadable.
  */
 export async function readCniResults(
   directory: string,

@@ -21,7 +21,7 @@ export const commandsWithOwnFlagParsing: readonly string[] = [
 export const withSocketAndJsonOptions = (command: Command, about: string): Command =>
   withSocketOption(command.option('--json', 'print JSON'), about)
 
-/** Adds only the description and `--socket`, for commands without JSON output. */
+/** Adds a description and the `--socket` option to a command that has no JSON output. */
 export const withSocketOption = (command: Command, about: string): Command =>
   command
     .description(about)

@@ -1,4 +1,4 @@
-/** Fits help to the terminal's width, or to 80 columns in a pipe. */
+/** Wraps `--help` output to the terminal's width, or to 80 columns when the output is piped. */
 
 import { Help, type HelpConfiguration } from 'commander'
 

@@ -60,7 +60,7 @@ async function storedTransit(config: Config): Promise<DesiredForwardPolicy> {
   const { stateDir, bridge, protocol, encryption, firewall } = config
   const stored = await readIdentity(stateDir)
     .then((identity) => identity && readStoredState(stateDir, identity.id))
-    // Ignore damaged state here. The agent reports it.
+    // If the stored state is damaged, continue without it. Reporting the damage is left to the agent.
     .catch(() => undefined)
   const record = recordUnlessTombstone(stored?.own.entry)
   const pools = (record ?? config).pools.map(({ prefix }) => prefix)

@@ -9,7 +9,10 @@ import type { StepReporter } from './steps.ts'
 
 export interface ContainerRuntime<FeatureFields extends SettingFields = Record<never, never>> {
   readonly name: string
-  /** Detects the runtime and returns how to set it up for starling. Returns false if it is not installed. */
+  /**
+   * Detects this container runtime on the host, and returns a plan for setting it up to use starling. Returns false if
+   * the runtime is not installed.
+   */
   find(config: Config & SettingValuesOf<FeatureFields>): Promise<RuntimeSetupPlan | false>
   /**
    * Checks whether the plugin or network that starling set up in this container runtime still matches the settings.
@@ -18,7 +21,7 @@ export interface ContainerRuntime<FeatureFields extends SettingFields = Record<n
   refresh?(config: Config & SettingValuesOf<FeatureFields>): Promise<RuntimeSetupPlan | false>
   /** Instructions for the steps that the operator must do by hand. */
   advice?(status: StatusResponse): string[]
-  /** Adds runtime-specific details to a problem's message. */
+  /** Adds details about this container runtime to a problem's message. */
   reword?(problem: ProblemInfo): Promise<ProblemInfo>
   /**
    * Finds the networks and plugins that `starling down` must remove, without changing anything. Rejects with a

@@ -110,7 +110,7 @@ export function reportFailure(
   return code === 'usage' ? exitCode.usage : exitCode.failed
 }
 
-/** Prints a response, either as JSON or formatted by `text`. */
+/** Prints a command's result: as JSON with `--json`, and otherwise using `text`. Returns the exit code for success. */
 export function printResult<Answer>(
   { json }: Pick<CommonOptions, 'json'>,
   answer: Answer,
@@ -121,7 +121,7 @@ export function printResult<Answer>(
   return exitCode.fine
 }
 
-/** Formats a response that consists of a single message. */
+/** Returns the `message` field of an agent's response, made safe for printing to a terminal. */
 export const printableMessageOf = ({ message }: { readonly message: string }): string =>
   toPrintable(message)
 

@@ -1,4 +1,4 @@
-/** Adds the settings to the help of commands that accept them. */
+/** Lists the agent's settings in the `--help` output of the commands that accept them as flags. */
 
 import { type Command, Option } from 'commander'
 import { defaultValuesOf } from '../config/field.ts'

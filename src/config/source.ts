@@ -34,7 +34,7 @@ export interface EffectiveSetting {
   readonly value: Scalar | readonly Scalar[] | null
   /** Where the value comes from. */
   readonly from: SettingOrigin
-  /** The flag, the variable or `file:line`. Empty for a default. */
+  /** The flag, environment variable or `file:line` that set the value. Empty for a default. */
   readonly where: string
 }
 
@@ -57,7 +57,7 @@ export function splitRawValues(text: string, isList: boolean, where: string): Ra
 
 /** An error in the configuration. */
 export interface ConfigProblem {
-  /** A flag, a variable, `file:line` or the name of a setting. */
+  /** Where the error is: a flag, an environment variable, `file:line` or the name of a setting. */
   readonly where: string
   /** What is wrong. */
   readonly message: string

@@ -59,7 +59,7 @@ export const agentCommand: Agent['agentCommand'] = async (args, stop) => {
   return outcome
 }
 
-/** Runs the script as a function with the parameters of a CommonJS module. */
+/** Runs the agent's compiled script as a CommonJS module, and returns its exports. */
 function exportsOf(script: Script, filename: string): Agent {
   const module = { exports: {} as Agent }
   const run = script.runInThisContext() as (...words: unknown[]) => void

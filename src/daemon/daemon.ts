@@ -306,7 +306,7 @@ class Daemon {
       this.#end(stop.reason)
     }
     const resync = () => {
-      // The result can be ignored, because the agent logs the outcome itself.
+      // Do not wait for the result of the resync, because the agent logs the outcome itself.
       void this.#operator.command({ type: 'resync' })
     }
     if (stop.aborted) end()

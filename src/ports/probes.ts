@@ -10,7 +10,8 @@ export type ProbeEvent = Extract<
 
 export interface ProbeSender {
   /**
-   * Sends probes, and never throws. Echoes are authenticated, so only a host that has received the probe can answer it.
+   * Sends datagrams that test the paths to other hosts. Never throws. Replies are authenticated, so only a host that
+   * has received a probe can answer it.
    */
   send(probes: ProbeBatch): void
 }

@@ -18,7 +18,7 @@ export interface TrafficCounters {
     readonly sent: Record<SyncMessageKind, MessageAndByteCounts>
     readonly received: Record<SyncMessageKind, MessageAndByteCounts>
   }
-  /** How many gossiped entries were accepted, ignored and rejected. */
+  /** How many gossiped node records and tombstones were accepted, ignored and rejected. */
   readonly verdicts: Record<GossipVerdict, number>
 }
 

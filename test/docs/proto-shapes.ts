@@ -25,7 +25,7 @@ function fieldOf({ name, type, repeated, comment }: protobuf.Field): JsonField {
     name,
     type: scalar ?? 'object',
     isList: repeated,
-    // A message field may be null in JSON if its comment contains the word "Absent".
+    // A non-scalar field may be null in JSON if its comment in the .proto file contains the word "Absent".
     isNullable: scalar === undefined && /\bAbsent\b/.test(text),
     isOptional: false,
     meaning: text.replace(/\bAbsent\b/g, 'Null').replace(/"([a-z-]+)"/g, '`$1`'),

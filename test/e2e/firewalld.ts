@@ -1,8 +1,8 @@
 /** Creates the rules of firewalld 1.3 for forwarded packets, as input for nft. */
 
 /**
- * Returns the nft table. `trusted` assigns an interface or source to the `trusted` zone; all other packets are in
- * `public`.
+ * Returns firewalld's nftables table, as input for nft. `trusted` assigns an interface or source address to the
+ * `trusted` zone. All other packets are in the `public` zone.
  */
 export function firewalldTable(
   trusted: { readonly interface?: string; readonly source?: string } = {},

@@ -14,7 +14,9 @@ import type { NodeRecord, SignedEntry } from '../../src/core/records/record.ts'
 import { pack } from '../../src/wire/packing.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
 
-/** The settings, passed as JSON in the program's first argument. */
+/**
+ * The settings of this program, which acts as a hostile cluster member. They are passed as JSON in its first argument.
+ */
 export interface HostileMemberSettings {
   readonly address: string
   readonly pool: string

@@ -42,7 +42,7 @@ export interface UnderlayScenario extends UnderlayScripts {
   readonly advice?: RegExp
   /** The indexes of the hosts whose status must match `advice`. Default: all. */
   readonly advisers?: readonly number[]
-  /** Scripts that fix the network as the advice recommends. */
+  /** Scripts that fix the network in the way that `starling status` advises. */
   readonly mend?: UnderlayScripts
   /** A pattern that the IPv4 routes of the first tested host (`near`) must match at the end of the test. */
   readonly route: RegExp

@@ -45,7 +45,7 @@ const nextHops: fc.Arbitrary<Address[]> = fc
 
 const certificate = fc.uint8Array({ maxLength: 200 })
 
-/** Adds a certificate to some of the generated bodies. */
+/** Wraps the generator `body`, so that some of the objects it generates get a random `certificate` field. */
 const certified = <B extends object>(body: fc.Arbitrary<B>): fc.Arbitrary<B> =>
   fc
     .tuple(body, fc.option(certificate, { nil: undefined }))

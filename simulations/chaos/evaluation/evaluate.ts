@@ -22,7 +22,7 @@ export interface ChaosResult {
     /** For each kind of fault, the number of echoes (test packets between containers) whose loss it explains. */
     readonly excused: ReadonlyMap<FaultName, number>
     readonly unexcused: number
-    /** An upper bound on the number of lost echoes that the injected faults could explain. */
+    /** An upper bound on the number of lost test packets that the injected faults could explain. */
     readonly allowed: number
   }
   /**

@@ -100,7 +100,10 @@ function hinders(other: InjectedFault, from: number, fromMs: Millis, toMs: Milli
   return isMeanwhile && (realm === 'line' || fault.hosts.includes(from))
 }
 
-/** Reports packets for pool addresses that leaked to the LAN's default gateway while no fault was affecting routes. */
+/**
+ * Reports packets for container addresses that leaked to the LAN's default gateway. Leaks are excused while a fault is
+ * affecting routes.
+ */
 function leaks(lines: readonly ChaosLogLine[], played: readonly InjectedFault[]): ChaosViolation[] {
   const samples = lines.flatMap((line) => (line.type === 'sample' ? [line] : []))
   const touching = played.filter(({ fault }) => faultDefinitionOf(fault.name).costs === 'own')

@@ -22,7 +22,7 @@ const descriptorsMax = 600
  */
 const eventsMax = 1_000
 const minuteMs = 60_000
-/** All prefixes that the `announce-storm` fault announces begin with this text. */
+/** The leading octets of every prefix announced by the `announce-storm` fault. */
 const stormPrefix = '10.200.'
 /** How long after a fault's repair an agent may still log errors. */
 const errorMs = 30_000
@@ -33,7 +33,7 @@ export function checkInvariants(
 ): ChaosViolation[] {
   const nodes = lines.flatMap((line) => (line.type === 'node' ? [line] : []))
   const routes = lines.flatMap((line) => (line.type === 'route' ? [line] : []))
-  // Skip samples without claims, because an agent that has just started has not claimed its subnet yet.
+  // Skip the log lines in which an agent has no subnet. An agent that has just started has not claimed one yet.
   const holders = successions(nodes.filter(({ claims }) => claims.length > 0))
   const left = holders.flatMap(([before, after]) =>
     before.claims.filter((claim) => !after.claims.includes(claim)),

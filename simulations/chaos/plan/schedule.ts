@@ -15,7 +15,7 @@ export interface ScheduledFault {
   /** When the fault starts, relative to the start of its round. */
   readonly atMs: Millis
   readonly forMs: Millis
-  /** The affected hosts. Their order may matter. */
+  /** The numbers of the hosts that the fault affects. For some faults, the order matters. */
   readonly hosts: readonly number[]
   /** A random number in [0, 1), from which the fault derives any further choices. */
   readonly share: number

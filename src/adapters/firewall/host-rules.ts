@@ -54,7 +54,10 @@ export class HostFirewallRulesCache {
     return name !== 'nat' || isRead || of === 'base chain'
   }
 
-  /** Drops the cache if the rules have changed. `isWatched` says whether nftables notifications are being received. */
+  /**
+   * Discards the cached firewall rules if the host's rules have changed. `isWatched` is true if the agent is receiving
+   * nftables change notifications.
+   */
   async refresh({ isWatched }: { readonly isWatched: boolean }): Promise<void> {
     const now = this.#clock.now()
     const legacy = (

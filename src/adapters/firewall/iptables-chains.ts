@@ -167,8 +167,8 @@ function conditionOf(word: string, rest: readonly string[]): Condition | undefin
             .map((type) => matchesAddrtype(flow, word === '--src-type' ? 'from' : 'to', type)),
         )
     case '--tcp-flags':
-      // Evaluate the flags (`value` is the mask) against a connection's first packet, which has only SYN set. For a
-      // reply, the result is unknown.
+      // In `--tcp-flags MASK SET`, `value` is MASK and `second` is SET. Match them against a connection's first
+      // packet, which has only the SYN flag. For a reply packet, the result is unknown.
       return ({ isReply }) =>
         isReply ? undefined : second === (value.includes('SYN') ? 'SYN' : 'NONE')
     case '-m':

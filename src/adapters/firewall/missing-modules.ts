@@ -14,7 +14,10 @@ interface Probe {
   /** Matches the text of nftables rules that need the kernel module being probed. */
   readonly use: RegExp
   readonly family?: 'bridge'
-  /** The body of a test chain that needs only this module and its dependencies. */
+  /**
+   * The body of an nftables chain that tests for the kernel module. It needs only that module and the module's
+   * dependencies.
+   */
   readonly chain: string
 }
 
@@ -54,7 +57,8 @@ export async function explainMissingModules(
 }
 
 async function missingModules(error: string, rules: string): Promise<string[]> {
-  // iptables prints the same error whether nft_compat or the extension's own module is missing.
+  // Name both nft_compat and the iptables extension's own module, because iptables prints the same error whichever is
+  // missing.
   const extension = /Extension (\w+) revision/.exec(error)?.[1]
   if (extension) return [`nft_compat or xt_${extension}`]
   if (await isRefused({ chain: '' })) return ['nf_tables']

@@ -220,7 +220,7 @@ const jumpsTo = (ours: string, { chains }: NftTable) =>
 const leadsTo = (ours: string, action: { readonly type: string; readonly chain?: string }) =>
   action.chain === ours
 
-/** Returns the distinct tables, as strings such as `inet filter`. */
+/** Returns each nftables table's family and name, such as `inet filter`, without duplicates. */
 const placesOf = (tables: readonly { readonly family: string; readonly table: string }[]) =>
   new Set(tables.map(({ family, table }) => `${family} ${table}`))
 

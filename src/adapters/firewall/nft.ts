@@ -28,7 +28,10 @@ export const segfaultExitCode = 139
 let program: 'nft' | 'nft-newer' = 'nft'
 let isNewer: boolean | undefined
 
-/** Runs nft, and retries with `nft-newer` if an old nft crashes. `execute` must resolve even if the program crashes. */
+/**
+ * Runs nft. If an old version crashes, retries with `nft-newer`, a second binary in starling's container image.
+ * `execute` must resolve even if the program crashes.
+ */
 export async function runNftWithFallback(
   execute: Execute,
   args: readonly string[],
@@ -44,7 +47,7 @@ export async function runNftWithFallback(
   if (outcome.stderr.includes('Could not open file "/dev/stdin"'))
     outcome = await execute(['sh', '-c', 'cat | "$@"', 'sh', used, ...args], script)
   if (outcome.exitCode !== segfaultExitCode || (await isNewerNft(execute, used))) return outcome
-  // Forget the cached version, because the operator may upgrade nft in response to the crash.
+  // An old nft has crashed. Forget the cached result of its version check, because the operator may now upgrade nft.
   isNewer = undefined
   if (!(await isNewerNft(execute, 'nft-newer').catch(() => false)))
     return { ...outcome, stderr: nftCrashMessage.cause }

@@ -52,7 +52,10 @@ export class ManagedNftTable {
     this.#write = write
   }
 
-  /** True if the next call of `keep` writes the whole table again. */
+  /**
+   * True if the table may differ from what we last wrote, because of another program or a failed write. The next call
+   * of `keep` then rewrites the table.
+   */
   get needsRepair(): boolean {
     return (this.#isInDoubt || this.#altered !== undefined) && this.#written !== undefined
   }

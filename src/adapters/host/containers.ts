@@ -97,7 +97,7 @@ async function readDirectory(path: string): Promise<View> {
     }
     return { inodes, isWhole }
   } catch {
-    // The directory is missing or unreadable, so nothing is known.
+    // The directory is missing or unreadable, so we cannot tell which network namespaces exist.
     return unknownView
   }
 }

@@ -29,11 +29,11 @@ export const peerRateLimits: PeerRateLimits = {
 }
 
 /**
- * Returns the higher limits that apply while this node joins.
+ * Returns the higher per-peer rate limits that apply while this node joins the cluster.
  *
- * A joining node must receive the whole cluster state in the first response from a peer, or it could claim a subnet
- * that is taken. The limits therefore allow for `nodesMax` node records. They also allow for the entries that mark
- * removed nodes and freed prefixes, which have two signatures each.
+ * A joining node must receive the whole cluster state in a peer's first response, or it could claim a subnet that is
+ * taken. The limits therefore allow for `nodesMax` node records. They also allow for the entries that mark removed
+ * nodes and freed prefixes, which have two signatures each.
  */
 export const rateLimitsWhileJoining = (nodesMax: number): PeerRateLimits => ({
   ...peerRateLimits,

@@ -31,7 +31,7 @@ export interface DiallerDeps {
     options: {
       onProgress: (event: { type: string }) => void
       signal?: AbortSignal
-      /** Opens a new connection even if the peer is already connected. */
+      /** If true, a new connection is opened even if the peer is already connected. */
       force?: boolean
     },
   ) => Promise<Connection>

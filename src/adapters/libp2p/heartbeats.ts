@@ -53,7 +53,9 @@ const factors = {
    * Without the pause, each alarm among overloaded hosts would trigger the next.
    */
   alarmPause: 15,
-  /** If the heartbeat timer is late by more than this, we assume that our own event loop stalled. */
+  /**
+   * If the heartbeat timer is late by more than this fraction of `watchMs`, we assume that our own event loop stalled.
+   */
   stall: 0.5,
 }
 const unwatchedPingMs = 18_000

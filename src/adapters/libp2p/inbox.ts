@@ -105,8 +105,8 @@ export class InboundMessageQueue {
   }
 
   /**
-   * Starts a new turn with a budget that grows with the time since the last turn. On an overloaded host turns are far
-   * apart, and a fixed budget would leave messages queued for seconds.
+   * Resumes processing queued messages in a new turn of the event loop. The longer the pause was, the more work this
+   * turn may do. On an overloaded host turns are far apart, and a fixed limit would leave messages queued for seconds.
    */
   #resume(): void {
     const earned =

@@ -51,7 +51,10 @@ export class FrameSendQueue {
   #queuedBytes = 0
   #write: ((frame: Uint8Array) => Promise<void>) | undefined
   #writing = false
-  /** True if a `delta` frame was dropped, and the queue has not been empty since. See `pushDelta`. */
+  /**
+   * True if a `delta` frame (one piece of an anti-entropy response) was dropped. `pushDelta` then drops later pieces
+   * too, until the queue is empty.
+   */
   #hasGap = false
 
   /** The `broken` callback runs at most once, and never before `opened` has been called. */

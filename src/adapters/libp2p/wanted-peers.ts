@@ -60,8 +60,8 @@ export function createDiallerForWantedPeers(
 }
 
 /**
- * Returns the addresses that may be dialled: plain TCP addresses in permitted networks. A record must not be able to
- * trigger DNS lookups or select other transports.
+ * Returns the addresses that may be dialled: plain TCP addresses in permitted networks. The addresses come from other
+ * nodes, which must not be able to make this node look up DNS names or use other transports.
  */
 export function dialableAddresses(
   addresses: readonly string[],

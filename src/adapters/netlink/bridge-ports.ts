@@ -48,8 +48,8 @@ export class BridgePortTracker {
   }
 
   /**
-   * Returns and clears the ports that another program detached. Excludes ports that were detached because they or the
-   * bridge were deleted.
+   * Returns the ports that another program has detached from the bridge since the last call. A port does not count if
+   * it was detached because it or the bridge was deleted.
    */
   takeStrays(): Port[] {
     const released = this.#released

@@ -216,8 +216,8 @@ export class BridgeConfigurator {
 
 /** Makes the bridge keep its IPv6 addresses while it is down. Best effort: lost addresses are added again anyway. */
 async function keepAddressesOnDown(name: string, { settings }: LinkEditor): Promise<void> {
-  // Ignore errors. The write fails if /proc/sys is read-only or IPv6 is disabled. Disabled IPv6 is reported later,
-  // when adding the address fails.
+  // Ignore errors. Setting the sysctl fails if /proc/sys is read-only or IPv6 is disabled. Disabled IPv6 is reported
+  // later, when adding an IPv6 address to the bridge fails.
   await ensureSysctl(settings, `net/ipv6/conf/${name}/keep_addr_on_down`, '1').catch(() => false)
 }
 

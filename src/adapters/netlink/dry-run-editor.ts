@@ -22,7 +22,7 @@ export class DryRunLinkEditor implements LinkEditor {
   readonly settings: SysctlAccess
   readonly #reader: KernelReader
   readonly #record: (command: string) => void
-  /** The links that were added, changed or removed, by their indexes. */
+  /** The links that this dry run has pretended to add, change or remove, by interface index. */
   readonly #links = new Map<number, LinkDetails>()
   #added: KernelAddress[] = []
   readonly #gone: Placed[] = []

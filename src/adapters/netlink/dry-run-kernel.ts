@@ -94,7 +94,7 @@ export class DryRunKernel implements Kernel {
       }
       const before = this.#routes.get(key)
       if (change.type === 'remove' && before) {
-        // The route was added earlier in this dry run, so cancel that command rather than record a removal.
+        // This dry run added the route earlier. Withdraw the recorded `add` command instead of recording a removal.
         this.#record(
           this.#routeCommand({ type: 'add', key: change.key, target: before.target }, nameOf),
           'undone',

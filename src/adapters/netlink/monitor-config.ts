@@ -21,7 +21,7 @@ export interface NetlinkMonitorConfig {
    */
   readonly readsRoutes: boolean
   readonly scope: SerializedRoutesOfInterest
-  /** Additional prefixes to report, in the format of `prefixToMapKey`. */
+  /** Prefixes outside `scope` whose route changes must also be reported, in the format of `prefixToMapKey`. */
   readonly watched: readonly string[]
 }
 

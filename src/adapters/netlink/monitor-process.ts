@@ -15,7 +15,7 @@ export interface NetlinkMonitorCallbacks {
   /** Called when the monitor's receive buffer overran and notifications were lost. */
   readonly overrun: () => void
   readonly message: (message: NetlinkMessage) => void
-  /** Called after all messages from one read have been delivered. */
+  /** Called after each chunk of the monitor's output, once all its complete messages have been delivered. */
   readonly rest: () => void
   readonly ended: (end: MonitorExitStatus) => void
 }
@@ -63,8 +63,9 @@ export class NetlinkMonitorProcess {
   }
 
   /**
-   * Sends the current configuration. Resolves with the receive buffer's size once the monitor has applied it, or with
-   * undefined if the monitor has exited. Only one update is in flight at a time, and later calls are coalesced.
+   * Sends the current configuration to the monitor process, and waits until it is applied. Resolves with the size of
+   * the monitor's receive buffer, or with undefined if the monitor has exited. Calls made while an update is in flight
+   * are combined into one further update.
    */
   order(): Promise<number | undefined> {
     this.#next ??= Promise.withResolvers()

@@ -7,8 +7,8 @@ import { decodeRouteMessage } from './route-message.ts'
 import { messageFlag, messageType, netlinkHeaderLength } from './rtnetlink.ts'
 
 /**
- * The queue's limit, about 2 MiB. When it is reached, all notifications are dropped and reported as lost, because a
- * dump is cheaper than processing them.
+ * The maximum number of queued notifications, about 2 MiB in total. At this limit all of them are dropped and reported
+ * as lost, because rereading the kernel's state is cheaper than processing them.
  */
 const waitingMax = 16_384
 
@@ -19,7 +19,7 @@ export interface KernelNotification {
 }
 
 export interface NotificationBatch {
-  /** Some notifications before these were lost. */
+  /** True if notifications were lost before this batch. */
   readonly lost: boolean
   /** The monitor process has seen the agent's own route writes up to this netlink sequence number. */
   readonly seq: number

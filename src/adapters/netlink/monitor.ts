@@ -82,7 +82,10 @@ export class KernelMonitor {
   #timer: NodeJS.Timeout | undefined
   #isStopped = false
 
-  /** `program` is the path of the native monitor, or an empty string for the Node fallback. */
+  /**
+   * `program` is the path of the native helper that receives netlink notifications. If it is empty, a helper written
+   * for Node is used instead.
+   */
   constructor(program: string, handlers: MonitorHandlers) {
     this.#program = program
     this.#handlers = handlers

@@ -15,8 +15,8 @@ import type { KernelReader } from './reader.ts'
 import { neighbourState } from './rtnetlink.ts'
 
 /**
- * The probe timeout. It must outlast the kernel's own check, which waits 5 s after a stale neighbour entry is used and
- * then sends three solicitations.
+ * How long to wait for a probed neighbour to respond. This must outlast the kernel's own reachability check, which
+ * waits 5 s after a stale neighbour entry is used and then sends three solicitations.
  */
 const probeTimeoutMs = 12_000
 const everyMs = 1_000

@@ -59,7 +59,10 @@ export class NftablesListener implements NftListener {
   #timer: NodeJS.Timeout | undefined
   #isStopped = false
 
-  /** `program` is the path of the native monitor, or an empty string for the Node fallback. */
+  /**
+   * `program` is the path of the native helper that receives netlink notifications. If it is empty, a helper written
+   * for Node is used instead.
+   */
   constructor(
     handlers: NftChangeHandlers,
     { program = nativeMonitorPath(), receiveBytes = receiveBytesDefault } = {},

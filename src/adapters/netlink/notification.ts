@@ -1,4 +1,4 @@
-/** Converts the monitor's notifications into changes for the core. */
+/** Decodes raw netlink notifications into `KernelChange` values for the agent's core. */
 
 import type { KernelChange } from '../../core/kernel/route.ts'
 import type { LinkDetails } from '../../ports/links.ts'

@@ -228,7 +228,10 @@ export class KernelReader {
     return this.#names.get(ifindex) ?? `if${ifindex}`
   }
 
-  /** Dumps IPv4 and then IPv6. `rest` holds the request header's words after the family. */
+  /**
+   * Sends a netlink dump request of the given `type` for IPv4 and then for IPv6, and joins the results. `rest` holds
+   * the 32-bit words that follow the address family in the request header.
+   */
   async #dumpBoth<T>(
     type: number,
     rest: readonly number[],

@@ -83,8 +83,8 @@ export class NetlinkRouteWriter {
   }
 
   /**
-   * Encodes a chunk of changes. Returns the sequence number of the last message, or undefined if no change could be
-   * encoded.
+   * Encodes a chunk of route changes as netlink messages. Returns the last message's sequence number, or undefined if
+   * no change could be encoded.
    */
   #encode({ changes, from, end, firstSeq, failures }: Chunk): number | undefined {
     this.#writer.clear()

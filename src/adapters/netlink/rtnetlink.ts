@@ -1,4 +1,4 @@
-/** The constants of rtnetlink that are used here (linux/netlink.h, rtnetlink.h, if_link.h, if_addr.h). */
+/** The rtnetlink constants that starling uses, from linux/netlink.h, rtnetlink.h, if_link.h and if_addr.h. */
 
 export const rtnetlinkSocketProtocol = 0
 export const netfilterSocketProtocol = 12

@@ -30,7 +30,10 @@ interface Settings {
   readonly listen: readonly Address[]
 }
 
-/** Returns the configuration, or an error message if the certificate or the join token is invalid. */
+/**
+ * Loads the configuration that decides which nodes are admitted to the cluster. Returns an error message if this
+ * node's certificate or join token is invalid.
+ */
 export async function loadAdmissionConfig({
   config,
   keys,

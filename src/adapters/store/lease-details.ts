@@ -1,6 +1,6 @@
 /**
- * Serializes the lease fields that have no column in the `leases` table. They are stored in the `meta` table, so that
- * older versions can still write the file.
+ * Serializes the lease fields that have no column in the `leases` table. They go into the `meta` table instead of new
+ * columns, so that older agent versions can still write to the database.
  */
 
 import type { Lease, LeaseDetails } from '../../core/addresses/lease.ts'
@@ -76,8 +76,8 @@ function completed(lease: Lease, stored: Workload | undefined): Workload | undef
 }
 
 /**
- * Recovers a Nomad workload from the lease name, NAMESPACE/JOB/GROUP. The name can be ambiguous, because JOB and GROUP
- * may contain slashes. Tries every split, and picks one that yields the lease's DNS names.
+ * Works out which Nomad job and group a lease belongs to, from its name: NAMESPACE/JOB/GROUP. JOB and GROUP may
+ * themselves contain slashes, so this tries every split, and picks one that yields the lease's DNS names.
  */
 function jobOf({ name, naming, attachment: { ifname } }: Lease): Workload | undefined {
   const [namespace = '', ...parts] = name.split('/').slice(0, ifname === 'eth0' ? undefined : -1)

@@ -49,8 +49,8 @@ async function commit(changes: readonly LeaseChange[], anew: boolean): Promise<v
     database.commit(changes, batch)
     send({ type: 'committed' })
   } catch (error) {
-    // Reopen the file to find out whether the batch was written. After a disk error, neither SQLite's state nor the
-    // kernel's cache can be trusted.
+    // The commit may have reached the disk despite the error, so reopen the database to find out. After a disk error,
+    // neither SQLite's state nor the kernel's cache can be trusted.
     database.close()
     database = undefined
     const isThere = (await readBatch(error)) === batch

@@ -103,7 +103,7 @@ class LeaseThread {
   }
 
   write(message: LeaseWorkerRequest): Promise<void> {
-    // No need to await the start: a failure shows up in the reply to the message below.
+    // Do not wait for the worker thread to start. If it fails to start, the promise below rejects.
     if (!this.#worker) void this.start()
     return new Promise((resolve, reject) => {
       this.#waiting = { resolve, reject }

@@ -62,8 +62,8 @@ function listsFrom(contents: unknown): StoredContainerLists['lists'] {
   try {
     return expectList(contents, replicatedListLimits.lists, 'lists', decodePagedList)
   } catch {
-    // The contents cannot be decoded although the checksum is valid, so a newer version wrote them. Treat them as
-    // empty.
+    // The file has a valid checksum but cannot be decoded, so a newer agent version must have written it. Treat the
+    // file as empty.
     return []
   }
 }

@@ -44,7 +44,10 @@ export interface BundleOptions {
 export const checkBundlePathIsFree = (path: string): string | undefined =>
   existsSync(path) ? `${path} is there already: remove it, or name another file` : undefined
 
-/** Writes the bundle. Resolves with an error message, or with undefined on success. */
+/**
+ * Writes the support bundle, an archive of diagnostic data. Resolves with an error message, or with undefined on
+ * success.
+ */
 export async function writeBundle(options: BundleOptions): Promise<string | undefined> {
   const { facts, path, socket } = options
   // Fetch leases and events here: no check uses them, so they are not in `facts`.

@@ -171,7 +171,10 @@ export function parseDoctorSettings(settings: readonly api.SettingInfo[]) {
     return value === 'none' ? '' : value
   }
   return {
-    /** The first value of every setting, by key, so that features can read their own settings. */
+    /**
+     * Every setting's value by key, so that features can read their own settings. If a setting is a list, only its
+     * first item is included.
+     */
     written: new Map(settings.map(({ key }) => [key, one(key)])),
     pools: values('pool').flatMap((text) => parsePrefix(text) ?? []),
     bridge: one('bridge'),

@@ -11,8 +11,8 @@ import { gatherFacts } from './gather.ts'
 import { formatReport } from './report.ts'
 
 /**
- * Runs the command. It accepts the agent's settings as flags, so that a host can be checked before its agent first
- * starts.
+ * Runs `starling doctor`. It accepts the agent's settings as flags, so that a host can be checked before its agent
+ * first starts.
  */
 export async function doctorCommand(
   args: readonly string[],

@@ -48,8 +48,8 @@ function needsOf({
       modules: [...natModules, 'nft_masq'],
       loss: consequencesOfMissingModules.masquerade,
     },
-    // These modules are not always needed. Legacy iptables works without nft_compat, and a host whose firewall already
-    // passes container traffic needs neither.
+    // A host may work without these two modules. Legacy iptables does not need nft_compat. If the firewall already
+    // passes container traffic, neither module is needed.
     opens && {
       modules: ['nft_compat', 'xt_comment'],
       loss: consequencesOfMissingModules.opening,

@@ -17,7 +17,10 @@ import { usesStarlingBridge } from './kernel.ts'
 /** The polling interval and timeout while waiting for the agent to start, find a peer or exit. */
 const polling = { everyMs: 100, withinMs: 20_000 }
 
-/** Runs `use`. If the host is a cluster member but no agent is running, starts a temporary agent for the duration. */
+/**
+ * Runs the callback `use`. If the host is a cluster member but no agent is running, a temporary agent runs until the
+ * callback finishes.
+ */
 export async function withAgentRunning(
   { config, args, env, hasService, status }: Installation,
   steps: StepReporter,

@@ -151,7 +151,8 @@ function withKeyFile<T>(
   const { socket, dryRun } = options
   const run = async (): Promise<T> => {
     const file = await findKeyFile(options)
-    // Reload first, in case an earlier run was interrupted after writing the key but before notifying the agent.
+    // Make the agent reload the key file first. An earlier command may have been interrupted after writing a new key
+    // but before notifying the agent.
     if (file.isRunning && !dryRun) await reloadKey(socket)
     const status = file.isRunning ? await withApiClient(socket, fetchStatus) : undefined
     if (status instanceof ApiError) throw new CommandError(status.code, status.message)

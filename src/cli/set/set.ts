@@ -151,7 +151,7 @@ async function refuseLostSubnets({ config }: SettingsChangePlan, socket: string)
   }
 }
 
-/** Restores the old file and restarts the agent. Returns an error that describes the rollback. */
+/** Restores the previous settings file and restarts the agent. Returns an error that describes the rollback. */
 async function restore(
   { path }: SettingsFile,
   { before }: SettingsChangePlan,

@@ -306,7 +306,10 @@ export function commandToChangeSetting(
   return `sed -i -e '$a ${start}${value}' -e '/^${start}/d' ${serviceEnvironmentFile} && systemctl restart starling`
 }
 
-/** Merges the values of several sources. Later sources override earlier ones. */
+/**
+ * Merges the setting values from several sources. Later sources override earlier ones. Throws if any source has
+ * errors.
+ */
 function valuesIn(sources: readonly SettingsSource[]): RawSettingValues {
   const problems = sources.flatMap((source) => source.problems)
   if (problems.length > 0) throw errorOf(problems)

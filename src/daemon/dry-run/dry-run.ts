@@ -108,7 +108,8 @@ interface Plan {
   /** Name of the node. */
   readonly name: string
   /**
-   * Who responded with the cluster's state: `peers`, `nobody`, or `not-asked` if the cluster requires a certificate.
+   * Whether other nodes sent the cluster's state: `peers` if any did, `nobody` if none did, or `not-asked` if the
+   * cluster requires a certificate.
    */
   readonly heard: SimulatedStartResult['heard']
   /** Number of other nodes that are known. */

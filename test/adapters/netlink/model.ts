@@ -50,7 +50,10 @@ export class RouteModel {
     }
   }
 
-  /** Asserts that the reconstructed routes match the kernel, after any pending dump has completed. */
+  /**
+   * Asserts that the routes reconstructed from the netlink adapter's reports match the kernel's real routes. Waits for
+   * any pending route dump first.
+   */
   async check(): Promise<void> {
     await this.#reading
     const believed = textsOf(this.#routes.values())

@@ -37,7 +37,7 @@ export class AllocatorFixture {
   /** The lease changes of the store write that is in progress, if any. */
   pending: readonly LeaseChange[] | undefined
   ipam: Ipam
-  /** All effects other than replies and lease writes. */
+  /** The effects that the allocator has emitted, except for command replies and lease writes. */
   readonly others: Effect[] = []
   readonly #reserve: readonly ReservedRange[]
   readonly #rng: () => number

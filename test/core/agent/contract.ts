@@ -15,7 +15,7 @@ export class AgentInvariantChecker {
    * with its peers.
    */
   #mayRemove = false
-  /** The state on disk, and the state that is being written. */
+  /** `#stored` is this node's state on disk. `#writing` is the state that is being written, if any. */
   #stored: OwnNodeState
   #writing: OwnNodeState | undefined
   readonly #unanswered = new Set<number>()

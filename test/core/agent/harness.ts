@@ -77,7 +77,7 @@ export interface TestHostOptions
 
 /** Perturbs how simultaneous events reach an agent. By default they arrive one by one, in order. */
 export interface DeliveryFaults {
-  /** Delivers simultaneous events as one batch. */
+  /** If true, simultaneous events are delivered as one batch. */
   readonly squash?: boolean
   /** Delivers messages from other nodes twice. */
   readonly duplicate?: boolean

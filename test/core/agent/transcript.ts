@@ -7,7 +7,10 @@ import type { NodeId, RecordOrTombstone } from '../../../src/core/records/record
 import type { SyncMessage } from '../../../src/core/sync-message.ts'
 import type { RecordedStep } from './harness.ts'
 
-/** Formats the steps, with node ids replaced by names for readability. */
+/**
+ * Formats each event that an agent handled, followed by the effects that it emitted. Node ids are replaced by names
+ * for readability.
+ */
 export function formatTranscript(
   steps: readonly RecordedStep[],
   names: ReadonlyMap<NodeId, string>,

@@ -143,7 +143,10 @@ export class FakeKubernetesApi {
     else this.#list(query, headers['accept-encoding'] === 'gzip', response)
   }
 
-  /** Serves a watch. Like the real server, it accepts a resource version that is newer than its own. */
+  /**
+   * Serves a watch request by streaming the changes after resource version `from`. Like the real API server, it
+   * accepts a version that it has not reached yet.
+   */
   #watch(from: number, response: ServerResponse): void {
     if (from < this.oldest) {
       answerWithErrorEvent(expiredStatus)(response)

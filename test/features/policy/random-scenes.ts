@@ -105,7 +105,10 @@ const scene: fc.Arbitrary<KubernetesClusterState> = fc
     ),
   }))
 
-/** The parts of the state that one step can replace. A number means the Pods on that node. */
+/**
+ * The parts of the Kubernetes state that can change from one generated state to the next. 0 and 1 stand for the Pods
+ * on node 0 and node 1.
+ */
 const parts = ['namespaces', 'policies', 'policies', 0, 1] as const
 
 /**

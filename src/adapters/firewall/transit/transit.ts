@@ -86,8 +86,8 @@ export class ForwardPolicyInstaller {
     if (isNeeded) return this.#update(transit, owed)
     if (this.#hasChain !== 'unknown') return
     this.#hasChain = false
-    // No rules are needed, so this only cleans up after an earlier run. Ignore errors, because a host without a working
-    // iptables has nothing to clean up.
+    // This host needs no forwarding rules from us, so the update only removes those that an earlier run left behind.
+    // Ignore errors, because a host without a working iptables has nothing to remove.
     await this.#update(transit, owed).catch(() => undefined)
   }
 

@@ -43,7 +43,10 @@ export function startCluster(
   return [cluster, ...hosts] as [TestCluster, TestHost, TestHost, TestHost]
 }
 
-/** Describes a container with a service address. `name` has the form SERVICE.PROJECT. */
+/**
+ * Returns the metadata of a container whose labels request an address for its service. `name` has the form
+ * SERVICE.PROJECT.
+ */
 export function makeServiceWorkload(name: string, labels: Record<string, string> = {}): Workload {
   const [service = '', project = ''] = name.split('.')
   const all = Object.entries({ address: 'auto', ...labels })
