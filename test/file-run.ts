@@ -14,7 +14,7 @@ export interface TestFileResult {
   /** Node's report without its totals. */
   readonly report: string
   readonly passed: number
-  /** The report's line for each skipped test. */
+  /** The lines of `report` that name a skipped test. */
   readonly skipped: readonly string[]
 }
 

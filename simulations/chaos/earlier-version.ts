@@ -16,8 +16,7 @@ export const releaseBeforeEncryption = 'b2db93e58de5dcb46d4d46638040370c0cc3d044
 export const releaseBeforeNetworkPolicy = 'aa74f7de40fa4a7cace8429ca57b606483ef141f'
 
 /**
- * The release whose network isolation identifies Compose projects by their DNS names. It does not support service
- * addresses.
+ * The last release without service addresses. Its network isolation identifies Compose projects by their DNS names.
  */
 export const releaseBeforeServices = '2a62183060c8482eca4fb5e0bd0fdbf4d8bb6859'
 

@@ -98,7 +98,7 @@ export class TrafficMesh {
     for (const { book } of this.#ends.values()) await book.check(atMs)
   }
 
-  /** Makes all echo programs log their packet totals, and waits until they have. */
+  /** Makes the echo clients in all test containers log their packet totals, and waits until they have. */
   async sum(): Promise<void> {
     for (const { echoes, probes } of this.#ends.values()) {
       await echoes.sum()

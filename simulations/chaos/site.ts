@@ -220,7 +220,10 @@ export class ChaosCluster {
     await host.detach()
   }
 
-  /** Waits until all checks pass, and returns the time of recovery. On timeout, returns the failures instead. */
+  /**
+   * Waits until the cluster has recovered, and returns the time of recovery. On timeout, returns a list of what is
+   * still wrong.
+   */
   async settle({
     except = [],
     withinMs = settleTimeoutMs,

@@ -152,8 +152,8 @@ class Arena implements PostAttackObservations {
     const seed = this.#attackerHost?.address ?? ''
     const key = this.#keyOptions
     await host.startAgent(['--seed', seed, '--join-timeout-ms', '4s', ...key])
-    // When its join timeout expires, the host either keeps waiting (`join-held`) or claims a subnet
-    // (`claim-confirmed`).
+    // Wait for the host's decision after `--join-timeout-ms` expires. It logs `join-held` if it keeps waiting for its
+    // seed, or `claim-confirmed` if it takes a subnet on its own.
     const decided = ({ code }: LogLine) => code === 'join-held' || code === 'claim-confirmed'
     await host.seen('it waits, or claims', decided, { timeoutMs: joinMsMax })
     await sleep(settleMs)

@@ -1,6 +1,6 @@
-/** The list of attacks, with the required setup and additional checks. */
+/** Lists the attack test cases. Each names an attack, the cluster setup that it needs, and any checks of its own. */
 
-/** What a case can inspect after its attack. */
+/** The checks and measurements that a test case can run on the cluster after an attack. */
 export interface PostAttackObservations {
   /** How many connections agents were tricked into making to a third party outside the cluster. */
   readonly hits: number

@@ -39,7 +39,7 @@ export class HostileMember {
   readonly connections: Connection[] = []
   /** Each node's latest record or tombstone, as received from the victims in sync exchanges. */
   readonly received = new Map<NodeId, SignedEntry>()
-  /** If false, the member neither reads nor responds, so messages queue up at its peers. */
+  /** If false, the attacker neither reads nor answers messages, so they queue up at the victims. */
   reads = true
   #published = 0
   readonly #out = new Map<Connection, Promise<Frames>>()

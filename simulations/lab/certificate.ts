@@ -1,4 +1,7 @@
-/** Creates a self-signed certificate for 127.0.0.1, because the quick test tier cannot rely on openssl. */
+/**
+ * Creates a self-signed certificate for 127.0.0.1. Encodes it directly, because the quick tests must run without
+ * openssl installed.
+ */
 
 import { generateKeyPairSync, sign, X509Certificate } from 'node:crypto'
 

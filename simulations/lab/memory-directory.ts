@@ -48,8 +48,8 @@ function isSuitable(directory: string): boolean {
 }
 
 /**
- * Creates this process's directory. Also removes those of killed runs, which would otherwise hold memory until the next
- * boot.
+ * Creates a scratch directory for this process in `parent`. Also removes the directories that killed processes left
+ * behind. On a tmpfs, they would otherwise occupy memory until the next boot.
  */
 function ownDirectoryIn(parent: string): string {
   const ours = `${prefix}${process.getuid?.()}.`

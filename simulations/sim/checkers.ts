@@ -218,8 +218,9 @@ export function checkClaimLossIsJustified(
   const precedes = (owned: ClaimWithOwner, claim: SubnetClaim): boolean =>
     owned.origin !== origin &&
     overlaps(owned.claim.prefix, claim.prefix) &&
-    // The rival claim (`owned`) wins if more nodes support it, or if `compareClaims` ranks it first. The ranking
-    // counts only if the rival's `fence` is current, meaning that the claim was made after the prefix was last freed.
+    // The rival claim (`owned`) wins in either of two cases:
+    // - More nodes support it.
+    // - `compareClaims` ranks it first, and its `fence` shows that it was made after the prefix was last freed.
     (support(owned) > support({ origin, claim }) ||
       (owned.claim.fence >= fenceOf(owned.claim.prefix) &&
         compareClaims(owned, { origin, claim }) < 0))

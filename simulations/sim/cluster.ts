@@ -75,8 +75,8 @@ export class SimulatedCluster {
    */
   isRough = false
   /**
-   * True if the checkers accept any working route, not only the best. Agents retry only one degraded path a minute, so
-   * a scenario cannot wait for all paths to improve.
+   * True if the checkers accept any working route, not only the best. Waiting for the best routes could take too long,
+   * because an agent tries to improve only one path per minute.
    */
   acceptsDetours = false
   /** An extra check that runs after each of an agent's calls to its kernel. */
@@ -214,7 +214,8 @@ export class SimulatedCluster {
   }
 
   /**
-   * Starts a clone with a copy of the host's disk and identity. The checkers do not require the clone to keep running.
+   * Starts a second host with a copy of `host`'s disk and node identity. The checkers do not treat it as a failure if
+   * the clone's agent exits.
    */
   copy(host: SimulatedHost): SimulatedHost {
     this.#moves += 1

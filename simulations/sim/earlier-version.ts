@@ -22,7 +22,7 @@ export const toLegacyState = ({ own, known, leases }: StoredState): StoredState 
   leases,
 })
 
-/** Processes an event and returns the effects that the older version would produce. */
+/** Processes an event, and returns the effects that an agent older than 0.3.0 would produce. */
 export function handleEventAsLegacyAgent(
   event: AgentEvent,
   step: (event: AgentEvent) => Effect[],

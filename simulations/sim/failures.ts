@@ -173,7 +173,10 @@ function goneForLong(swarm: SimulatedCluster): void {
   swarm.referee.stayQuiet('back')
 }
 
-/** Merges two halves of a cluster that were never connected, and so run containers in the same subnets. */
+/**
+ * Starts a cluster as two disconnected halves, and then connects them. By that time, both halves have claimed the same
+ * subnets and run containers in them.
+ */
 function leasesOutlive(swarm: SimulatedCluster): void {
   const { random } = swarm.world
   const middle = swarm.hosts.length >> 1

@@ -1,6 +1,6 @@
 /**
- * Connects the effect runner to a simulated kernel. All calls go through one function, which can delay, fail or hang
- * them.
+ * Provides the adapters through which an agent calls its simulated kernel. All calls go through one wrapper function,
+ * which can delay them, or make them fail or hang.
  */
 
 import type { AsyncResult } from '../../src/ports/async-result.ts'

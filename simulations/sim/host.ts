@@ -134,7 +134,9 @@ export class SimulatedHost {
   isUpgraded = false
   /** If true, the next start simulates an older agent, which cannot exchange container lists in pages. */
   isDowngraded = false
-  /** Overrides the source address of outgoing connections. Peers do not dial this address. */
+  /**
+   * If set, the host's outgoing connections come from this address. Peers still dial the host at its usual addresses.
+   */
   sourceAddress: Address | undefined
   probesSent = 0
   /** The wall clock's offset from the true time when the agent started. */

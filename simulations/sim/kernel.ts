@@ -68,7 +68,10 @@ export class FakeKernel {
   readonly #rules = new Set<number>()
   /** Why forwarding cannot be switched on. Undefined if it can. */
   forwardingError: string | undefined
-  /** The simulated contents of the nftables table that tracks traffic activity. */
+  /**
+   * The prefixes with recent outgoing (`sent`) and incoming (`heard`) traffic. A real host records them in an nftables
+   * table.
+   */
   activity: PrefixesWithRecentTraffic = { sent: [], heard: [] }
   conditions: UnderlayConditions = {}
   firewall: LastWrittenNftTables & Partial<Pick<DesiredResources, 'opening'>> = {}
@@ -559,7 +562,10 @@ const linkOf = ({ kind: _, ...link }: Interface): Link => link
 
 /**
  * True for a /32 or /128 route to one of a subnet's first two addresses. Agents add such routes temporarily to test a
- * path. If `subnetSize` is smaller than the real subnets, there can be false positives.
+ * path to another host.
+ *
+ * Assumes that a subnet starts at every multiple of `subnetSize`. If the real subnets are larger, some ordinary
+ * addresses match too.
  */
 export const isTemporaryProbeRoute = (
   { prefix: { first, last } }: RouteKey,

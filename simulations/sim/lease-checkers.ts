@@ -102,7 +102,7 @@ const answersMin = 128
 
 /** Checks that a host never grants an address again before it has been released, even after a crash. */
 export class DuplicateLeaseChecker {
-  /** The id of the attachment that was granted each address, keyed by host and address. */
+  /** Maps a host name and an address to the id of the container attachment that was last granted the address. */
   readonly #reported = new Map<string, string>()
 
   granted({ name }: Pick<HostSnapshot, 'name'>, leases: readonly Lease[]): Violation[] {

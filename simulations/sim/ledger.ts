@@ -110,7 +110,10 @@ export class LogOfPublishedEntries {
     this.#standings = undefined
   }
 
-  /** All current claims and whether each wins, recomputed from scratch after every change. */
+  /**
+   * All current subnet claims, and whether each wins against competing claims. Recomputed from scratch after every
+   * change.
+   */
   get standings(): readonly ResolvedClaim[] {
     this.#standings ??= resolveClaims(this.#counting.flatMap(claimsOf), {
       fenceOf: (prefix) => this.fenceOf(prefix),

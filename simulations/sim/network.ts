@@ -53,7 +53,7 @@ export interface SimulatedTrafficCounts {
 const watchedShare: readonly [number, number] = [2.2, 2.7]
 const alarmedShare: readonly [number, number] = [4.4, 5.4]
 const silentShare = 1.2
-/** How long an unmonitored connection stays open after it falls silent. */
+/** How long a connection stays open after the peer falls silent. The delay is picked at random from this range. */
 const forgottenMs: readonly [Millis, Millis] = [25_000, 26_000]
 const dialTimeoutMs = 5_000
 /** How long a dial waits for the remote agent's handshake after the remote kernel has accepted the connection. */

@@ -23,7 +23,7 @@ export interface MessageAndWriteCounts {
   readonly gossipMessages: number
   readonly syncMessages: number
   readonly bytes: number
-  /** The number of sync exchanges that were started. */
+  /** The number of `probe` messages sent. Each starts a sync exchange between two nodes. */
   readonly probes: number
   readonly kernelWrites: number
 }

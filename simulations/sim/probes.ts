@@ -18,7 +18,7 @@ export interface FakeProbeSenderDeps {
    * running.
    */
   later(callback: () => void): void
-  /** Returns the sockets of the agent that runs at this address, if its host is reachable. */
+  /** Returns the probe sender of the agent that runs at `address`, if its host is reachable. */
   at(address: Address): FakeProbeSender | undefined
   /** Routes a probe packet through the simulated WireGuard, and returns the probe sockets of the receiving host. */
   behindWireguard(packet: Record<'from' | 'to', Address>): FakeProbeSender | undefined

@@ -60,7 +60,7 @@ const drainMs = 10_000
 const quietMs = 60_000
 /** The time within which a node must learn whether its peers have the same state digest. */
 const agreementMs = 3_000
-/** The interval between invariant checks in `endure`. */
+/** How often `endure` pauses the simulation to check invariants, such as that every host keeps its subnet. */
 const checkMs = 500
 
 export interface InvariantMonitorDeps {

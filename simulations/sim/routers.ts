@@ -76,7 +76,8 @@ function changingUnderlay(swarm: SimulatedCluster): void {
   swarm.remark(`probes of a host in an idle minute: at most ${most}`)
 
   const { kernel } = swarm.host(world.random.below(hosts.length))
-  // In a cluster too large for a full mesh, a host retests its paths in batches, which takes longer.
+  // Allow extra time if the cluster is too large for a full mesh. Each host then retests its paths to other hosts in
+  // batches.
   const batchesMs = hosts.length > fullMeshNodeLimit ? 10_000 + hosts.length * 200 : 0
   for (const [name, conditions, withinMs] of [
     ['source check', { checksSources: true, dropsInput: true }, 10_000],

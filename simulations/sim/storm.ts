@@ -54,8 +54,8 @@ const harmless =
 export const faultStormUsesNat = (seed: number): boolean => seed % 13 >= 10
 
 /**
- * Generates the faults for a random seed. Network faults are picked separately, because there are so few kinds that
- * they would otherwise rarely occur.
+ * Generates a random list of faults from `seed`. Network faults get a draw of their own. There are few kinds of them,
+ * so a single draw from all kinds would rarely pick one.
  */
 export function pickRandomFaults(seed: number): RandomFault[] {
   const random = new Random(seed).fork()
@@ -171,7 +171,7 @@ function play(
   story?.afterFaults()
   world.after(mendedMs / 2, () => evictRevived(swarm))
   swarm.settle('after the storm', mendedMs)
-  // Allow time for replaced nodes to be evicted, and for the failure reports about them to be withdrawn.
+  // Allow time for replaced nodes to be evicted, and for their peers to stop reporting them as failed.
   world.runFor(failureReportExpiryMs)
   story?.atEnd()
   swarm.settle('calm', mendedMs)
@@ -180,9 +180,11 @@ function play(
 }
 
 /**
- * Evicts removed nodes that have reappeared, as an operator would. They reappear when a long-isolated host brings
- * their old records back. The agents cannot always evict them automatically: that needs a majority of nodes to be
- * alive, and an attacker's fake nodes count towards the total.
+ * Acts as an operator who evicts removed nodes that have reappeared. A removed node reappears when a long-isolated
+ * host reconnects and spreads the node's old record.
+ *
+ * Automatic eviction is not enough, because it requires a majority of all nodes to be alive. An attacker's fake nodes
+ * can inflate the total and prevent that majority.
  */
 function evictRevived(swarm: SimulatedCluster): void {
   const seed = swarm.host(0)

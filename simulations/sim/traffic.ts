@@ -1,4 +1,7 @@
-/** Follows packets through simulated kernels, whether or not their agents run. */
+/**
+ * Traces test packets between containers through the simulated hosts' kernels. This works even while a host's agent is
+ * stopped.
+ */
 
 import type { Address } from '../../src/core/ip/address.ts'
 import { address } from '../../src/core/ip/address.ts'

@@ -92,8 +92,8 @@ export const faultsThatMoveHosts = {
           ?.location,
     ),
   'guest-network': (swarm, hosts) => {
-    // A host that stays on the guest network keeps retesting direct paths to its peers. Tell the checkers to ignore the
-    // temporary routes of those tests.
+    // This fault moves hosts to a separate "guest" LAN behind the same NAT. From there, a host keeps retesting direct
+    // paths to its peers through temporary routes. `isRough` tells the checkers to ignore those routes.
     swarm.isRough = true
     return visit(swarm, hosts, ({ outside }) => outside && locationBehindNat(outside, 'guests'))
   },

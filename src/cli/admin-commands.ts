@@ -1,6 +1,6 @@
 /**
- * Defines the `starling admin` commands, which sign credentials on the operator's own machine and install them on a
- * host.
+ * Defines the `starling admin` commands. Operators use them to sign credentials on their own machine, and to install
+ * those credentials on a cluster host.
  */
 
 import { homedir } from 'node:os'

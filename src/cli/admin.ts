@@ -83,7 +83,7 @@ export async function initOperatorKey(options: InitOperatorKeyOptions): Promise<
   }
   if (options.json)
     printJson({
-      /** The public key, for the setting `operatorKey`. */
+      /** The operator's public key. Use it as the `operatorKey` setting on every host. */
       operatorKey: key,
       /** Cluster whose nodes the key admits. */
       cluster,
@@ -249,11 +249,11 @@ interface Shown {
   readonly name: string
   /** Subnets that the node must claim. */
   readonly prefixes: readonly string[]
-  /** Other prefixes that the node may announce. */
+  /** Prefixes that the node may announce in addition to its own subnets. */
   readonly announce: readonly string[]
   /** When the credential expires. */
   readonly until: string
-  /** Id of the join token that the node used to create the certificate. */
+  /** If the node created its certificate from a join token, the id of that token. */
   readonly token: string
 }
 

@@ -68,7 +68,10 @@ export function assertNetworkHasWantedSettings(
   throw new CommandError('network-differs', `network ${name} already exists, but ${how}: ${fix}`)
 }
 
-/** Prints the outcome. `command` is the equivalent Docker or podman command. */
+/**
+ * Prints the result of a request to create a container network. `command` is the Docker or podman command line that
+ * creates the network.
+ */
 export function printOutcomeOfCreatingNetwork(
   options: CommonOptions,
   { name, subnets }: ContainerNetworkParameters,
@@ -86,7 +89,7 @@ export function printOutcomeOfCreatingNetwork(
     network: name,
     /** Whether this call created the network. */
     created: outcome === 'created',
-    /** The runtime's own command that creates the same network. */
+    /** The Docker or podman command that creates this network. */
     command,
   }
   return printResult(options, json, toPrintable(texts[outcome]))

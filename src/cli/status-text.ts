@@ -137,8 +137,8 @@ function facts(state: StatusResponse, features: readonly FeatureCommands[]): str
 }
 
 /**
- * Formats how many paths to other nodes are working, silent or untested. Empty if there are no paths, or if the agent
- * is too old to report them.
+ * Formats how many network paths to other nodes are working, silent (probes get no reply) or untested. Empty if there
+ * are no paths, or if the agent's version is too old to report them.
  */
 function pathsText({ paths }: StatusResponse): string {
   const { works = 0, silent = 0, untested = 0 } = paths ?? {}

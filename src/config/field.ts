@@ -81,7 +81,8 @@ interface Spec extends SettingHelpText {
    */
   readonly bare?: string
   /**
-   * If `starling set` changes the setting to this value, the change takes full effect only once all hosts are ready.
+   * A value that must be rolled out in stages, such as `required` for `encrypt`. When `starling set` sets this value,
+   * it takes full effect only once all hosts are ready for it.
    */
   readonly stagedValue?: string
   /** The value that the setting gets on every node of a new Kubernetes installation. */

@@ -85,7 +85,7 @@ function read({ path, checksum }: Kept): Buffer | undefined {
   }
 }
 
-/** The cache is optional, so errors are ignored. */
+/** Saves V8's code cache to disk. Ignores errors, because the agent also works without the cache. */
 const keep = ({ path, checksum }: Kept, data: Buffer): Promise<void> =>
   replaceFile(path, Buffer.concat([headerOf(checksum, data), data]), 0o644).catch(() => undefined)
 

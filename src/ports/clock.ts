@@ -5,7 +5,7 @@ import type { Millis } from '../core/step/rng.ts'
 export interface Clock {
   /** Monotonic: never goes back and ignores changes of the wall clock. */
   now(): Millis
-  /** Calls back at or after `at`. Returns a function that cancels it. */
+  /** Runs `callback` at or after the time `at`. Returns a function that cancels the timer. */
   schedule(at: Millis, callback: () => void): () => void
 }
 

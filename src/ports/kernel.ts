@@ -62,7 +62,10 @@ export interface Kernel {
   lookUpUsage(
     questions: readonly EffectiveRouteQuery[],
   ): AsyncResult<readonly EffectiveRouteResult[]>
-  /** Finds the interface and addresses at which peers reach this host. Addresses inside `subnets` do not count. */
+  /**
+   * Finds the interface and addresses at which peers reach this host. Ignores addresses inside `subnets`, which are
+   * the host's own container subnets.
+   */
   locateUplink(subnets: readonly Prefix[]): AsyncResult<Uplink>
   /**
    * Brings the bridge to the given state, creating it if necessary. Never removes an address that another program

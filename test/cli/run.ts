@@ -1,4 +1,4 @@
-/** Runs the command line as a separate process. */
+/** Runs the `starling` CLI as a child process. */
 
 import { type ChildProcessByStdio, spawn } from 'node:child_process'
 import type { Readable } from 'node:stream'

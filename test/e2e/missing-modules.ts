@@ -94,8 +94,8 @@ test('status and doctor name each module that the kernel lacks', async (t) => {
   )
   const faults = (lines as ReportLine[]).filter(({ code }) => code === 'kernel')
   const named = new Set(faults.flatMap(({ message }) => parseMissingModules(message)?.modules))
-  // `starling doctor` may leave out nfnetlink, so add it before comparing. Reporting nf_tables is enough, because it
-  // depends on nfnetlink and both come in the same package.
+  // `starling doctor` may omit nfnetlink from its list of missing modules, so add it before comparing. The omission is
+  // harmless: the list has nf_tables, which depends on nfnetlink and comes in the same package.
   assert.deepEqual(named.add('nfnetlink'), new Set(all))
   for (const { mend } of faults)
     assert.equal(mend, `run apt-get install --reinstall linux-image-${release()}`)

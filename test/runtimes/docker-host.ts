@@ -1,4 +1,4 @@
-/** Boots a Debian with systemd and the packaged Docker on a host of the lab. */
+/** Boots a Debian system on a test host, with systemd and Debian's Docker package. */
 
 import { cp, mkdir, writeFile } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
@@ -42,8 +42,8 @@ export class DockerHost extends MachineWithShell {
   }
 
   /**
-   * Prepares the system without booting it. `files` are copied to /root, where commands run, and `more` lists extra
-   * packages.
+   * Prepares a Debian root file system on `host`, without booting it. `files` are copied to /root, the working
+   * directory for commands. `more` lists extra packages to install.
    */
   static async on(
     host: LabHost,

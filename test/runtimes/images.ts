@@ -17,8 +17,8 @@ export const webImage = 'web:1'
 export const pauseImage = 'pause:1'
 
 /**
- * Saves the web and pause images to an archive and returns its path. Also includes a starling image for each entry of
- * `builds`, which maps tags to checkouts.
+ * Saves the test images `webImage` and `pauseImage` to an archive, and returns its path. Also adds a starling image
+ * for each entry of `builds`, which maps an image tag to the source checkout to build.
  */
 export async function saveImages(
   lab: Lab,

@@ -1,4 +1,4 @@
-/** Generates whole records and messages within the limits of the wire format. */
+/** Generates random node records and messages for property tests. All stay within the limits of the wire format. */
 
 import { credentialLimits } from '../../src/core/admission/credential.ts'
 import { type Address, address, addressBits, type Family } from '../../src/core/ip/address.ts'

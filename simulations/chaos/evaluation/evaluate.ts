@@ -143,7 +143,10 @@ function settling(lines: readonly ChaosLogLine[], schedule: ChaosSchedule): Chao
   })
 }
 
-/** Returns the longest recovery time allowed for any fault of the round. */
+/**
+ * Returns how long the cluster may take to recover from the round of faults with this `number`. Each fault has its own
+ * time limit, and the longest applies.
+ */
 export function recoveryDeadlineMsOf({ rounds }: ChaosSchedule, number: number): Millis {
   const faults = rounds.find((round) => round.number === number)?.faults ?? []
   const bounds = faults.map(({ name, hosts }) => {

@@ -45,7 +45,10 @@ export interface EchoStreamId {
 const underWayMs = 50
 /** How long a test packet may be in flight while another fault is delaying traffic. Used instead of `underWayMs`. */
 const lateMs = 300
-/** Some faults only reroute frames. They may cause losses for this long when they start, and again when they end. */
+/**
+ * Some faults only reroute traffic, and so lose packets only as they start and end. Packet loss is tolerated for this
+ * long at each of those two moments.
+ */
 const edgeMs = 1_000
 
 export interface PeriodOfExcusedPacketLoss extends TimeSpan {

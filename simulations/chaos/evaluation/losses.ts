@@ -36,7 +36,10 @@ export function checkEchoLosses(lines: readonly ChaosLogLine[], played: readonly
   return { violations, excused, unexcused }
 }
 
-/** Returns how many of these lost echoes no fault explains (`rest`), and the fault that explains the others (`by`). */
+/**
+ * Compares a log entry about lost echo packets with the injected faults. `rest` is the number of losses that remain
+ * unexplained. `by` is the fault that explains the other losses.
+ */
 function classifyLoss(
   line: Lost,
   played: readonly InjectedFault[],
@@ -79,8 +82,8 @@ export function checkTcpStreams(
   return lines.flatMap((line): ChaosViolation[] => {
     if (line.type !== 'stream') return []
     const { from, to, kind, fromMs, toMs, why } = line
-    // Excuse a TCP failure in any period when MTU-sized echoes (`isFull`) may be lost. A fault that drops only large
-    // frames also disrupts TCP.
+    // Tolerate a TCP failure that began while an injected fault could drop MTU-sized packets (`isFull`). Even a fault
+    // that drops only large packets disrupts TCP.
     const isExcused = periodsOfExcusedPacketLoss(played, { from, to, isFull: true }).some(
       (span) => span.fromMs <= fromMs && fromMs <= span.toMs,
     )

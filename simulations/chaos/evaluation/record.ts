@@ -127,7 +127,10 @@ export type ChaosLogLine =
       readonly destination: string
       readonly isOwned: boolean
     }
-  /** The unclaimed prefix that the probes are sent to. */
+  /**
+   * A prefix that no host has claimed. The run sends packets to it, to test what happens to traffic for unused
+   * addresses.
+   */
   | { readonly type: 'free'; readonly prefix: string }
   /** An agent's list of address leases contradicts what it granted or released earlier. */
   | {

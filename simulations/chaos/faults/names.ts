@@ -35,7 +35,8 @@ export const serveStaleDnsRecord: FaultInjector = async (victims) => {
 }
 
 /**
- * Counts the outgoing packets that match `rule`, before Docker's rules redirect them.
+ * Installs an nftables rule that counts the outgoing packets matching `rule`. It sees the packets before Docker's NAT
+ * rules rewrite their destination.
  *
  * The returned function waits for at least one packet, then removes the rule and returns the count. It waits because a
  * restarted agent may be slow to send on a busy machine.

@@ -1,4 +1,6 @@
-/** A fact about the host, or why it is unknown. */
+/**
+ * Defines `HostFact`, the result of inspecting something on the host: either a value, or the reason why it is unknown.
+ */
 
 import { execFile } from 'node:child_process'
 import { readFile } from 'node:fs/promises'

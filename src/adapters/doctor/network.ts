@@ -38,7 +38,7 @@ export async function readLinkMtus(): Promise<ReadonlyMap<string, number>> {
   const read = names.map(
     async (name) => [name, Number(await tryReadText(`/sys/class/net/${name}/mtu`))] as const,
   )
-  // Entries without an MTU, such as bonding_masters, are not interfaces.
+  // Skip entries of /sys/class/net that have no MTU, such as the file bonding_masters. They are not interfaces.
   return new Map((await Promise.all(read)).filter(([, mtu]) => Number.isInteger(mtu)))
 }
 

@@ -48,7 +48,8 @@ export function parseIpRoutes(text: string, family: 4 | 6): RouteOnHost[] {
     nexthops?: { dev?: string; gateway?: string }[]
   }[]
   return shown.flatMap((route) => {
-    // Skip the route types in `local`. With `-N`, some versions of `ip` print those types as the numbers 2 to 5.
+    // Skip local, broadcast, anycast and multicast routes. With `-N`, some versions of `ip` print those types as the
+    // numbers 2 to 5.
     if (local.has(route.type ?? '') || ['2', '3', '4', '5'].includes(route.type ?? '')) return []
     const destination = destinationOf(route.dst ?? '', family)
     if (!destination) return []

@@ -102,8 +102,8 @@ export function createFirewall({
     const others = keptTables.committed(changes).filter(({ of }) => of !== 'elements')
     const isSurveyed = isSurveying && others.some((change) => rules.concerns(change))
     if (isSurveyed) rules.markDirty()
-    // React to changes in starling's own tables as well. If someone restores a saved rule set, it may bring back the
-    // table of a feature that is now disabled.
+    // A change to one of starling's own tables must also trigger `changed`. If someone restores a saved rule set, it
+    // may bring back the table of a feature that is now disabled.
     const isOurs = ({ table }: NftChange) => table.startsWith(`inet ${name}`)
     if (isSurveyed || others.some((change) => isOurs(change) || opening.concerns(change))) changed()
   }

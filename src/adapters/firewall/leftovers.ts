@@ -29,8 +29,8 @@ export async function findFirewallLeftovers(
 ): Promise<FirewallLeftovers> {
   const lines = await listChains()
   const chains = [iptablesChainOfAgent(name).chain, nameOfAcceptChain(name)]
-  // Without nft, we cannot check whether our chain exists. Assume that it does, because it may have been added through
-  // iptables.
+  // Without nft (`lines` is undefined), we cannot check whether the agent's chain of accept rules exists. Assume that
+  // it does, because an earlier run may have added it through iptables.
   const isInNftables = !lines || chains.some((chain) => lines.has(`chain ${chain} {`))
   const hasOpening = isInNftables || (await isInLegacy())
   const hasTable = (table: NftTableDefinition): boolean =>

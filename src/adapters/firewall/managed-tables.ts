@@ -31,8 +31,8 @@ interface Entry {
   /** True while we are writing this table and the kernel's notification of that write has not arrived yet. */
   isExpecting: boolean
   /**
-   * The nftables sets that we assume our own write has changed. They are taken from the first transaction that the
-   * kernel reported during the write.
+   * The nftables sets changed by the first transaction that the kernel reported during our write. We assume that this
+   * transaction was our write.
    */
   presumedOwn: readonly string[]
   /**
@@ -149,8 +149,9 @@ export class ManagedNftTables {
     entry.isExpecting = true
     const [outcome] = await Promise.allSettled([write(...words)])
     await catchUp()
-    // Our write succeeded, but its notification never arrived, perhaps because the socket overflowed. One of the
-    // missed transactions was therefore ours, so take it off the count.
+    // If our write succeeded but its notification never arrived (perhaps the socket overflowed), one of the missed
+    // transactions was our own. Subtract it from `#unexplained`, the count of missed transactions that may be another
+    // program's.
     if (outcome.status === 'fulfilled' && entry.isExpecting && this.#unexplained > 0)
       this.#unexplained -= 1
     // During our write, the kernel reported a transaction that we assumed was ours. But the write failed, so another

@@ -46,7 +46,10 @@ export class NftAcceptRuleInstaller {
   readonly #ours: string
   readonly #ownTables: readonly NftTableDefinition[]
   readonly #write: FirewallCommandRunner
-  /** For each table, the chains that jumped to our chain at the last check. */
+  /**
+   * For each nftables table, the chains that had a jump to starling's chain of accept rules when the table was last
+   * checked.
+   */
   readonly #opened = new Map<string, readonly string[]>()
   #watched: ReadonlySet<string> = new Set()
 
@@ -236,7 +239,10 @@ async function chainsListed(): Promise<string> {
 const tableListed = (place: string): Promise<string> =>
   runProgram(['nft', '--json', 'list', 'table', ...place.split(' ')])
 
-/** Sample packets: from a container, to a container, and relayed by this host. */
+/**
+ * Returns sample packets for evaluating firewall rules: one from a container, one to a container and, if `relay` is
+ * set, one that this host relays for other hosts.
+ */
 function packetsOf({ bridge, relay }: RulesToAcceptForwardedTraffic, family: Family): Packet[] {
   const [from, to] = examples[family].map((text) => parseAddress(text))
   if (!from || !to) return []

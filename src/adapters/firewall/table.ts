@@ -211,8 +211,8 @@ function unlessRefused(thrown: unknown): false {
  */
 async function listObjects(table: string): Promise<string | undefined> {
   const commands = ['sets', 'maps', 'chains'].map((kind) => `list ${kind} ${table.split(' ')[0]}`)
-  // If the commands fail, fall back to listing only this table. The commands read every table of the family, and nft
-  // can crash if any of those has a set created by a newer nft version.
+  // If these `list` commands fail, fall back to `list table`. They read every table of the address family, and nft can
+  // crash if any table has a set that a newer nft version created.
   const listed = await runProgram(['nft', '-t', commands.join('; ')]).catch(() => undefined)
   if (listed === undefined) return listTable(table)
   const parts = listed.split(/^table /m).filter((part) => part.startsWith(`${table} {`))

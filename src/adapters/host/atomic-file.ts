@@ -30,7 +30,7 @@ const writer =
       // the new one.
       await using directory = await open(dirname(path))
       await directory.sync().catch((thrown) => {
-        // Some filesystems cannot sync a directory.
+        // Ignore EINVAL, which means that this filesystem cannot sync a directory.
         if (errorCodeOf(thrown) !== 'EINVAL') throw thrown
       })
     } finally {

@@ -24,8 +24,8 @@ const firstPidNamespace = 'pid:[4026531836]'
 let seesAll = false
 
 /**
- * Returns the privileges that the agent lacks for detecting when these leases' containers exit. A lease without a
- * namespace path, such as one from the Docker driver, needs no privileges.
+ * The agent needs privileges to detect when the containers that hold `leases` exit. Returns the privileges that it
+ * lacks. None are needed for a lease without a network namespace path, such as one from the Docker driver.
  */
 export async function findMissingPrivileges(
   leases: Iterable<Pick<Lease, 'witness'>>,

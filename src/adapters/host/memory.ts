@@ -1,4 +1,4 @@
-/** Checks that this process may use enough memory for an agent. */
+/** Checks that this process's memory limit is high enough to run an agent. */
 
 const mebibyte = 1024 * 1024
 

@@ -18,8 +18,8 @@ import { containsAddress, type Prefix, prefix } from '../../core/ip/prefix.ts'
  */
 const lengthOfSeeds = { 4: 24, 6: 64 } as const
 /**
- * Each seed (bootstrap peer) adds its network to the allowlist, up to this many networks. The operator must configure
- * any others.
+ * The agent may automatically dial the networks of its seeds (bootstrap peers), up to this many networks. The operator
+ * must allow any further networks explicitly.
  */
 const networksMax = 256
 

@@ -35,7 +35,10 @@ export interface PeerConnection {
   hasReceived: boolean
   /** True if the peer did not answer a heartbeat in time. */
   overdue: boolean
-  /** The time from which the peer's silence is measured. */
+  /**
+   * The time from which heartbeat timeouts are measured. Normally this is when the peer's last frame arrived, but it
+   * can be set later to give the peer more time.
+   */
   receivedAt: Millis
   pingedAt: Millis
 }

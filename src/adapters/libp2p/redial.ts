@@ -8,7 +8,7 @@ export interface RedialTask {
   readonly key: string
   /** The delay before the task runs again after a success. Infinity means that only `wake` restarts the task. */
   readonly restMs: number
-  /** Makes one attempt, and resolves with true if nothing is left to dial. Never rejects. */
+  /** Makes one attempt to connect to this task's peers. Resolves with true if none is left to dial. Never rejects. */
   attempt(): Promise<boolean>
 }
 

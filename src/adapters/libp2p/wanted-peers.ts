@@ -36,8 +36,8 @@ export function createDiallerForWantedPeers(
         !links.has(id) &&
         dialableAddresses(addresses, networks, id).length === 0,
     )
-    // Report only the first address that lies outside the allowed networks. Thousands of node records may name the
-    // same outside host, which would otherwise cause a flood of reports.
+    // If peers cannot be dialled because they are outside the allowed networks, report only the first such address.
+    // Thousands of node records may name the same host, and one report per record would cause a flood.
     reportForbidden(outside?.addresses[0])
     const before = tasks
     tasks = new Map()

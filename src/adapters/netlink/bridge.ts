@@ -84,8 +84,8 @@ export class BridgeConfigurator {
   async #isolate({ ifindex, name, mac: found }: LinkDetails): Promise<void> {
     if (await disableIpv6Autoconfig(name, this.#editor.settings)) await this.#forgetLearned(ifindex)
     if (this.#fixed === ifindex) return
-    // Pin the current MAC address. It is all zeros if the bridge has lost all its ports; in that case, derive one from
-    // the node id.
+    // Set the bridge's current MAC address explicitly, so that the kernel does not change it as ports come and go. If
+    // the bridge has lost all its ports, the address is all zeros, so derive one from the node id.
     const mac = found.some((byte) => byte !== 0) ? found : macOf(this.#node)
     await this.#change(`cannot fix the hardware address of ${name}`, ifindex, { mac })
     this.#fixed = ifindex

@@ -1,4 +1,7 @@
-/** Switches on forwarding, and makes sure that the host accepts router advertisements only where it should. */
+/**
+ * Enables IP forwarding. Also makes the host keep accepting IPv6 router advertisements on its uplinks, and ignore them
+ * on the container bridge.
+ */
 
 import { readFile, writeFile } from 'node:fs/promises'
 import type { ForwardingCheckResult } from '../../core/kernel/route.ts'
@@ -80,8 +83,8 @@ export async function disableIpv6Autoconfig(
       const changed = await ensureSysctl(settings, `net/${family}/conf/${bridge}/${name}`, '0')
       believed ||= changed && name === 'accept_ra'
     } catch {
-      // Ignore the error. Either the kernel has no IPv6, or the agent runs in a container with a read-only /proc/sys.
-      // If the sysctl stays enabled, `starling doctor` reports it.
+      // Ignore a failure to set the sysctl to 0. Either the kernel has no IPv6, or the agent runs in a container with
+      // a read-only /proc/sys. `starling doctor` reports a sysctl that stays enabled.
     }
   }
   return believed

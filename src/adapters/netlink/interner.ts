@@ -55,8 +55,8 @@ export class AddressInterner {
       return { type: 'via', nextHop, ifindex: oif, ...limit }
     }
     if (owned && plain && type === routeType.unicast && gatewayAt === 0 && oif !== 0) {
-      // A route of ours without a next hop is either a WireGuard route or an on-link route. Tell them apart by the MTU
-      // (`limit`), which only WireGuard routes have.
+      // This route belongs to the agent and has no next hop, so it is either a WireGuard route or an on-link route.
+      // Only WireGuard routes have an MTU (`limit`).
       return limit
         ? { type: 'encrypted', ifindex: oif, source: this.#source(facts), mtu }
         : { type: 'on-link', ifindex: oif }

@@ -53,8 +53,8 @@ const bytesPerNotification = 1_664
 /** The crash count is reset once the monitor process has run for this long. */
 const lastingMs = 10_000
 /**
- * How many times in a row the monitor process may crash from a receive buffer overrun. The next crash is reported as a
- * problem, which is cleared once a monitor stays up.
+ * The monitor process can crash when its receive buffer overruns. After more than this many crashes in a row, the
+ * agent reports a problem. It clears the problem once a restarted monitor stays up.
  */
 const crashesTolerated = 2
 const restartBackoff: Backoff = { minMs: 50, maxMs: 5_000 }

@@ -112,7 +112,10 @@ export class NftablesListener implements NftListener {
     this.#lose()
   }
 
-  /** Waits until the monitor has delivered all pending notifications. Returns false if it has exited. */
+  /**
+   * Waits until the monitor process has delivered all pending nftables notifications. Returns false if the process has
+   * exited.
+   */
   async #drain(monitor: NetlinkMonitorProcess): Promise<boolean> {
     let isWaiting = true
     // On a timeout, let the event loop poll for I/O once more before killing the monitor. If the agent itself was

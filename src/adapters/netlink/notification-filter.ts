@@ -1,4 +1,7 @@
-/** Decides which notifications reach the agent. native/starling-monitor.c has the same rules. */
+/**
+ * Decides which of the kernel's netlink notifications the monitor process passes on to the agent. The C version of the
+ * monitor, native/starling-monitor.c, applies the same rules.
+ */
 
 import type { NetlinkMessage } from './message.ts'
 import type { NetlinkMonitorConfig } from './monitor-config.ts'

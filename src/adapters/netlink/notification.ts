@@ -13,7 +13,7 @@ import type { RelevantRouteFilter } from './scope.ts'
 
 interface Notified {
   readonly change: KernelChange
-  /** The netlink sequence number of the agent's last route write before this change. */
+  /** The netlink sequence number of the last route write that the agent made before `change` happened. */
   readonly seq: number
 }
 

@@ -43,7 +43,10 @@ export class LogOfOwnRouteWrites {
       this.#forgotten = undefined
   }
 
-  /** Drops all remembered writes, because the monitor may have missed their notifications. */
+  /**
+   * Empties this log of the agent's route writes. Used when the kernel's notifications of those writes may have been
+   * lost.
+   */
   distrust(): void {
     while (this.#entries.length > 0) this.#forget()
   }

@@ -46,8 +46,8 @@ export interface DecodedRouteMessage {
 }
 
 /**
- * Decodes a route message. Returns undefined for other messages, and for routes that cannot conflict with ours: cloned,
- * local, broadcast, TOS-specific and source-specific routes.
+ * Decodes a route message. Returns undefined for any other message. Also returns undefined for cloned, local,
+ * broadcast, TOS-specific and source-specific routes, because they cannot conflict with the agent's routes.
  */
 export function decodeRouteMessage(message: NetlinkMessage): DecodedRouteMessage | undefined {
   if (message.type !== rt.messageType.newRoute && message.type !== rt.messageType.delRoute)

@@ -37,8 +37,10 @@ export type StateFileDecodeResult =
       readonly ok: false
       readonly code: 'damaged' | 'newer-version' | 'foreign-key'
       /**
-       * Depends on `code`: the kind of damage for `damaged`, the format version for `newer-version`, and the file's
-       * owner for `foreign-key`.
+       * A detail for the error, depending on `code`:
+       * - `damaged`: the kind of damage.
+       * - `newer-version`: the file's format version.
+       * - `foreign-key`: the id of the node that wrote the file.
        */
       readonly fact: string
     }

@@ -22,8 +22,8 @@ import type {
 const program = new URL(`./lease-worker${extname(import.meta.url)}`, import.meta.url)
 
 /**
- * The worker's heap limits. The heap must be large enough to load all leases at startup. Later it holds only one batch
- * of changes at a time.
+ * The heap limits of the worker thread that runs the lease database. The heap must be large enough to load all leases
+ * at startup. Later it holds only one batch of changes at a time.
  */
 const resourceLimits = { maxOldGenerationSizeMb: 256, maxYoungGenerationSizeMb: 2 }
 
@@ -75,7 +75,10 @@ class LeaseThread {
     this.#setup = setup
   }
 
-  /** Starts the worker. Resolves with the stored leases, or with an error message if they cannot be read. */
+  /**
+   * Starts the database worker thread. Resolves with the stored leases, or with an error message if they cannot be
+   * read.
+   */
   start(): Promise<StoredLeases | string> {
     const worker = new Worker(program, {
       workerData: this.#setup,

@@ -3,7 +3,7 @@
 import { CodedError, errorCodeOf, errorMessageOf } from '../../ports/errors.ts'
 
 export type StoreErrorCode =
-  /** The file is truncated, altered, or not from an agent. */
+  /** The file is truncated or altered, or was not written by a starling agent. */
   | 'damaged'
   /** A newer version wrote the file. */
   | 'newer-version'

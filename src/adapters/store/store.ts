@@ -81,10 +81,10 @@ export function readStoredPools(directory: string): readonly Pool[] {
     const record = unframed.ok
       ? recordUnlessTombstone(decodeOwnState(unframed.contents).entry)
       : undefined
-    // Work out whether the node has never had containers. Two things must hold:
+    // `isUnused` means that the node has never had containers. Two things must hold:
     // - None of its subnets is marked `used`.
-    // - The agent managed the bridge, which a non-zero `probePort` shows. Otherwise containers got their addresses
-    //   elsewhere, and `used` says nothing about them.
+    // - `probePort` is non-zero, which shows that the agent managed the container bridge. Otherwise containers got
+    //   their addresses without the agent, and `used` says nothing about them.
     const isUnused = record?.paths?.probePort && !record.claims.some(({ used }) => used)
     return !record || (isUnused && !knowsOthers(directory)) ? [] : record.pools
   } catch {

@@ -52,9 +52,9 @@ function put(fd: number, bytes: Buffer): number {
 }
 
 /**
- * Returns a non-blocking descriptor for the same output. Pipes and terminals are reopened, because setting O_NONBLOCK
- * on the inherited descriptor would affect other processes that share it. A socket cannot be reopened, so it is changed
- * in place. A regular file never blocks.
+ * Returns a non-blocking descriptor that writes to the same destination as `fd`. Pipes and terminals are reopened,
+ * because setting O_NONBLOCK on `fd` would affect other processes that share it. A socket cannot be reopened, so it is
+ * changed in place. A regular file never blocks.
  */
 function withoutWaiting(fd: number): number {
   const kind = fstatSync(fd)

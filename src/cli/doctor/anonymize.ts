@@ -120,7 +120,10 @@ function block(text: string): Prefix {
   return parsed
 }
 
-/** How many low bits are left unchanged, so that gateways and broadcast addresses remain recognizable. */
+/**
+ * Anonymization leaves this many low bits of an IP address unchanged, so that gateways and broadcast addresses remain
+ * recognizable.
+ */
 const keptBits = 8
 
 /**

@@ -26,7 +26,7 @@ export interface CheckFinding {
   readonly verdict: CheckVerdict
   /** What was found. */
   readonly message: string
-  /** How to fix the problem. Empty if there is none. */
+  /** How to fix the problem. Empty if there is nothing to fix. */
   readonly mend: string
 }
 
@@ -102,7 +102,10 @@ export interface ModuleRequirement {
   readonly modules: readonly KernelModule[]
   /** A clause that says what breaks if one of the modules is missing. */
   readonly loss: string
-  /** True if the setting can work without these modules on some hosts. */
+  /**
+   * True if some hosts can do without these modules. A missing module is then reported as a warning instead of a
+   * failure.
+   */
   readonly mayDoWithout?: boolean
 }
 

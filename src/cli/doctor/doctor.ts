@@ -46,7 +46,7 @@ export async function doctorCommand(
     /** The most severe verdict of all lines: `fail`, `warn`, `unknown` or `ok`. */
     verdict,
     lines,
-    /** Results of probing the other nodes' gateways. */
+    /** Results of connecting to each other node's gateway, which is the address of its container bridge. */
     reachability: reachability?.probed ?? [],
   }
   printResult(wanted, json, formatReport(lines, reachability).join('\n'))

@@ -189,8 +189,8 @@ async function removeFiles(paths: readonly string[]): Promise<void> {
 }
 
 /**
- * Removes the agent's stored container lists (nodes publish lists of their containers). Also removes the directory,
- * unless it contains other files.
+ * Removes the files in which the agent stores the nodes' lists of containers. Also removes `directory`, unless it
+ * contains other files.
  */
 async function removeLists(directory: string): Promise<void> {
   const names = await readdir(directory)

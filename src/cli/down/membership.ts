@@ -81,7 +81,9 @@ export async function leaveCluster({ config }: Installation, steps: StepReporter
   if (isUnconfirmed) warnUnconfirmed(status.node)
 }
 
-/** Returns the node's id. Falls back to its name, which may not be unique, only if the identity cannot be read. */
+/**
+ * Returns this node's id. If the identity file cannot be read, falls back to the node's name, which may not be unique.
+ */
 const idOf = async ({ stateDir, name }: Config): Promise<string> =>
   (await readIdentity(stateDir).catch(() => undefined))?.id ?? name
 

@@ -135,7 +135,7 @@ const lineJson = (line: string) => ({
 const advice = ({ lockedOut }: ClusterKeyChange): string =>
   `Run this on each other host${lockedOut.length > 0 ? ' that stays' : ''}, in any order. Keep it secret, because it holds the new key:`
 
-/** The key file together with the agent's state. */
+/** This host's cluster key file, together with the status of the local agent. */
 interface KeyState extends KeyFile {
   readonly socket: string
   /** Undefined if no agent runs. */

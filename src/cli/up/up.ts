@@ -162,8 +162,8 @@ async function bringUp(
       agentCommand,
       code: exitCode.fine,
     }
-  // Wait for the network to come up before setting up the container runtimes. Until the host has reached its cluster,
-  // its subnet may still change.
+  // Wait until this host has reached its cluster before setting up the container runtimes. Until then, the host's
+  // container subnet may still change.
   const status = await awaitPath(plan, { ...options, hasService: service !== undefined }, steps)
   const unlimited = await findUnrestrictedForwarding(listOwnNftTables(options.features))
   if (unlimited.length > 0)

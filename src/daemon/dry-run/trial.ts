@@ -34,7 +34,10 @@ export interface SimulatedStartResult {
   readonly commands: readonly string[]
 }
 
-/** The core is polled every `pollMs`, and counts as finished once it has changed nothing for `calmMs`. */
+/**
+ * The dry run checks the simulated agent every `pollMs`. It considers the agent finished once the agent has made no
+ * change for `calmMs`.
+ */
 const pollMs = 50
 const calmMs = 700
 /** How long the dry run waits for the node to claim a container subnet, once it has joined the cluster. */

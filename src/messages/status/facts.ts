@@ -3,8 +3,8 @@
 import type { ClaimInfo, LeaseInfo } from '../../wire/proto/starling.ts'
 
 /**
- * Describes a claim, such as `confirmed 12:00:00, yielding: the claim of h2 was confirmed earlier, reclaimed once
- * before`.
+ * Describes a node's claim to a subnet. Example: `confirmed 12:00:00, yielding: the claim of h2 was confirmed earlier,
+ * reclaimed once before`.
  */
 export function describeClaim(claim: ClaimInfo, timeText: (time: string) => string): string {
   const { state, confirmedAt, standing, lostTo, lostBy, fence } = claim

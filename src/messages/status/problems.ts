@@ -3,7 +3,10 @@
 import type { ProblemInfo } from '../../wire/proto/starling.ts'
 
 export interface NestedProblem extends ProblemInfo {
-  /** The nesting depth: 0 for a problem without a known cause. A nested problem is fixed by fixing its cause. */
+  /**
+   * How deeply this problem is nested under the problems that caused it, or 0 if it has no known cause. Fixing a cause
+   * also fixes the problems under it.
+   */
   readonly depth: number
 }
 

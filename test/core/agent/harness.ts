@@ -222,7 +222,7 @@ export class TestHost {
     return this.#ids
   }
 
-  /** Processes everything that is currently pending. Any events that result wait for the next turn. */
+  /** Processes this host's pending events. Any new events that they cause are left for the next call. */
   turn(): void {
     if (this.exitCode !== undefined) {
       this.#inbox = []

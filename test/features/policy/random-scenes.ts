@@ -136,7 +136,10 @@ export const anySequenceOfClusterStates = (
       })
     })
 
-/** Returns the connections to test between all pairs of Pod addresses and the addresses in `others`. */
+/**
+ * Returns test connections from every address to every other address of the same IP family. The addresses are those of
+ * all Pods, plus `others`.
+ */
 export function connectionAttemptsBetweenAllPairs(
   { pods }: KubernetesClusterState,
   others: readonly string[] = [],

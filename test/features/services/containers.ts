@@ -1,4 +1,4 @@
-/** Starts service containers through CNI on lab hosts. */
+/** Starts containers on test hosts through CNI, for tests of the services feature. */
 
 import assert from 'node:assert/strict'
 import { CniRuntime } from '../../../simulations/lab/cni-runtime.ts'

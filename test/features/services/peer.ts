@@ -10,7 +10,7 @@ export interface RequestSentByTestPeer {
   readonly port?: number
   readonly isUdp?: boolean
   readonly count?: number
-  /** Keeps the socket open under this name, and reuses it in later calls with the same name. */
+  /** If set, the client's socket stays open under this name. Later requests that give the same name reuse it. */
   readonly kept?: string
   /** The size to which the server pads its response. */
   readonly bytes?: number

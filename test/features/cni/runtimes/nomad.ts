@@ -46,8 +46,8 @@ client {
 }
 `
   await machine.write('/etc/nomad.d/lab.hcl', lab)
-  // Patch the guide's plugin block to use local images, because the lab has no registry. A second block would not work,
-  // because Nomad does not merge them.
+  // Take the `plugin` block from docs/guides/nomad.md and patch it to use local images, because the tests have no
+  // registry. Adding a second `plugin` block would not work, because Nomad does not merge the two.
   const local = { 'config {': `config {\ninfra_image = "${pauseImage}"\ngc { image = false }` }
   await machine.write(
     '/etc/nomad.d/starling.hcl',

@@ -32,8 +32,8 @@ export async function kubectlApply(
 }
 
 /**
- * Asserts that policies are enforced. `server` runs the Pod that the policy selects, and `remote` is a node behind the
- * router.
+ * Asserts that network policies are enforced. The node `server` runs the Pod that the policy selects. The node
+ * `remote` is behind the router that joins the test cluster's two LANs.
  */
 export async function assertNetworkPoliciesAreEnforced(
   cluster: KubernetesCluster,

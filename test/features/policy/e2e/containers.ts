@@ -30,8 +30,8 @@ export class CniRuntimeForPolicyTests {
   }
 
   /**
-   * Installs CNI on the host. Turns the global bridge-netfilter sysctls off, so that filtering depends on the bridge's
-   * own flags.
+   * Installs CNI on the host. Turns the global bridge-netfilter sysctls off, so that bridged packets are filtered only
+   * if the agent enables filtering on the bridge itself.
    */
   static async on(host: LabHost): Promise<CniRuntimeForPolicyTests> {
     await runInNamespace(
