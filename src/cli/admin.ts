@@ -160,7 +160,10 @@ export async function revokeCredential(id: string, options: Signing): Promise<nu
         kind: 'revocation',
         /** Id of the node or the join token. */
         subject: id,
-        /** Serial number, which increases each time the operator signs. */
+        /**
+         * Serial number, which increases each time the operator signs a certificate, a revocation or a batch of
+         * tokens.
+         */
         serial,
         /** The revocation, for `starling admin install`. */
         paper: formatCredential(bytes),
@@ -241,7 +244,7 @@ interface Shown {
   readonly kind: 'certificate' | 'revocation' | 'token'
   /** Cluster that the credential is valid for. */
   readonly cluster: string
-  /** Serial number, which increases each time the operator signs. */
+  /** Serial number, which increases each time the operator signs a certificate, a revocation or a batch of tokens. */
   readonly serial: number
   /** Id of the node or the token. */
   readonly id: string
