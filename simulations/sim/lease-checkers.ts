@@ -29,8 +29,8 @@ export function checkContainersReachable({
   return [...holders.values()].flatMap((all) => {
     const keeping = all.filter(({ host, lease }) => !reportsLost(host, lease))
     const [only, ...others] = keeping
-    // `only` is undefined if every reachable host that leased this address reports having lost it. Accept that if the
-    // address may belong to an unreachable host.
+    // All reachable hosts may report that they have lost this address. That is not a violation if an unreachable host
+    // may own the address.
     if (!only && records.some((record) => isGone(record.origin) && mayHave(record, all))) return []
     if (!only)
       return all.map(({ host, lease }) => violation(host, `all lost ${lease.address.text}`))

@@ -148,7 +148,7 @@ export const routeEventDefinitions = {
     check: '`ip route get 172.16.9.1` and `ip rule`',
     fix: 'Remove that route or the rule, unless it is meant to have these packets, as a VPN may be.',
   }),
-  /** This host has reached its limit of `most` routes. `node` announced the first prefix that was left out. */
+  /** This host has reached its route limit (`most`). `node` announced the first prefix that was left out. */
   'routes-full': defineProblem<{ most: number; leftOut: number; node: NodeId; name: string }>({
     meaning: 'Nodes announce more prefixes than `routesMax`. This host has no route to the excess.',
     examples: [{ most: 4096, leftOut: 7, node: exampleNodeId, name: exampleNodeName }],

@@ -191,8 +191,8 @@ export class PeerOverlay {
   }
 
   /**
-   * Returns the nodes to connect to. Publicly reachable nodes form one overlay, and each group of nodes behind the same
-   * NAT forms its own. The connections used for failure detection link these overlays.
+   * Returns the nodes to connect to. Publicly reachable nodes form one overlay, and each group of nodes behind the
+   * same NAT forms its own. The overlays are joined by the connections that nodes keep for failure detection.
    */
   #wanted(living: readonly NodeId[]): NodeId[] {
     const { self } = this.#context.config

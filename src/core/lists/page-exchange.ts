@@ -212,10 +212,7 @@ export class ListPageExchange {
     }
   }
 
-  /**
-   * Schedules another attempt to fetch the list `missing`, after a backoff. Safe to call even if the list has since
-   * arrived.
-   */
+  /** Schedules another attempt to fetch a list, after a backoff. Safe to call even if the list has since arrived. */
   #failed(missing: UnfetchedList): void {
     const { now, rng } = this.#context
     missing.failures += 1

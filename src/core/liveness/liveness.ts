@@ -300,8 +300,8 @@ export class LivenessTracker {
   }
 
   /**
-   * Re-evaluates the nodes that are suspected to be down. They have counted as alive so far only because we had
-   * recently received a message from them.
+   * Re-evaluates the suspect nodes. They were reported as down, but we postponed the verdict because they had just
+   * sent us a message.
    */
   #reevaluateSuspects(): void {
     const nodes = [...this.#suspects]
