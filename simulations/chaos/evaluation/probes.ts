@@ -85,8 +85,8 @@ function ofDead({ from, to, firstMs, lastMs, count }: Probe, played: readonly In
     const fromMs = bittenAtMs + deadMs
     const toMs = mendingAtMs - answerMs
     const isWithin = (atMs: Millis) => fromMs <= atMs && atMs <= toMs
-    // We need to know whether an unanswered probe was sent between `fromMs` and `toMs`, but only the first and last
-    // send times are recorded. Assume that one was if a series of three or more probes spans the whole interval.
+    // Only the first and last send times of the unanswered probes are recorded. If a series of three or more probes
+    // spans the whole interval, assume that a probe was also sent within the interval.
     const isThroughout = count > 2 && firstMs < fromMs && lastMs > toMs
     if (toMs < fromMs || !(isWithin(firstMs) || isWithin(lastMs) || isThroughout)) return false
     return !played.some((other) => other.fault !== fault && hinders(other, from, bittenAtMs, toMs))

@@ -17,7 +17,7 @@ const growthMbMax = 100
 /** The limit on file descriptors. An agent in a small cluster has about 60, and the `little-memory` fault adds 400. */
 const descriptorsMax = 600
 /**
- * The most log events that one agent may emit per minute. The test's own lease requests cause 120 a minute. During the
+ * The maximum number of log events per agent and minute. The test's own lease requests cause 120 a minute. During the
  * `announce-storm` fault, 300 a minute were measured.
  */
 const eventsMax = 1_000

@@ -29,7 +29,7 @@ export class BridgePortTracker {
   observe({ ifindex, name, master, removed }: LinkDetails): void {
     if (removed) return this.#remove(ifindex)
     if (name === this.#name) this.#bridge = ifindex
-    // A link with a master is attached to this bridge or another one, so remove it from the detached ports (`#loose`).
+    // A link with a master is attached to some bridge, so remove it from the detached ports (`#loose`).
     if (master !== 0) this.#loose.delete(ifindex)
     if (this.#bridge !== 0 && master === this.#bridge) this.#ports.set(ifindex, { ifindex, name })
     else if (this.#ports.delete(ifindex) && master === 0) {

@@ -60,7 +60,7 @@ export const credentialLimits = {
   announce: 32,
   /** The most revocations that a node stores, and also the most used join tokens that it remembers. */
   kept: 4_096,
-  /** The most credentials that one message to a peer may carry. */
+  /** The maximum number of credentials in a message to a peer. */
   sent: 64,
 } as const
 

@@ -232,7 +232,7 @@ export class KeyRotation {
     return [...problems, { code: 'key-rotating', nodes: namesOf(this.#unswitched), absent }]
   }
 
-  /** Of the nodes that have yet to switch to the new cluster key, those for which we have no record. */
+  /** The nodes that have not switched to the new cluster key, and for which we have no record. */
   get #absent(): NodeAwaitingNewKey[] {
     if (!this.#keyring) return []
     const { key } = this.#keyring
