@@ -15,10 +15,10 @@ import { dnsServersFromStatus } from '../../offers.ts'
 import {
   type CniDirectories,
   type CniInstallResult,
-  installCniPluginAndNetworks as installAll,
+  installCniPluginAndNetworks,
   installPlugin,
   networkFilesTakingPrecedence,
-  uninstallCniPluginAndNetworks as removeAll,
+  uninstallCniPluginAndNetworks,
 } from '../installation.ts'
 import { cniSocketPathUnlessDefault } from '../socket-path.ts'
 import { descriptionOfValidCniName, isCniName } from '../wire/netconf.ts'
@@ -54,14 +54,20 @@ export async function install(options: InstallOptions): Promise<number> {
     }
     const { binDir, confDir, network: networks } = options
     const host = { bridge, uplink, dns: dnsServersFromStatus(status) !== undefined }
-    const installed = await installAll({ ...host, binDir, confDir, networks, cniSocket })
+    const installed = await installCniPluginAndNetworks({
+      ...host,
+      binDir,
+      confDir,
+      networks,
+      cniSocket,
+    })
     return report(options, installed)
   })
 }
 
 /** Removes starling's CNI plugin and network files, and leaves other network files alone. Needs no running agent. */
 export const uninstall = async (options: UninstallOptions): Promise<number> =>
-  printRemovedFiles(options, await removeAll(options))
+  printRemovedFiles(options, await uninstallCniPluginAndNetworks(options))
 
 export function printRemovedFiles(
   options: Pick<CommonOptions, 'json'>,
